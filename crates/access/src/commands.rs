@@ -1,0 +1,162 @@
+//! A set of commands, and the rules that describe it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::catalog::{self, CATEGORIES, COMMANDS, OWN};
+use crate::rule::Problem;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Commands {
+    /// It began with `+@all`, so it has the commands that the catalog does not know.
+    has_others: bool,
+    /// By the place in the catalog.
+    allowed: Vec<bool>,
+    /// Commands that are allowed only with one of these first arguments, such as `+select|0`.
+    first_arguments: BTreeMap<usize, Vec<String>>,
+    /// Those of [`OWN`] that a rule has named.
+    own: BTreeMap<&'static str, bool>,
+}
+
+impl Commands {
+    /// All commands, or none.
+    pub(crate) fn new(allowed: bool) -> Self {
+        Self {
+            has_others: allowed,
+            allowed: vec![allowed; COMMANDS.len()],
+            first_arguments: BTreeMap::new(),
+            own: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn are_all(&self) -> bool {
+        self.has_others
+            && self
+                .allowed
+                .iter()
+                .chain(self.own.values())
+                .all(|allowed| *allowed)
+    }
+
+    pub(crate) fn allow(&self, name: &str, first_argument: &[u8]) -> bool {
+        if let Some(at) = catalog::find(name) {
+            let mut arguments = self.first_arguments.get(&at).into_iter().flatten();
+            return self.allowed[at]
+                || arguments.any(|word| word.as_bytes().eq_ignore_ascii_case(first_argument));
+        }
+        match (self.own.get(name), OWN.iter().find(|(own, _)| *own == name)) {
+            (Some(allowed), _) => *allowed,
+            (None, Some((_, counterpart))) => self.allow(counterpart, b""),
+            (None, None) => self.has_others,
+        }
+    }
+
+    /// Applies `+name` or `-name`.
+    pub(crate) fn apply(&mut self, given: &str, allowed: bool) -> Result<(), Problem> {
+        let name = given.to_ascii_lowercase();
+        if name == "@all" {
+            *self = Self::new(allowed);
+        } else if let Some(category) = name.strip_prefix('@') {
+            self.set_category(catalog::category(category).ok_or(Problem::Unknown)?, allowed);
+        } else if let Some(at) = catalog::find(&name) {
+            self.set(at, allowed);
+            self.own.retain(|own, _| !catalog::is_subcommand(own, &name));
+        } else {
+            let is_named = |own: &&str| *own == name || catalog::is_subcommand(own, &name);
+            let own: Vec<&str> = OWN.iter().map(|(own, _)| *own).filter(is_named).collect();
+            if own.is_empty() {
+                let parts = given.rsplit_once('|').filter(|_| allowed);
+                let (command, argument) = parts.ok_or(Problem::Unknown)?;
+                return self.add_first_argument(command, argument);
+            }
+            self.own.extend(own.into_iter().map(|own| (own, allowed)));
+        }
+        Ok(())
+    }
+
+    fn add_first_argument(&mut self, command: &str, argument: &str) -> Result<(), Problem> {
+        let at = catalog::find(&command.to_ascii_lowercase()).ok_or(Problem::Unknown)?;
+        if command.contains('|') {
+            return Err(Problem::FirstArgument);
+        }
+        if argument.is_empty() || crate::rule::has_spaces(argument.as_bytes()) {
+            return Err(Problem::Syntax);
+        }
+        if catalog::subcommands(at).next().is_some() {
+            return Err(Problem::Unknown);
+        }
+        if !self.allow(COMMANDS[at].name, argument.as_bytes()) {
+            self.first_arguments
+                .entry(at)
+                .or_default()
+                .push(argument.to_owned());
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, at: usize, allowed: bool) {
+        self.first_arguments.remove(&at);
+        for at in catalog::subcommands(at).chain([at]) {
+            self.allowed[at] = allowed;
+        }
+    }
+
+    fn set_category(&mut self, category: usize, allowed: bool) {
+        for at in (0..COMMANDS.len()).filter(|at| COMMANDS[*at].is_in(category)) {
+            self.set(at, allowed);
+        }
+        for (own, counterpart) in OWN {
+            if catalog::find(counterpart).is_some_and(|at| COMMANDS[at].is_in(category)) {
+                self.own.remove(own);
+            }
+        }
+    }
+
+    /// Rules that give this set. Like Redis 7.0 it takes the category that fits best, as long as one helps, and then
+    /// names single commands.
+    pub(crate) fn describe(&self) -> String {
+        let sign = |allowed| if allowed { '+' } else { '-' };
+        let base = self.has_others;
+        let mut rules = vec![format!("{}@all", sign(base))];
+        let (mut told, mut left) = (Self::new(base), self.clone());
+        while let Some(category) = left.best_category() {
+            rules.push(format!("{}@{}", sign(!base), CATEGORIES[category]));
+            told.set_category(category, !base);
+            left.set_category(category, base);
+        }
+        for (at, (command, &allowed)) in COMMANDS.iter().zip(&self.allowed).enumerate() {
+            if told.allowed[at] != allowed {
+                rules.push(format!("{}{}", sign(allowed), command.name));
+                told.set(at, allowed);
+            }
+            let arguments = self.first_arguments.get(&at).into_iter().flatten();
+            rules.extend(arguments.map(|argument| format!("+{}|{argument}", command.name)));
+        }
+        rules.extend(
+            self.own
+                .iter()
+                .map(|(name, allowed)| format!("{}{name}", sign(*allowed))),
+        );
+        rules.join(" ")
+    }
+
+    /// Of the categories in which most commands differ from `has_others`, the one with the fewest that do not.
+    fn best_category(&self) -> Option<usize> {
+        let rank = |category| {
+            let members = COMMANDS
+                .iter()
+                .zip(&self.allowed)
+                .filter(|(command, _)| command.is_in(category));
+            let misses = members
+                .clone()
+                .filter(|(_, allowed)| **allowed == self.has_others)
+                .count();
+            let hits = members.count() - misses;
+            (hits > misses).then_some((misses, Reverse(hits), category))
+        };
+        (0..CATEGORIES.len())
+            .filter_map(rank)
+            .min()
+            .map(|(.., category)| category)
+    }
+}

@@ -1,0 +1,66 @@
+//! Hashes of passwords.
+
+use std::fmt;
+
+use argon2::{Algorithm, Argon2, Params, Version};
+use ring::digest::{SHA256, digest};
+
+/// A password's SHA-256, by which Redis knows it. It is quick to guess from, so it is never stored or shown.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Digest([u8; 32]);
+
+impl fmt::Debug for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Digest")
+    }
+}
+
+impl Digest {
+    /// The digest of a password.
+    #[must_use]
+    pub fn of(password: &[u8]) -> Self {
+        let mut bytes = [0; 32];
+        bytes.copy_from_slice(digest(&SHA256, password).as_ref());
+        Self(bytes)
+    }
+
+    pub(crate) fn from_hex(digits: &[u8]) -> Option<Self> {
+        from_hex(digits).map(Self)
+    }
+}
+
+/// What is stored of a password.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SlowHash(pub [u8; 32]);
+
+impl SlowHash {
+    /// Argon2id, which takes tens of milliseconds. The salt comes from the cluster and the user, so that a login takes one
+    /// hash however many passwords the user has, and as long if there is no such user.
+    #[must_use]
+    pub fn of(cluster: u128, user: &[u8], password: Digest) -> Self {
+        // Stored hashes depend on these: 19 MiB, two passes, one lane.
+        let params = Params::new(19 << 10, 2, 1, None).expect("valid parameters");
+        let salt = Digest::of(&[&cluster.to_le_bytes(), user].concat());
+        let mut hash = [0; 32];
+        Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
+            .hash_password_into(&password.0, &salt.0, &mut hash)
+            .expect("valid lengths");
+        Self(hash)
+    }
+}
+
+/// Hexadecimal digits in lower case.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(crate) fn from_hex(digits: &[u8]) -> Option<[u8; 32]> {
+    let value = |digit: &u8| b"0123456789abcdef".iter().position(|known| known == digit);
+    let byte = |pair: &[u8]| Some((value(&pair[0])? << 4 | value(pair.get(1)?)?) as u8);
+    digits
+        .chunks(2)
+        .map(byte)
+        .collect::<Option<Vec<u8>>>()?
+        .try_into()
+        .ok()
+}

@@ -1,0 +1,214 @@
+//! All users, and changes of them. `docs/formats-engine.md` has the stored form.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::password::{SlowHash, from_hex, hex};
+use crate::rule::{ChangeError, Rules};
+use crate::user::User;
+
+/// The user of connections that have not logged in.
+pub const DEFAULT: &[u8] = b"default";
+
+const FORMAT: &str = "1";
+/// Each change sends the whole table to every store.
+const BYTES_MAX: usize = 1 << 20;
+/// Values of the setting `requirepass` that are remembered.
+const SETTINGS_MAX: usize = 64;
+
+/// A change of the users.
+#[derive(Clone, Debug)]
+pub enum Change {
+    /// `ACL SETUSER`.
+    Set(Rules),
+    /// `ACL DELUSER`.
+    Delete(Vec<Vec<u8>>),
+    /// A join token: a user that ends at this time of the wall clock.
+    Token(Rules, u64),
+    /// The password in a node's settings. Each value is applied only once, so that a restart does not bring back a
+    /// password that was replaced.
+    Setting(Rules),
+}
+
+impl Change {
+    /// Its rules, whose passwords must be [hashed](Rules::hash) before it is applied.
+    pub fn rules_mut(&mut self) -> Option<&mut Rules> {
+        match self {
+            Self::Set(rules) | Self::Token(rules, _) | Self::Setting(rules) => Some(rules),
+            Self::Delete(_) => None,
+        }
+    }
+
+    /// The users that it is about.
+    #[must_use]
+    pub fn names(&self) -> &[Vec<u8>] {
+        match self {
+            Self::Set(rules) | Self::Token(rules, _) | Self::Setting(rules) => {
+                std::slice::from_ref(&rules.user)
+            }
+            Self::Delete(names) => names,
+        }
+    }
+}
+
+/// All users. It always has the default one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Table {
+    /// Each with its stored line, so that a change encodes and decodes only the users that it touches.
+    users: BTreeMap<Vec<u8>, (Arc<User>, Vec<u8>)>,
+    /// The passwords of [`Change::Setting`] so far.
+    settings: Vec<SlowHash>,
+}
+
+impl Default for Table {
+    /// As in a new Redis: the default user needs no password and may do everything.
+    fn default() -> Self {
+        let mut table = Self {
+            users: BTreeMap::new(),
+            settings: Vec::new(),
+        };
+        table.put(User::open(DEFAULT));
+        table
+    }
+}
+
+impl Table {
+    /// The user with this name.
+    #[must_use]
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
+        self.users.get(name).map(|(user, _)| user)
+    }
+
+    /// The default user.
+    #[must_use]
+    pub fn default_user(&self) -> &Arc<User> {
+        &self.users[DEFAULT].0
+    }
+
+    /// All users, by name.
+    pub fn users(&self) -> impl ExactSizeIterator<Item = &User> {
+        self.users.values().map(|(user, _)| &**user)
+    }
+
+    /// The table after the change with this number. Tokens that have expired are left out.
+    ///
+    /// # Errors
+    /// If the change is refused.
+    pub fn changed(&self, change: &Change, number: u64, wall_ms: u64) -> Result<Self, ChangeError> {
+        let mut table = self.clone();
+        match change {
+            Change::Set(rules) => table.put(self.ruled(rules, number)?),
+            Change::Token(rules, end_ms) => {
+                let mut user = self.ruled(rules, number)?;
+                user.expires_ms = Some(*end_ms);
+                table.put(user);
+            }
+            Change::Setting(rules) => {
+                let hash = rules.rules.iter().find_map(|rule| rule.hash);
+                let Some(hash) = hash.filter(|hash| !self.settings.contains(hash)) else {
+                    return Ok(table);
+                };
+                table.settings.insert(0, hash);
+                table.settings.truncate(SETTINGS_MAX);
+                table.put(self.ruled(rules, number)?);
+            }
+            Change::Delete(names) if names.iter().any(|name| name == DEFAULT) => {
+                return Err(ChangeError("The 'default' user cannot be removed".into()));
+            }
+            Change::Delete(names) => names.iter().for_each(|name| drop(table.users.remove(name))),
+        }
+        table.users.retain(|_, (user, _)| !user.has_expired(wall_ms));
+        if table.users.values().map(|(_, line)| line.len()).sum::<usize>() > BYTES_MAX {
+            return Err(ChangeError(format!(
+                "the users and their rules would take more than {BYTES_MAX} bytes"
+            )));
+        }
+        Ok(table)
+    }
+
+    fn ruled(&self, rules: &Rules, number: u64) -> Result<User, ChangeError> {
+        let known = self.get(&rules.user).map(|user| User::clone(user));
+        let mut user = known.unwrap_or_else(|| User::new(&rules.user, number));
+        for rule in &rules.rules {
+            user.apply(rule).map_err(|problem| rule.refused(problem))?;
+        }
+        Ok(user)
+    }
+
+    fn put(&mut self, user: User) {
+        let line = user.encode();
+        debug_assert_eq!(
+            User::decode(&line).as_ref(),
+            Some(&user),
+            "a user is read as it was written"
+        );
+        self.users.insert(user.name.clone(), (Arc::new(user), line));
+    }
+
+    /// The stored form.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let settings = self.settings.iter();
+        let head = settings.fold(FORMAT.to_owned(), |head, hash| head + " " + &hex(&hash.0));
+        let mut lines = vec![head.as_bytes()];
+        lines.extend(self.users.values().map(|(_, line)| &line[..]));
+        lines.join(&b'\n')
+    }
+
+    /// Reads the stored form of a later table; no bytes are the default one. `None` if they are not understood.
+    #[must_use]
+    pub fn decode_next(&self, bytes: &[u8]) -> Option<Self> {
+        if bytes.is_empty() {
+            return Some(Self::default());
+        }
+        let mut lines = bytes.split(|byte| *byte == b'\n');
+        let mut head = lines.next()?.split(|byte| *byte == b' ');
+        head.next().filter(|format| *format == FORMAT.as_bytes())?;
+        let settings = head
+            .map(|digits| from_hex(digits).map(SlowHash))
+            .collect::<Option<_>>()?;
+        let mut users = BTreeMap::new();
+        for line in lines {
+            let name = line.split(|byte| *byte == b'\t').next()?;
+            let user = match self.users.get(name) {
+                Some((user, known)) if known == line => Arc::clone(user),
+                _ => Arc::new(User::decode(line)?),
+            };
+            users.insert(name.to_vec(), (user, line.to_vec()));
+        }
+        users.contains_key(DEFAULT).then_some(Self { users, settings })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Digest;
+
+    /// The hash was computed by the reference implementation of Argon2.
+    #[test]
+    fn the_stored_form_stays_the_same() {
+        let stored = "1\napp\t3\t0\ton #c4668b93bfb1f0d3b7851059a5b77a9d2fbd11d4decd3900067b4aa367d8c2a5\t\
+                      %RW~a* resetchannels -@all +get\t~* resetchannels -@all +@hash\n\
+                      default\t0\t0\ton nopass\t~* &* +@all";
+        let mut rules = Rules::new(
+            b"app",
+            "on >word ~a* +get (~* +@hash)".split(' ').map(str::as_bytes),
+        )
+        .unwrap();
+        rules.hash(|user, password| SlowHash::of(7, user, password));
+        let table = Table::default().changed(&Change::Set(rules), 3, 0).unwrap();
+        assert_eq!(String::from_utf8(table.encode()).unwrap(), stored);
+        assert_eq!(
+            Table::default().decode_next(stored.as_bytes()).as_ref(),
+            Some(&table)
+        );
+        assert!(
+            !table
+                .get(b"app")
+                .unwrap()
+                .accepts(SlowHash::of(8, b"app", Digest::of(b"word")), 0)
+        );
+        assert_eq!(table.decode_next(stored.replacen('1', "2", 1).as_bytes()), None);
+    }
+}
