@@ -1,12 +1,13 @@
 //! One socket with its buffers, its phase and its last signs of life.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::net::Shutdown;
 
 use bytes::Bytes;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use quorate_storage::StoreId;
+use quorate_tls::Stream;
 
 use crate::close::Close;
 use crate::greeting::{Greeting, Hello};
@@ -42,7 +43,7 @@ pub(crate) enum Phase {
 
 /// One socket and its buffers.
 pub(crate) struct Connection {
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     pub(crate) token: Token,
     /// The store that this side dialed; `None` if the other side dialed.
     pub(crate) dialed: Option<(StoreId, Channel)>,
@@ -64,13 +65,13 @@ pub(crate) struct Connection {
 impl Connection {
     /// Takes a socket and registers it.
     pub(crate) fn open(
-        mut stream: TcpStream,
+        mut stream: Stream<TcpStream>,
         token: Token,
         dialed: Option<(StoreId, Channel)>,
         registry: &Registry,
         now_us: u64,
     ) -> io::Result<Connection> {
-        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        registry.register(stream.socket(), token, Interest::READABLE | Interest::WRITABLE)?;
         let phase = if dialed.is_some() {
             Phase::Connecting
         } else {
@@ -93,10 +94,10 @@ impl Connection {
 
     /// Whether the TCP connection is there.
     pub(crate) fn connected(&mut self) -> io::Result<bool> {
-        if let Some(error) = self.stream.take_error()? {
+        if let Some(error) = self.stream.socket().take_error()? {
             return Err(error);
         }
-        match self.stream.peer_addr() {
+        match self.stream.socket().peer_addr() {
             Ok(_) => Ok(true),
             Err(e) if e.kind() == io::ErrorKind::NotConnected => Ok(false),
             Err(e) => Err(e),
@@ -104,8 +105,8 @@ impl Connection {
     }
 
     /// A turn's messages leave in one write, so there is nothing to wait for (Nagle's algorithm would).
-    pub(crate) fn set_nodelay(&self) -> io::Result<()> {
-        self.stream.set_nodelay(true)
+    pub(crate) fn set_nodelay(&mut self) -> io::Result<()> {
+        self.stream.socket().set_nodelay(true)
     }
 
     /// One read.
@@ -150,14 +151,19 @@ impl Connection {
     }
 
     /// The socket takes bytes again.
-    pub(crate) fn unblock(&mut self) {
+    pub(crate) fn unblock(&mut self) -> io::Result<()> {
         self.outbox.unblock();
+        self.stream.flush()
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.stream.is_encrypted()
     }
 
     /// Asks for another readiness event, because not everything was read or written.
     pub(crate) fn report_again(&mut self, registry: &Registry) -> io::Result<()> {
         registry.reregister(
-            &mut self.stream,
+            self.stream.socket(),
             self.token,
             Interest::READABLE | Interest::WRITABLE,
         )
@@ -197,15 +203,15 @@ impl Connection {
     }
 
     /// Tells the other side that nothing more comes.
-    pub(crate) fn end_output(&self) {
+    pub(crate) fn end_output(&mut self) {
         // If it fails, the other side has closed already.
-        let _ = self.stream.shutdown(Shutdown::Write);
+        let _ = self.stream.socket().shutdown(Shutdown::Write);
     }
 
     /// Deregisters the socket; dropping it closes it.
     pub(crate) fn deregister(&mut self, registry: &Registry) {
         // A socket that cannot be deregistered is closed a moment later, which does the same.
-        let _ = registry.deregister(&mut self.stream);
+        let _ = registry.deregister(self.stream.socket());
     }
 
     /// Takes the next handshake message.

@@ -14,6 +14,9 @@ pub const PROTOCOL_VERSION_MIN: u16 = 1;
 /// The newest one. It tells other nodes which versions of the cluster this build knows.
 pub const PROTOCOL_VERSION_MAX: u16 = quorate_proto::CLUSTER_VERSION_MAX;
 
+/// All that a node which encrypts says to one that does not: the alert of TLS for a failed handshake.
+pub(crate) const TLS_REQUIRED: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
+
 const MAGIC: [u8; 4] = *b"QRTP";
 /// Magic, kind, versions, length of the body, checksum of those and the body.
 const PREFIX_BYTES: usize = 17;
@@ -93,6 +96,10 @@ pub(crate) enum RefusalCode {
 pub(crate) enum GreetingError {
     #[error("not a Quorate peer: the connection does not begin with {MAGIC:?}")]
     Magic,
+    #[error(
+        "the other side speaks TLS, and this connection does not: all nodes need --cluster-secret-file or --tls-ca"
+    )]
+    Encrypted,
     #[error("handshake of {0} bytes, the most is {BODY_BYTES_MAX}")]
     TooLong(usize),
     #[error("checksum of the handshake is wrong")]
@@ -147,7 +154,12 @@ impl Greeting {
         // Compared with what has arrived, so that other protocols are refused at their first byte.
         let seen = data.len().min(MAGIC.len());
         if data[..seen] != MAGIC[..seen] {
-            return Err(GreetingError::Magic);
+            let is_tls = matches!(data, [0x15 | quorate_tls::HANDSHAKE, 3, ..]);
+            return Err(if is_tls {
+                GreetingError::Encrypted
+            } else {
+                GreetingError::Magic
+            });
         }
         if data.len() < PREFIX_BYTES {
             return Ok(None);

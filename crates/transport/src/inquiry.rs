@@ -8,6 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
+use quorate_tls::{PeerTls, Stream};
 
 use crate::Channel;
 use crate::greeting::{Greeting, GreetingBody, Hello, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
@@ -36,6 +37,21 @@ pub fn inquire(
     target: StoreId,
     patience: Duration,
 ) -> io::Result<Inquiry> {
+    inquire_with(None, addresses, cluster, own, target, patience)
+}
+
+/// [`inquire`] for a node that may encrypt.
+///
+/// # Errors
+/// As there.
+pub fn inquire_with(
+    tls: Option<&PeerTls>,
+    addresses: &[SocketAddr],
+    cluster: ClusterId,
+    own: StoreId,
+    target: StoreId,
+    patience: Duration,
+) -> io::Result<Inquiry> {
     let until = Instant::now() + patience;
     let left = || match until.saturating_duration_since(Instant::now()) {
         Duration::ZERO => Err(io::Error::from(ErrorKind::TimedOut)),
@@ -48,7 +64,7 @@ pub fn inquire(
             break;
         }
     }
-    let mut stream = stream?;
+    let mut stream = Stream::dialed(stream?, tls.map(PeerTls::dial).transpose()?);
     let hello = Hello {
         identity: Identity {
             cluster,
@@ -68,12 +84,12 @@ pub fn inquire(
         body: GreetingBody::Hello(hello),
     };
     greeting.encode(&mut bytes);
-    stream.set_write_timeout(Some(left()?))?;
+    stream.socket().set_write_timeout(Some(left()?))?;
     stream.write_all(&bytes)?;
     let mut answer = vec![];
     let mut buffer = [0; 1024];
     loop {
-        stream.set_read_timeout(Some(left()?))?;
+        stream.socket().set_read_timeout(Some(left()?))?;
         let n = stream.read(&mut buffer)?;
         answer.extend_from_slice(&buffer[..n]);
         match Greeting::parse(&answer).map_err(io::Error::other)? {

@@ -15,8 +15,8 @@
 //! The frames can carry any [`PeerCodec`]: stores send [`PeerMessage`](quorate_proto::PeerMessage), members of a
 //! `quorate-node` group [`NodeMessage`](quorate_proto::NodeMessage).
 //!
-//! The bytes are drawn in `docs/formats-wire.md`. There is no encryption and no authentication: a peer that reaches the
-//! port and knows the cluster's id is trusted. The checks protect from mistakes, not from attackers.
+//! The bytes are drawn in `docs/formats-wire.md`. With [`Peers::set_tls`] they are encrypted, and both sides show a
+//! certificate. Without it, a peer that reaches the port and knows the cluster's id is trusted.
 
 mod admission;
 mod api;
@@ -36,7 +36,7 @@ mod resolve;
 
 pub use api::{Channel, FRAME_BYTES_MAX_DEFAULT, PeerCodec, PeerConfig, PeerEvent, PeerStats};
 pub use greeting::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
-pub use inquiry::{Inquiry, inquire};
+pub use inquiry::{Inquiry, inquire, inquire_with};
 pub use order::Order;
 pub use peers::Peers;
 pub use resolve::{Resolve, SystemResolver};

@@ -11,14 +11,16 @@ use std::task::Poll;
 use mio::Token;
 use mio::net::TcpStream;
 use quorate_storage::StoreId;
+use quorate_tls::{Acceptor, PeerTls, Stream};
 
 use super::Peers;
 use crate::backoff::Backoff;
 use crate::connection::{Connection, Phase};
+use crate::greeting::TLS_REQUIRED;
 use crate::{Channel, PeerCodec};
 
-/// The most accepted connections without a finished handshake. More are closed at once: a port scanner must not use up
-/// the file descriptors that clients and the log need. If the limit of open files is low, it is an eighth of that.
+/// The most accepted connections without a finished handshake. A further one takes the place of the oldest: a port scanner must
+/// neither use up the file descriptors that clients and the log need, nor keep peers out. If the limit of open files is low, it is an eighth of that.
 const STRANGERS_MAX: usize = 256;
 /// A store with a higher id that has not connected for this long is called, again and again. Mostly it connects
 /// earlier, since it dials every second or so.
@@ -232,12 +234,13 @@ impl<M: PeerCodec> Peers<M> {
         loop {
             match self.listener.accept() {
                 Ok((stream, address)) => {
-                    if self.strangers() >= self.strangers_max {
+                    let oldest = self.strangers().nth_back(self.strangers_max - 1);
+                    if let Some(mut oldest) = oldest.and_then(|token| self.connections.remove(&token)) {
+                        oldest.deregister(&self.registry);
                         let what = "too many connections in handshake";
                         if self.repeats.is_news(self.now_us, what, None, None, &"") {
-                            tracing::warn!(%address, "too many connections in handshake, closing a new one");
+                            tracing::warn!(%address, "too many connections in handshake, closing the oldest");
                         }
-                        continue;
                     }
                     let opened = stream.set_nodelay(true).and_then(|()| self.open(stream, None));
                     if let Err(error) = opened {
@@ -267,12 +270,34 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    fn strangers(&self) -> usize {
+    /// Their tokens, the oldest first.
+    fn strangers(&self) -> impl DoubleEndedIterator<Item = usize> {
         let stranger = |c: &Connection| c.dialed.is_none() && !matches!(c.phase, Phase::Up { .. });
-        self.connections.values().filter(|c| stranger(c)).count()
+        self.connections
+            .values()
+            .filter(move |c| stranger(c))
+            .map(|c| c.token.0)
     }
 
     fn open(&mut self, stream: TcpStream, dialed: Option<(StoreId, Channel)>) -> io::Result<()> {
+        let tls = self.tls.as_ref();
+        let stream = match dialed {
+            Some((store, channel)) => {
+                let is_refused = self
+                    .links
+                    .get(&store)
+                    .is_some_and(|links| links[channel.position()].refused_tls);
+                let tls = tls.filter(|tls| !(tls.allows_plain && is_refused));
+                Stream::dialed(stream, tls.map(PeerTls::dial).transpose()?)
+            }
+            None => {
+                let acceptor = |tls: &PeerTls| Acceptor {
+                    config: tls.server.clone(),
+                    refusal: (!tls.allows_plain).then_some(TLS_REQUIRED),
+                };
+                Stream::accepted(stream, tls.map(acceptor))
+            }
+        };
         let token = self.next_token;
         self.next_token += 1;
         let connection = Connection::open(stream, Token(token), dialed, &self.registry, self.now_us)?;

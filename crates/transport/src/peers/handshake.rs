@@ -180,7 +180,7 @@ impl<M: PeerCodec> Peers<M> {
             .repeats
             .is_news(self.now_us, what, Some(store), Some(channel), &process)
         {
-            tracing::info!(%store, ?channel, process, version, "peer connection ready");
+            tracing::info!(%store, ?channel, process, version, tls = connection.is_encrypted(), "peer connection ready");
         }
         if channel == Channel::Raft {
             out.push(PeerEvent::Up {

@@ -17,6 +17,7 @@ use mio::{Interest, Registry, Token};
 use quorate_proto::PeerMessage;
 use quorate_random::SplitMix64;
 use quorate_storage::{Incarnation, StoreId};
+use quorate_tls::PeerTls;
 
 use crate::admission::Bindings;
 use crate::backoff::GOOD_US;
@@ -42,6 +43,7 @@ pub struct Peers<M = PeerMessage> {
     /// The oldest and the newest protocol version that this node speaks.
     versions: (u16, u16),
     bindings: Bindings,
+    tls: Option<PeerTls>,
     registry: Registry,
     listener: TcpListener,
     /// Accepting failed because file descriptors or memory were short. The timer tries again.
@@ -79,6 +81,8 @@ struct Link {
     dial: Option<Dial>,
     /// Where the other side said that it listens for peers, when it was last up.
     said: String,
+    /// The last handshake failed with TLS, so the next is tried without, if that is allowed.
+    refused_tls: bool,
 }
 
 impl<M: PeerCodec> Peers<M> {
@@ -156,6 +160,7 @@ impl<M: PeerCodec> Peers<M> {
             config,
             versions: (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX),
             bindings,
+            tls: None,
             registry,
             listener,
             accept_again: false,
@@ -216,6 +221,11 @@ impl<M: PeerCodec> Peers<M> {
     /// Refuses peers from now on whose newest protocol version is older than this one. Connections that are up stay.
     pub fn speak_from(&mut self, version: u16) {
         self.versions.0 = version.clamp(PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX);
+    }
+
+    /// Encrypts connections from now on, and takes only peers that show a certificate. Connections that are up stay.
+    pub fn set_tls(&mut self, tls: Option<PeerTls>) {
+        self.tls = tls;
     }
 
     /// Whether an event with this token is for [`Peers::on_event`].
@@ -366,6 +376,10 @@ impl<M: PeerCodec> Peers<M> {
             }
         }
         if let Some((store, channel)) = connection.dialed {
+            if let Some(links) = self.links.get_mut(&store) {
+                links[channel.position()].refused_tls =
+                    connection.is_encrypted() && matches!(connection.phase, Phase::AwaitHello);
+            }
             self.dial_later(store, channel, good);
         }
     }

@@ -22,7 +22,7 @@ impl<M: PeerCodec> Peers<M> {
                 connection.set_nodelay()?;
                 self.begin_handshake(connection);
             }
-            connection.unblock();
+            connection.unblock()?;
             connection.write(&self.registry, self.now_us, &mut self.stats)?;
         }
         if matches!(connection.phase, Phase::Connecting) {
