@@ -16,7 +16,7 @@ use crate::net::{Frame, Pool};
 use crate::options::Options;
 use crate::resp::{self, Reply};
 use crate::slots::{DATABASES_SLOT, slot_of};
-use crate::{Error, Reason, SessionId, WriteId};
+use crate::{Endpoint, Error, Reason, SessionId, WriteId};
 
 /// A client of a cluster. It is cheap to clone, and clones share connections, sessions and the map of shards.
 ///
@@ -72,12 +72,13 @@ pub(crate) struct Request<'a> {
 }
 
 impl Client {
-    /// Creates a client that knows these nodes, `host:port`, and learns the others from them. It tries them in order
-    /// until one answers.
+    /// Creates a client that knows these nodes, `host:port` or [URLs](Endpoint), and learns the others from them. It
+    /// tries them in order until one answers. What a URL says of login, TLS and database holds for all nodes.
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if none answers, with the reason of the last one.
+    /// [`Error::Unavailable`] if none answers, with the reason of the last one. [`Error::Refused`] if the login or a
+    /// URL is wrong.
     ///
     /// # Panics
     ///
@@ -116,6 +117,11 @@ impl Client {
             let first = shared.machine().first_map(end, &route, shared.now());
             match first {
                 Ok(()) => return Ok(client),
+                // A user that may not read the map learns it from redirections.
+                Err(Error::Refused(error)) if error.code() == "NOPERM" => return Ok(client),
+                Err(Error::Refused(error)) if matches!(error.code(), "NOAUTH" | "WRONGPASS") => {
+                    return Err(Error::Refused(error));
+                }
                 Err(error) => last = error,
             }
         }
@@ -124,7 +130,12 @@ impl Client {
 
     /// As [`Client::connect_with`], but connects to no node yet. If none can be reached, the first command fails.
     pub fn new<A: Into<String>>(nodes: impl IntoIterator<Item = A>, options: Options) -> Self {
-        let seeds: Vec<String> = nodes.into_iter().map(Into::into).collect();
+        let nodes: Vec<String> = nodes.into_iter().map(Into::into).collect();
+        let (seeds, common) = match Endpoint::parse_all(&nodes, options.credentials, options.database) {
+            Ok((seeds, common)) => (seeds, Ok(common)),
+            // The text may hold a password, so it must not become an address.
+            Err(why) => (vec![String::new()], Err(why)),
+        };
         let seed = RandomState::new().hash_one(0);
         let settings = Settings {
             attempt_max: options.attempt_max,
@@ -132,8 +143,8 @@ impl Client {
             outage_ends: options.outage_ends,
         };
         let shared = Shared {
-            pool: Pool::new(options.connect_max, options.attempt_max, options.database),
-            database: options.database,
+            database: common.as_ref().map_or(0, |common| common.database),
+            pool: Pool::new(options.connect_max, options.attempt_max, common),
             permits: Semaphore::new(options.in_flight_max),
             machine: Mutex::new(Machine::new(&seeds, settings, seed)),
             sessions_changed: Notify::new(),

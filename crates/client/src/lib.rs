@@ -52,6 +52,7 @@ mod client;
 mod command;
 mod commands;
 mod counters;
+mod endpoint;
 mod lookups;
 mod net;
 mod options;
@@ -63,10 +64,12 @@ pub use client::Client;
 pub use command::Command;
 pub use commands::{Expiry, MultiError, SetOptions, Status, Swapped, When};
 pub use counters::Counters;
+pub use endpoint::{Credentials, Endpoint, Login};
 pub use lookups::{Shard, Store};
 pub use options::Options;
 #[doc(inline)]
 pub use quorate_client_core::{
     BadSessionId, Error, Outcome, Reason, ServerError, SessionId, WriteId, resp, slots,
 };
+pub use quorate_tls::ClientFiles as Tls;
 pub use scan::Scan;

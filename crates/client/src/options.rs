@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::{Credentials, Login, Tls};
+
 /// Settings of a [`Client`](crate::Client). The defaults suit most programs.
 ///
 /// ```
@@ -20,6 +22,7 @@ pub struct Options {
     pub(crate) reopen: Duration,
     pub(crate) outage_ends: bool,
     pub(crate) database: u8,
+    pub(crate) credentials: Credentials,
 }
 
 impl Default for Options {
@@ -32,6 +35,7 @@ impl Default for Options {
             reopen: Duration::from_secs(3600),
             outage_ends: false,
             database: 0,
+            credentials: Credentials::default(),
         }
     }
 }
@@ -81,6 +85,30 @@ impl Options {
     #[must_use]
     pub fn database(mut self, database: u8) -> Self {
         self.database = database;
+        self
+    }
+
+    /// Logs in as this user; `default` if the cluster has only a password. A login in a URL comes first.
+    #[must_use]
+    pub fn login(mut self, user: impl Into<Vec<u8>>, password: impl Into<Vec<u8>>) -> Self {
+        self.credentials.login = Some(Login {
+            user: user.into(),
+            password: password.into(),
+        });
+        self
+    }
+
+    /// Encrypts all connections. The files are read for each, so they can be renewed.
+    #[must_use]
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.credentials.tls = Some(tls);
+        self
+    }
+
+    /// [`Options::login`] and [`Options::tls`] at once.
+    #[must_use]
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = credentials;
         self
     }
 

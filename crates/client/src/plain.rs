@@ -7,6 +7,9 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
+use quorate_tls::rustls::{ClientConnection, Stream};
+
+use crate::Endpoint;
 use crate::resp::{self, Reply};
 
 /// The least number of bytes to read at once.
@@ -66,14 +69,25 @@ impl std::error::Error for ClientError {
 pub struct Client {
     addr: String,
     stream: TcpStream,
+    tls: Option<ClientConnection>,
     timeout: Duration,
     out: Vec<u8>,
     buf: Vec<u8>,
 }
 
 impl Client {
-    /// Connects to `host:port`. Connecting and each command can take up to `timeout`.
+    /// Connects to `host:port` or a [URL](Endpoint). Connecting and each command can take up to `timeout`.
     pub fn connect(addr: &str, timeout: Duration) -> Result<Self, ClientError> {
+        let endpoint = addr.parse().map_err(|why: String| ClientError::Connect {
+            addr: "a URL".to_owned(),
+            source: io::Error::new(io::ErrorKind::InvalidInput, why),
+        })?;
+        Self::open(&endpoint, timeout)
+    }
+
+    /// Connects, logs in and selects the database. A wrong login is an error of the kind `PermissionDenied`.
+    pub fn open(endpoint: &Endpoint, timeout: Duration) -> Result<Self, ClientError> {
+        let addr = &endpoint.addr;
         let connect = || -> io::Result<TcpStream> {
             let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
             for resolved in addr.to_socket_addrs()? {
@@ -87,19 +101,57 @@ impl Client {
             }
             Err(last)
         };
-        match connect() {
-            Ok(stream) => Ok(Self {
-                addr: addr.to_owned(),
-                stream,
-                timeout,
-                out: Vec::new(),
-                buf: Vec::new(),
-            }),
-            Err(source) => Err(ClientError::Connect {
-                addr: addr.to_owned(),
-                source,
-            }),
+        let opened = connect().and_then(|stream| Self::over(stream, addr, timeout).begin(endpoint));
+        opened.map_err(|source| ClientError::Connect {
+            addr: addr.clone(),
+            source: quorate_tls::explain(source),
+        })
+    }
+
+    /// Uses a socket that is connected to the node at `addr`.
+    pub fn over(stream: TcpStream, addr: &str, timeout: Duration) -> Self {
+        Self {
+            addr: addr.to_owned(),
+            stream,
+            tls: None,
+            timeout,
+            out: Vec::new(),
+            buf: Vec::new(),
         }
+    }
+
+    /// Gives up the socket, with the state of TLS if it is encrypted.
+    pub fn into_socket(self) -> (TcpStream, Option<ClientConnection>) {
+        (self.stream, self.tls)
+    }
+
+    fn begin(mut self, endpoint: &Endpoint) -> io::Result<Self> {
+        if let Some(files) = &endpoint.credentials.tls {
+            let name = quorate_tls::server_name(&self.addr)?;
+            let mut tls = ClientConnection::new(files.load()?, name).map_err(io::Error::other)?;
+            self.stream.set_read_timeout(Some(self.timeout))?;
+            while tls.is_handshaking() {
+                tls.complete_io(&mut self.stream)?;
+            }
+            self.tls = Some(tls);
+        }
+        let database = endpoint.database.to_string();
+        let login = endpoint
+            .credentials
+            .login
+            .as_ref()
+            .map(|login| login.command().to_vec());
+        let select = (endpoint.database > 0).then(|| vec![b"SELECT", database.as_bytes()]);
+        for command in login.iter().chain(&select) {
+            match self.exchange(command)? {
+                Reply::Error(why) if why.starts_with("WRONGPASS") => {
+                    return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+                }
+                Reply::Error(why) => return Err(io::Error::other(why)),
+                _ => {}
+            }
+        }
+        Ok(self)
     }
 
     /// The node's address.
@@ -111,7 +163,7 @@ impl Client {
     pub fn command(&mut self, args: &[&[u8]]) -> Result<Reply, ClientError> {
         self.exchange(args).map_err(|source| ClientError::Broken {
             addr: self.addr.clone(),
-            source,
+            source: quorate_tls::explain(source),
         })
     }
 
@@ -120,7 +172,10 @@ impl Client {
         self.out.clear();
         resp::encode(&mut self.out, args);
         self.stream.set_write_timeout(Some(self.timeout))?;
-        self.stream.write_all(&self.out)?;
+        match &mut self.tls {
+            Some(tls) => Stream::new(tls, &mut self.stream).write_all(&self.out)?,
+            None => self.stream.write_all(&self.out)?,
+        }
         let mut filled = self.buf.len();
         loop {
             match resp::decode(&self.buf[..filled]) {
@@ -144,7 +199,11 @@ impl Client {
             self.stream.set_read_timeout(Some(left))?;
             // The buffer doubles, because a large reply is decoded again after each read.
             self.buf.resize(filled + READ_BYTES.max(filled), 0);
-            match self.stream.read(&mut self.buf[filled..]) {
+            let read = match &mut self.tls {
+                Some(tls) => Stream::new(tls, &mut self.stream).read(&mut self.buf[filled..]),
+                None => self.stream.read(&mut self.buf[filled..]),
+            };
+            match read {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(n) => filled += n,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

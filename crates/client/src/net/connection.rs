@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use quorate_client_core::{AttemptEnd, Mode, Route};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use quorate_client_core::{AttemptEnd, Route};
+use tokio::io::ReadBuf;
 use tokio::sync::{mpsc, oneshot};
 
+use super::opening::{self, NotOpened, Socket};
 use super::{Frame, mode_command};
+use crate::Endpoint;
 use crate::resp::{self, Reply};
 
 /// No more commands are taken while this many bytes wait to be written.
@@ -41,16 +42,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(route: &Route, database: u8) -> io::Result<Self> {
-        let mut stream = TcpStream::connect(&route.addr).await?;
-        stream.set_nodelay(true)?;
+    pub(super) async fn open(route: &Route, common: &Endpoint) -> Result<Self, NotOpened> {
+        let stream = opening::open(&route.addr, common).await?;
         let mut out = Vec::new();
         let mut waiting = VecDeque::new();
-        if database == 0 {
+        if common.database == 0 {
             resp::encode(&mut out, mode_command(route.mode));
             waiting.push_back(None);
-        } else {
-            select(&mut stream, database).await?;
         }
         let (commands, received) = mpsc::unbounded_channel();
         let connection = Self {
@@ -99,38 +97,12 @@ impl Connection {
     }
 }
 
-/// Selects the database before anything else is sent: if the node refuses, commands would run in database 0. There are no
-/// others in cluster mode, as in Redis, so the node is asked to forward what it does not lead.
-async fn select(stream: &mut TcpStream, database: u8) -> io::Result<()> {
-    let number = database.to_string();
-    let select: &[&[u8]] = &[b"SELECT", number.as_bytes()];
-    for command in [mode_command(Mode::Proxy), select] {
-        let (mut out, mut input) = (Vec::new(), Vec::new());
-        resp::encode(&mut out, command);
-        stream.write_all(&out).await?;
-        let reply = loop {
-            match resp::decode(&input) {
-                Ok(Some((reply, _))) => break reply,
-                Ok(None) if stream.read_buf(&mut input).await? > 0 => {}
-                Ok(None) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Err(_) => return Err(io::Error::other("the answer is not RESP")),
-            }
-        };
-        if let Reply::Error(why) = reply {
-            return Err(io::Error::other(format!(
-                "database {database} was refused: {why}"
-            )));
-        }
-    }
-    Ok(())
-}
-
 /// The state of the task.
 ///
 /// Invariant: `waiting` has an entry for each command of which a byte may have been written and whose reply has not
 /// come. The entry is `None` if nobody needs the reply.
 struct Driver {
-    stream: TcpStream,
+    stream: Socket,
     /// `None` once all handles are dropped.
     commands: Option<mpsc::UnboundedReceiver<Message>>,
     out: Vec<u8>,
@@ -157,7 +129,7 @@ impl Driver {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return Poll::Ready("the node closed it".to_owned());
                 }
-                Err(error) => return Poll::Ready(error.to_string()),
+                Err(error) => return Poll::Ready(quorate_tls::explain(error).to_string()),
                 Ok(_) if self.commands.is_none() && self.waiting.is_empty() => {
                     return Poll::Ready("it is not used any more".to_owned());
                 }
@@ -202,18 +174,15 @@ impl Driver {
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut any = false;
         while self.written < self.out.len() {
-            match self.stream.poll_write_ready(cx)? {
+            match self.stream.as_mut().poll_write(cx, &self.out[self.written..])? {
                 Poll::Pending => return Ok(any),
-                Poll::Ready(()) => match self.stream.try_write(&self.out[self.written..]) {
-                    Ok(bytes) => {
-                        self.written += bytes;
-                        any = true;
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    Err(error) => return Err(error),
-                },
+                Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Poll::Ready(bytes) => self.written += bytes,
             }
+            any = true;
         }
+        // TLS may have kept some of it. Then the task is woken when the socket takes more.
+        let _ = self.stream.as_mut().poll_flush(cx)?;
         if self.out.capacity() > 4 * OUT_BYTES {
             self.out = Vec::new();
         }
@@ -224,25 +193,24 @@ impl Driver {
 
     fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut any = false;
-        while self.stream.poll_read_ready(cx)?.is_ready() {
+        loop {
             // The buffer doubles, because a large reply is decoded again after each read.
             if self.input.len() - self.filled < READ_BYTES / 4 {
                 self.input.resize(self.filled + READ_BYTES.max(self.filled), 0);
             }
-            match self.stream.try_read(&mut self.input[self.filled..]) {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(bytes) => {
-                    self.filled += bytes;
-                    any = true;
-                    let last_read_us = self.begun.elapsed().as_micros() as u64;
-                    self.last_read_us.store(last_read_us, Ordering::Relaxed);
-                    self.deliver_replies()?;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
+            let mut room = ReadBuf::new(&mut self.input[self.filled..]);
+            if self.stream.as_mut().poll_read(cx, &mut room)?.is_pending() {
+                return Ok(any);
             }
+            if room.filled().is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            self.filled += room.filled().len();
+            any = true;
+            let last_read_us = self.begun.elapsed().as_micros() as u64;
+            self.last_read_us.store(last_read_us, Ordering::Relaxed);
+            self.deliver_replies()?;
         }
-        Ok(any)
     }
 
     /// Decodes the replies in the buffer, and sends them to the callers.

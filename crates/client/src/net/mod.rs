@@ -1,6 +1,7 @@
 //! Sockets: one connection for each node and mode, shared by all commands.
 
 mod connection;
+mod opening;
 
 use std::collections::HashMap;
 use std::io;
@@ -11,7 +12,10 @@ use quorate_client_core::{AttemptEnd, Mode, Route};
 use tokio::sync::{Mutex as AsyncMutex, oneshot};
 use tokio::time::{timeout, timeout_at};
 
+use crate::Endpoint;
+use crate::resp::Reply;
 use connection::Connection;
+use opening::NotOpened;
 
 /// For this long, a failure to connect also counts for the other commands that wait for the connection.
 const FAILURE_SHARED: Duration = Duration::from_millis(50);
@@ -28,7 +32,7 @@ pub(crate) struct Frame {
 #[derive(Debug, Default)]
 struct Entry {
     connection: Option<Connection>,
-    failed: Option<(Instant, String)>,
+    failed: Option<(Instant, NotOpened)>,
 }
 
 /// The connections to all nodes.
@@ -38,16 +42,21 @@ pub(crate) struct Pool {
     connect_max: Duration,
     /// A connection is closed if a command was sent and nothing arrived for this long.
     silence_max: Duration,
-    database: u8,
+    /// Login, TLS and database of all connections, or what is wrong with a URL.
+    common: Result<Endpoint, String>,
 }
 
 impl Pool {
-    pub(crate) fn new(connect_max: Duration, silence_max: Duration, database: u8) -> Self {
+    pub(crate) fn new(
+        connect_max: Duration,
+        silence_max: Duration,
+        common: Result<Endpoint, String>,
+    ) -> Self {
         Self {
             entries: Mutex::default(),
             connect_max,
             silence_max,
-            database,
+            common,
         }
     }
 
@@ -56,7 +65,8 @@ impl Pool {
         let begun = Instant::now();
         let connection = match timeout_at(until.into(), self.connection(route)).await {
             Ok(Ok(connection)) => connection,
-            Ok(Err(why)) => return AttemptEnd::NotSent(why),
+            Ok(Err(NotOpened::Failed(why))) => return AttemptEnd::NotSent(why),
+            Ok(Err(NotOpened::Refused(text))) => return AttemptEnd::Reply(Reply::Error(text)),
             Err(_) => return AttemptEnd::NotSent("it takes too long".to_owned()),
         };
         let (sender, receiver) = oneshot::channel();
@@ -80,7 +90,11 @@ impl Pool {
         }
     }
 
-    async fn connection(&self, route: &Route) -> Result<Connection, String> {
+    async fn connection(&self, route: &Route) -> Result<Connection, NotOpened> {
+        let common = self
+            .common
+            .as_ref()
+            .map_err(|why| NotOpened::Refused(format!("ERR {why}")))?;
         let entry = {
             let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
             match entries.get(route) {
@@ -101,8 +115,8 @@ impl Pool {
         {
             return Err(why.clone());
         }
-        let opened = timeout(self.connect_max, Connection::open(route, self.database)).await;
-        let opened = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let opened = timeout(self.connect_max, Connection::open(route, common)).await;
+        let opened = opened.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()));
         match opened {
             Ok(connection) => {
                 entry.failed = None;
@@ -111,8 +125,8 @@ impl Pool {
             }
             Err(error) => {
                 entry.connection = None;
-                entry.failed = Some((Instant::now(), error.to_string()));
-                Err(error.to_string())
+                entry.failed = Some((Instant::now(), error.clone()));
+                Err(error)
             }
         }
     }

@@ -1,0 +1,190 @@
+//! Addresses and URLs.
+
+use std::fmt;
+use std::str::FromStr;
+
+use percent_encoding::percent_decode_str;
+
+use crate::Tls;
+
+/// A user and its password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Login {
+    /// `default` if the cluster has only a password.
+    pub user: Vec<u8>,
+    /// The password.
+    pub password: Vec<u8>,
+}
+
+impl Login {
+    /// The command that logs in. It names the user, so that a cluster without passwords accepts it, too.
+    #[must_use]
+    pub fn command(&self) -> [&[u8]; 3] {
+        [b"AUTH", &self.user, &self.password]
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Login({})", self.user.escape_ascii())
+    }
+}
+
+/// What it takes to be let in.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Credentials {
+    /// `None`: no login.
+    pub login: Option<Login>,
+    /// `None`: no encryption.
+    pub tls: Option<Tls>,
+}
+
+/// A node and how to speak to it: `host:port`, `redis://[[user]:password@]host[:port][/database]`, or `rediss://…` for
+/// TLS. In user and password, `%`, `,` and bytes that are no text are written as `%XX`. The port of a URL is 6379 if it
+/// names none.
+///
+/// ```
+/// let endpoint: quorate_client::Endpoint = "rediss://app:s%2Ccret@10.0.0.1:7001/2".parse().unwrap();
+/// assert_eq!((endpoint.addr.as_str(), endpoint.database), ("10.0.0.1:7001", 2));
+/// assert_eq!(endpoint.credentials.login.unwrap().password, b"s,cret");
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Endpoint {
+    /// `host:port`.
+    pub addr: String,
+    /// Login and TLS.
+    pub credentials: Credentials,
+    /// The database.
+    pub database: u8,
+}
+
+impl Endpoint {
+    /// Reads several nodes of one cluster. Returns their addresses, and what holds for all: what a URL says, or else what
+    /// is given here.
+    ///
+    /// # Errors
+    /// If a URL is invalid. The text never quotes it.
+    pub fn parse_all(
+        nodes: &[String],
+        credentials: Credentials,
+        database: u8,
+    ) -> Result<(Vec<String>, Self), String> {
+        let nodes = nodes
+            .iter()
+            .map(|node| node.parse())
+            .collect::<Result<Vec<Self>, _>>()?;
+        let login = nodes.iter().find_map(|node| node.credentials.login.clone());
+        let tls = nodes.iter().find_map(|node| node.credentials.tls.clone());
+        let common = Self {
+            addr: String::new(),
+            credentials: Credentials {
+                login: login.or(credentials.login),
+                tls: credentials.tls.or(tls),
+            },
+            database: nodes
+                .iter()
+                .map(|node| node.database)
+                .find(|named| *named > 0)
+                .unwrap_or(database),
+        };
+        Ok((nodes.into_iter().map(|node| node.addr).collect(), common))
+    }
+
+    /// The same at another address.
+    #[must_use]
+    pub fn at(&self, addr: &str) -> Self {
+        Self {
+            addr: addr.to_owned(),
+            ..self.clone()
+        }
+    }
+}
+
+impl FromStr for Endpoint {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = |what| {
+            format!("{what}; the form is redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss://… for TLS")
+        };
+        let Some((scheme, rest)) = text.split_once("://") else {
+            if text.contains('@') {
+                return Err(wrong(
+                    "an address has a login and is no URL (a comma in a password is written %2C)",
+                ));
+            }
+            return Ok(Self::default().at(text));
+        };
+        let tls = match scheme.to_ascii_lowercase().as_str() {
+            "redis" => None,
+            "rediss" => Some(Tls::default()),
+            _ => return Err(wrong("a URL has an unknown scheme")),
+        };
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        // As in redis-cli, a single word is the password.
+        let (user, password) = login.split_once(':').unwrap_or(("", login));
+        let login = (!login.is_empty()).then(|| Login {
+            user: percent_decode_str(if user.is_empty() { "default" } else { user }).collect(),
+            password: percent_decode_str(password).collect(),
+        });
+        let (addr, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let database = if database.is_empty() {
+            Ok(0)
+        } else {
+            database.parse()
+        };
+        let database =
+            database.map_err(|_| wrong("what follows the host of a URL is not the number of a database"))?;
+        let (host, port) = addr
+            .rsplit_once(':')
+            .filter(|_| !addr.ends_with(']'))
+            .unwrap_or((addr, "6379"));
+        if host.is_empty() || port.parse::<u16>().is_err() {
+            return Err(wrong("a URL has no valid host and port"));
+        }
+        Ok(Self {
+            addr: format!("{host}:{port}"),
+            credentials: Credentials { login, tls },
+            database,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_read_in_all_their_forms() {
+        for (url, addr, login, database) in [
+            ("a:1", "a:1", None, 0),
+            ("redis://a", "a:6379", None, 0),
+            ("redis://[::1]/", "[::1]:6379", None, 0),
+            ("redis://:p@[::1]:2/3", "[::1]:2", Some(("default", "p")), 3),
+            ("redis://p@a:1", "a:1", Some(("default", "p")), 0),
+            ("rediss://u%3A:p@/:%25@a:1", "a:1", Some(("u:", "p@/:%")), 0),
+        ] {
+            let read: Endpoint = url.parse().unwrap();
+            assert_eq!((read.addr.as_str(), read.database), (addr, database));
+            let login = login.map(|(user, password)| Login {
+                user: user.into(),
+                password: password.into(),
+            });
+            assert_eq!(read.credentials.login, login);
+            assert_eq!(read.credentials.tls.is_some(), url.starts_with("rediss"));
+        }
+    }
+
+    #[test]
+    fn an_invalid_url_is_not_quoted() {
+        for url in [
+            "u:hush@a:1",
+            "http://u:hush@a",
+            "redis://u:hush",
+            "redis://u:hush@a/x",
+            "redis://u:hush@",
+        ] {
+            assert!(!url.parse::<Endpoint>().unwrap_err().contains("hush"));
+        }
+    }
+}
