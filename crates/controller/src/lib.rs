@@ -15,7 +15,7 @@
 //!
 //! | to change | look at |
 //! | --- | --- |
-//! | what a command does to the replicated state | `state`, `placement` (groups), `stores`, `recovery`, `versions` |
+//! | what a command does to the replicated state | `state`, `placement` (groups), `stores`, `recovery`, `users`, `versions` |
 //! | how shards are shared out over groups | `balance` |
 //! | when a replica is added, moved or replaced | `schedule` |
 //! | what a heartbeat does | `overview`, `shard_map`, `liveness` |
@@ -34,6 +34,7 @@ mod shard_map;
 mod state;
 mod stores;
 mod timestamps;
+mod users;
 mod versions;
 
 pub use balance::balance;

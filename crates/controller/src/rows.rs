@@ -11,15 +11,16 @@
 //! 'version of the cluster: start a newer quorate'  ->  the version that the cluster has switched to: version:u8 number:u16 LE;
 //!         no row before the first switch
 //! 't'  ->  the newest window of timestamps: version:u8 term:u64 LE start:u64 LE end:u64 LE
+//! 'u'  ->  the users: version:u8, Users; no row before their first change
 //! ```
 
 use std::fmt::Display;
 
 use bytes::{Buf, Bytes};
 use quorate_proto::{
-    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Delta, FirstState, Recovery, Service, StoreRecord,
-    decode_delta, decode_first_state, decode_recovery, decode_service, decode_store_record, encode_delta,
-    encode_first_state, encode_recovery, encode_service, encode_store_record,
+    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Delta, FirstState, Recovery, Service, StoreRecord, Users,
+    decode_delta, decode_first_state, decode_recovery, decode_service, decode_store_record, decode_users,
+    encode_delta, encode_first_state, encode_recovery, encode_service, encode_store_record, encode_users,
 };
 use quorate_raft::Term;
 use quorate_storage::StoreId;
@@ -35,6 +36,8 @@ pub(crate) const TIMESTAMPS: &[u8] = b"t";
 /// The row of the cluster's version. An older program stops at a row that it does not know and prints its name, so the
 /// name says what to do.
 pub(crate) const CLUSTER: &[u8] = b"version of the cluster: start a newer quorate";
+/// The row of the users.
+pub(crate) const USERS: &[u8] = b"u";
 /// First byte of the row of a store.
 pub(crate) const STORE: u8 = b's';
 
@@ -159,6 +162,20 @@ pub(crate) fn read_timestamps(value: &Bytes) -> Result<Window, String> {
         start,
         end,
     })
+}
+
+pub(crate) fn users_value(users: &Users) -> Bytes {
+    let mut value = Vec::new();
+    encode_users(&mut value, users);
+    value.into()
+}
+
+pub(crate) fn users_row(users: &Users) -> (Bytes, Option<Bytes>) {
+    (Bytes::from_static(USERS), Some(users_value(users)))
+}
+
+pub(crate) fn read_users(value: &Bytes) -> Result<Users, String> {
+    decode_users(value).map_err(|error| format!("the users: {error}"))
 }
 
 pub(crate) fn store_row(record: &StoreRecord) -> (Bytes, Bytes) {

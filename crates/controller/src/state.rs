@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Delta, Epoch, FirstState,
-    Heartbeat, IDS_MAX, Order, PlacementCommand, Recovery, Service, StoreRecord, Survivor, encode_config,
-    encode_losses, encode_moves, encode_plan, encode_shards, encode_store_rows,
+    Heartbeat, IDS_MAX, Order, PlacementCommand, Recovery, Service, StoreRecord, Survivor, Users,
+    encode_config, encode_losses, encode_moves, encode_plan, encode_shards, encode_store_rows,
 };
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
@@ -39,6 +39,7 @@ pub struct Controller {
     pub(crate) recoveries: BTreeMap<ShardId, Recovery>,
     /// The version that the cluster has switched to; 0 before the first switch.
     pub(crate) switched_to: u16,
+    pub(crate) users: Users,
     /// The timestamp oracle.
     timestamps: Timestamps,
     /// What heartbeats said in the term in which this replica leads, or led last.
@@ -92,7 +93,7 @@ impl Controller {
     }
 
     /// All stores that were not removed. Those that the cluster began with count before they register, too.
-    fn kept(&self, first: &FirstState) -> BTreeMap<StoreId, Kept> {
+    pub(crate) fn kept(&self, first: &FirstState) -> BTreeMap<StoreId, Kept> {
         let ids: BTreeSet<StoreId> = first.stores.iter().chain(self.stores.keys()).copied().collect();
         let kept = |store: StoreId| {
             let service = self.service(store);
@@ -190,6 +191,7 @@ impl StateMachine for Controller {
                 }
                 rows::NEXT_ID => self.next_id = rows::read_next_id(value)?,
                 rows::CLUSTER => self.switched_to = rows::read_cluster(value)?,
+                rows::USERS => self.users = rows::read_users(value)?,
                 rows::TIMESTAMPS => self.timestamps = Timestamps::loaded(rows::read_timestamps(value)?),
                 [rows::SERVICE, ..] => {
                     let (store, service) = rows::read_service(row, value)?;
@@ -231,7 +233,9 @@ impl StateMachine for Controller {
             }
             ControlCommand::Place(command) => self.place(command, rows),
             ControlCommand::Recover { lost, shards } => self.recover(lost, shards, rows),
+            ControlCommand::SetUsers { change, table } => Ok(self.set_users(*change, table, rows)),
         };
+        self.update_roster(rows);
         answer.unwrap_or_else(Answer::Error)
     }
 
@@ -250,6 +254,7 @@ impl StateMachine for Controller {
             | ControlCommand::Register(_)
             | ControlCommand::SetStore { .. }
             | ControlCommand::Switch { .. }
+            | ControlCommand::SetUsers { .. }
             | ControlCommand::ReserveTimestamps { .. } => Ok(()),
         }
     }
@@ -323,6 +328,10 @@ impl StateMachine for Controller {
         self.switched_to.max(CLUSTER_VERSION_MIN)
     }
 
+    fn users(&self) -> Option<&Users> {
+        Some(&self.users)
+    }
+
     fn replicas(&self) -> Option<u8> {
         self.first.as_ref().map(|first| first.replicas)
     }
@@ -361,6 +370,8 @@ impl StateMachine for Controller {
                 Ok(losses) => encode_losses(&losses),
                 Err(reason) => return Answer::Error(reason),
             },
+            ControlQuery::Users { has } if *has < self.users.edition => rows::users_value(&self.users),
+            ControlQuery::Users { .. } => return Answer::Ok,
             ControlQuery::Moves => encode_moves(&self.moves(&overview)),
         })
     }

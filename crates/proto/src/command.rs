@@ -43,14 +43,15 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_DATABASES;
+pub const COMMAND_VERSION: u8 = WITH_USERS;
 
-/// The version without a wall clock, the one with it, that of commands on all data types, and that of databases. Which of
-/// them an entry has decides how it is applied.
+/// The version without a wall clock, the one with it, that of commands on all data types, of databases, and of users.
+/// Which of them an entry has decides how it is applied.
 const FIRST_VERSION: u8 = 1;
 const WITH_WALL_CLOCK: u8 = 2;
 const WITH_COMMANDS: u8 = 3;
 const WITH_DATABASES: u8 = 4;
+const WITH_USERS: u8 = 5;
 
 /// Set in the flags byte when a session follows the time.
 const FLAG_SESSION: u8 = 1;
@@ -126,6 +127,7 @@ fn version_of(op: &Op) -> Option<u8> {
         Feature::WallClockDeadlines => WITH_WALL_CLOCK,
         Feature::DataTypes => WITH_COMMANDS,
         Feature::Databases => WITH_DATABASES,
+        Feature::Users => WITH_USERS,
     })
 }
 
@@ -136,6 +138,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_WALL_CLOCK) => Some(Feature::WallClockDeadlines),
         Some(&WITH_COMMANDS) => Some(Feature::DataTypes),
         Some(&WITH_DATABASES) => Some(Feature::Databases),
+        Some(&WITH_USERS) => Some(Feature::Users),
         _ => None,
     }
 }

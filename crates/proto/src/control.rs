@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use quorate_raft::Term;
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::wire;
-use crate::{Epoch, PlacementCommand, Recovery, Service, StoreRecord};
+use crate::{Edition, Epoch, PlacementCommand, Recovery, Service, StoreRecord};
 
 wire! {
     /// A write on the controller's state, as shard 0's log carries it.
@@ -77,6 +78,14 @@ wire! {
         /// Changes which group holds which shard. Answers the number of the newest config
         /// ([`Answer::Int`](crate::Answer::Int)).
         Place(PlacementCommand) = 16,
+        /// Replaces the users. Answers them, a [`Bulk`](crate::Answer::Bulk) for [`decode_users`](crate::decode_users), or
+        /// Nil if another change has this number.
+        SetUsers {
+            /// One more than that of the users from which the table was made.
+            change: u64,
+            /// See [`Users::table`](crate::Users::table).
+            table: Bytes,
+        } = 19,
     }
 
     /// A read of the controller's state.
@@ -112,6 +121,11 @@ wire! {
         /// Shards that are not where the config wants them, or whose membership is changing: a
         /// [`Bulk`](crate::Answer::Bulk) for [`decode_moves`](crate::decode_moves).
         Moves = 5,
+        /// The users if they are newer, a [`Bulk`](crate::Answer::Bulk) for [`decode_users`](crate::decode_users); else Ok.
+        Users {
+            /// What the asking store has.
+            has: Edition,
+        } = 9,
     }
 
     /// Which shards to look for.

@@ -6,7 +6,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest version of a cluster that this build supports. It is also the newest version of the peers' protocol
 /// that this build speaks, which tells other nodes that it supports it.
-pub const CLUSTER_VERSION_MAX: u16 = 4;
+pub const CLUSTER_VERSION_MAX: u16 = 5;
 
 /// A feature that needs a version of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,6 +17,8 @@ pub enum Feature {
     DataTypes,
     /// Databases 1 to 15 hold keys.
     Databases,
+    /// The cluster has users.
+    Users,
 }
 
 impl Feature {
@@ -27,6 +29,7 @@ impl Feature {
             Feature::WallClockDeadlines => 2,
             Feature::DataTypes => 3,
             Feature::Databases => 4,
+            Feature::Users => 5,
         }
     }
 }

@@ -28,6 +28,7 @@ mod roles;
 mod session;
 mod set;
 mod stored;
+mod users;
 
 pub use answer::{Answer, CommandError};
 pub use codec::{DecodeError, DecodeProblem};
@@ -70,8 +71,9 @@ pub use set::{Expiry, SetCondition, SetExpiry};
 pub use stored::{
     META_VERSION, decode_admission, decode_conf_change, decode_conf_state, decode_config, decode_delta,
     decode_entry, decode_epoch, decode_first_state, decode_membership, decode_payload, decode_recovery,
-    decode_service, decode_shard_info, decode_snapshot_meta, decode_store_record, encode_admission,
-    encode_conf_change, encode_conf_state, encode_config, encode_delta, encode_entry, encode_epoch,
-    encode_first_state, encode_membership, encode_payload, encode_recovery, encode_service,
-    encode_shard_info, encode_snapshot_meta, encode_store_record,
+    decode_service, decode_shard_info, decode_snapshot_meta, decode_store_record, decode_users,
+    encode_admission, encode_conf_change, encode_conf_state, encode_config, encode_delta, encode_entry,
+    encode_epoch, encode_first_state, encode_membership, encode_payload, encode_recovery, encode_service,
+    encode_shard_info, encode_snapshot_meta, encode_store_record, encode_users,
 };
+pub use users::{Asked, Edition, Users, UsersMessage};

@@ -225,6 +225,9 @@ impl Op {
         match self {
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
+            Op::Control(command) if matches!(**command, ControlCommand::SetUsers { .. }) => {
+                Some(Feature::Users)
+            }
             _ => None,
         }
     }

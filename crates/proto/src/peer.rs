@@ -7,7 +7,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::codec::{AtMost, Fixed, wire};
 use crate::{
     Answer, Epoch, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, Query, Recovery, SURVIVORS_MAX,
-    Session, ShardInfo, Survivor,
+    Session, ShardInfo, Survivor, UsersMessage,
 };
 
 wire! {
@@ -51,6 +51,8 @@ wire! {
         /// The controller's leader tells the receiver that its replica continues alone, because the shard lost its
         /// majority.
         Recover(Box<Recovery>) = 16,
+        /// About the cluster's users.
+        Users(Box<UsersMessage>) = 17,
     }
 
     /// A Raft message of one shard.

@@ -120,6 +120,7 @@ impl Query {
         match self {
             Query::Run(_) => Some(Feature::DataTypes),
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),
+            Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),
             _ => None,
         }
     }

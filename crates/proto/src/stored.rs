@@ -5,7 +5,7 @@ use quorate_raft::{ConfChange, ConfState, Entry, Payload, SnapshotMeta};
 
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
-    Admission, Config, Delta, Epoch, FirstState, Membership, Recovery, Service, ShardInfo, StoreRecord,
+    Admission, Config, Delta, Epoch, FirstState, Membership, Recovery, Service, ShardInfo, StoreRecord, Users,
 };
 
 /// The newest version of the stored forms in this module that this build reads, and the one it writes.
@@ -44,6 +44,7 @@ stored! {
     FirstState: "first state", encode_first_state, decode_first_state;
     StoreRecord: "store record", encode_store_record, decode_store_record;
     Service: "store's service", encode_service, decode_service;
+    Users: "table of users", encode_users, decode_users;
     Recovery: "recovery", encode_recovery, decode_recovery;
     Membership: "membership", encode_membership, decode_membership;
     ShardInfo: "shard description", encode_shard_info, decode_shard_info;

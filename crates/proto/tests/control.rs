@@ -264,6 +264,12 @@ fn queries_have_the_bytes_that_are_documented() {
         (ControlQuery::Plan(PlacementCommand::Rebalance), "04 04"),
         (ControlQuery::Moves, "05"),
         (
+            ControlQuery::Users {
+                has: quorate_proto::Edition { change: 2, roster: 1 },
+            },
+            "09 02 01",
+        ),
+        (
             ControlQuery::FindShards(ShardLookup::Id(ShardId(200))),
             "06 01 c801",
         ),

@@ -56,6 +56,7 @@ impl World {
         let mut operators = Operators::new(seed);
         cluster.sim.after(0, Event::TakeIds);
         operators.placement.plan_growth(&mut cluster);
+        operators.users.plan(&mut cluster);
         faults.plan_next(&mut cluster);
         Self {
             cluster,
@@ -187,6 +188,7 @@ impl World {
             Event::Command { command } => return self.load.go_on(cluster, command),
             Event::Call(step) => self.callers.go_on(cluster, step),
             Event::TakeIds => operators.ids.take(cluster),
+            Event::ChangeUsers => operators.users.change(cluster),
             Event::Placement(step) => operators.placement.go_on(cluster, step),
         }
         Ok(())
@@ -231,6 +233,7 @@ impl World {
         if let Some(stop) = turn.stop {
             return cluster.stopped(node, stop);
         }
+        self.operators.users.turned(cluster, node, turn.mono_us)?;
         cluster.nodes[node].end_turn(&mut cluster.sim, &turn);
         if turn.ticked {
             let tick_us = cluster.sim.plan.store.tick_us;

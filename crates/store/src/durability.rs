@@ -13,6 +13,7 @@
 //! | a shard continues without its majority | the new configuration and a mark in the engine, [`Next::LeadAlone`] |
 //! | data is dropped | a batch after which nothing refers to it, [`Next::Drop`] |
 //! | the cluster switches its version | a record of that in the engine, [`Next::UseVersion`] |
+//! | the users change | their copy in the engine, [`Next::TellOfUsers`] |
 
 use std::collections::VecDeque;
 
@@ -47,6 +48,8 @@ pub(crate) enum Next {
     Drop(Vec<Garbage>),
     /// The store may write what this version of the cluster introduced.
     UseVersion(u16),
+    /// The store tells the others that it has these users durably.
+    TellOfUsers(quorate_proto::Edition),
 }
 
 /// How far the engine is durable, and the steps that wait for it or for the log.

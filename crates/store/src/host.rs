@@ -46,6 +46,8 @@ pub(crate) enum RequestEvent {
 pub(crate) enum Purpose {
     /// The driver asked for it, and gets the answer.
     Driver(RequestId),
+    /// The driver changes the users.
+    Users(RequestId),
     /// A split of this shard needs ids for the new shard and its replicas.
     Split(ShardId),
     /// This store registers.

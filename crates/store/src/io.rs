@@ -84,6 +84,16 @@ pub enum Input {
         /// What is asked.
         command: ControlCommand,
     },
+    /// The driver changes the users. The outcome is Ok once they are in force on every node (U2), Nil if another change has
+    /// taken the number, and unknown if the controller has recorded them and most stores do not confirm that.
+    ChangeUsers {
+        /// The driver's name for it.
+        id: RequestId,
+        /// One more than that of the [users](crate::Store::users) from which the table was made.
+        change: u64,
+        /// The new table.
+        table: Bytes,
+    },
     /// The driver has checked the space on the disk of the Raft log (H1).
     DiskSpace {
         /// Bytes left.

@@ -13,6 +13,7 @@
 //! | `membership` | changes of a shard's members, splits, creating and removing replicas (rules M) |
 //! | `repair` | replicas with damaged data, shards that lost their majority, full and slow disks (P3, rules H) |
 //! | `control` | the controller's state machine, and the messages to and from the controller |
+//! | `users` | the copy of the cluster's users, and whether it is the newest (rules U) |
 //! | `start` | the first state of a cluster |
 //! | [`kv`] | the key-value state machine |
 //!
@@ -36,6 +37,7 @@ mod snapshots;
 mod space;
 mod start;
 mod store;
+mod users;
 
 pub use api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, ShardRoute, Target};
 pub use control::rsm;
@@ -52,3 +54,4 @@ pub use replica::descriptor::{Applied, Descriptor};
 pub use snapshots::log_held_max;
 pub use start::bootstrap::{Bootstrap, FIRST, first_slots};
 pub use store::{ReplicaStatus, Store, replicas_wanted};
+pub use users::{Standing, UserCopy};

@@ -8,6 +8,7 @@ mod placement;
 mod recovery;
 mod shards;
 mod types;
+mod users;
 
 /// The suites that are no profile of the simulator:
 ///
@@ -52,6 +53,7 @@ pub fn mutants() -> Vec<Mutant> {
         placement::MUTANTS,
         recovery::MUTANTS,
         types::MUTANTS,
+        users::MUTANTS,
     ]
     .concat()
 }

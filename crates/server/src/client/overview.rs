@@ -119,6 +119,7 @@ impl Listing {
             ControlQuery::Shards | ControlQuery::FindShards(_) => Listing::Shards(replicas),
             ControlQuery::Config { .. } => Listing::Config,
             ControlQuery::Plan(_) => Listing::Plan,
+            ControlQuery::Users { .. } => unreachable!("only stores ask for the users"),
             ControlQuery::Moves => Listing::Moves,
             ControlQuery::Losses { .. } => Listing::Losses,
         }

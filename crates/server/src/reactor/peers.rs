@@ -124,6 +124,7 @@ impl Reactor {
                 | PeerMessage::Heartbeat(_)
                 | PeerMessage::HeartbeatAnswer(_)
                 | PeerMessage::Survivors(_)
+                | PeerMessage::Users(_)
                 | PeerMessage::Recover(_) => self.peers.send(to, Channel::Raft, &message),
             };
         }

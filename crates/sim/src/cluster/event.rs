@@ -50,6 +50,8 @@ pub(crate) enum Event {
     Call(CallStep),
     /// A node asks the controller for ids.
     TakeIds,
+    /// An operator changes the users.
+    ChangeUsers,
     /// The operator looks at the placement again.
     Placement(PlacementStep),
 }

@@ -42,6 +42,7 @@ impl Passing<'_> {
             | PeerMessage::StoreHealth(_)
             | PeerMessage::Heartbeat(_)
             | PeerMessage::HeartbeatAnswer(_)
+            | PeerMessage::Users(_)
             | PeerMessage::Survivors(_) => None,
             PeerMessage::Recover(recovery) => Some(recovery.shard),
         }
@@ -101,6 +102,8 @@ pub enum MessageKind {
     Survivors,
     /// A shard that lost its majority goes on.
     Recover,
+    /// About the users.
+    Users,
 }
 
 impl MessageKind {
@@ -139,6 +142,7 @@ impl MessageKind {
             PeerMessage::HeartbeatAnswer(_) => MessageKind::StoreHeartbeatAnswer,
             PeerMessage::Survivors(_) => MessageKind::Survivors,
             PeerMessage::Recover(_) => MessageKind::Recover,
+            PeerMessage::Users(_) => MessageKind::Users,
         }
     }
 }

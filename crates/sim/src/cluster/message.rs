@@ -50,6 +50,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         PeerMessage::ShardQuery { shard } => 9 << 60 ^ shard.0,
         PeerMessage::Heartbeat(beat) => 10 << 60 ^ beat.seq << 20 ^ beat.shards.len() as u64,
         PeerMessage::HeartbeatAnswer(answer) => 11 << 60 ^ answer.seq << 20 ^ answer.term.0,
+        PeerMessage::Users(_) => 31 << 59,
         PeerMessage::Survivors(survivors) => 14 << 60 ^ survivors.len() as u64,
         PeerMessage::Recover(recovery) => 15 << 60 ^ recovery.shard.0,
         PeerMessage::SnapshotRequest(request) => 12 << 60 ^ request.id,
@@ -117,6 +118,7 @@ pub(crate) fn text(message: &PeerMessage) -> String {
             format!("controller heartbeat {}: {}", beat.seq, shards.join(" "))
         }
         PeerMessage::HeartbeatAnswer(answer) => format!("{answer:?}"),
+        PeerMessage::Users(message) => format!("{message:?}"),
         PeerMessage::Survivors(survivors) => format!("{survivors:?}"),
         PeerMessage::Recover(recovery) => format!("{recovery:?}"),
         PeerMessage::SnapshotAck(ack) => {

@@ -18,6 +18,7 @@ use quorate_controller::{END_US, REST_US};
 use quorate_store::HEARTBEAT_EVERY_TICKS;
 
 use crate::cluster::LastTask;
+use crate::operators::Users;
 use crate::violation::Violation;
 use crate::world::World;
 
@@ -74,6 +75,10 @@ impl World {
         let property = "the controller answers once faults have ended";
         let until_us = self.now_us() + IDS_US;
         self.wait(property, until_us, 2_000, |world| Ok(world.unanswered()))?;
+        let property = "every node serves its users once faults have ended";
+        self.wait(property, until_us, 2_000, |world| {
+            Ok(Users::in_doubt(&world.cluster))
+        })?;
         let answered_us = self.now_us();
         if is_scheduled {
             let property = "the placement comes about once faults have ended";

@@ -62,6 +62,7 @@ impl Plan {
         load.burst = (again / (strikes * load.clients)).clamp(1, 16);
         load.break_ppm = if uses(Fault::BreakLink) { 20_000 } else { 0 };
         load.clients = options.clients.unwrap_or(u64::MAX).min(load.clients);
+        load.change_users_us_max = (profile == Profile::Users).then(|| apart.range_log(100_000, 4_000_000));
         let is_whole = is_full && options.is_whole();
         Self {
             nodes,
@@ -251,6 +252,7 @@ fn faults_of(profile: Profile, leases: bool, rng: &mut Rng) -> Vec<(Fault, u64)>
 fn operations_of(profile: Profile, placing: Vec<(Fault, u64)>, apart: &mut Rng) -> Vec<(Fault, u64)> {
     let mut used = Vec::new();
     match profile {
+        Profile::Users => used.push((Fault::Members, 2)),
         Profile::Moves => used.push((Fault::Members, 12)),
         Profile::Everything => {
             if apart.one_in(2) {
@@ -329,5 +331,6 @@ fn load_plan(is_full: bool, rng: &mut Rng, apart: &mut Rng) -> LoadPlan {
         break_ppm: 0,
         burst: 0,
         take_ids_us_max: Some(apart.range_log(100_000, 3_000_000)),
+        change_users_us_max: None,
     }
 }

@@ -104,6 +104,8 @@ pub struct LoadPlan {
     pub burst: u64,
     /// Virtual time between two questions for ids, at most, in microseconds; none: no node asks.
     pub take_ids_us_max: Option<u64>,
+    /// The same between two changes of the users; none: the cluster stays open.
+    pub change_users_us_max: Option<u64>,
 }
 
 /// Everything that a seed decides before the start.

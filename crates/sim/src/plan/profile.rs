@@ -27,6 +27,8 @@ pub enum Profile {
     Placement,
     /// All of it at once.
     Everything,
+    /// Users are made, changed and deleted while processes die and the network is divided (rules U).
+    Users,
 }
 
 const NETWORK: &[Fault] = &[
@@ -161,7 +163,7 @@ const PLACEMENT: &[Fault] = &[
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 9] = [
+    pub const ALL: [Profile; 10] = [
         Profile::Calm,
         Profile::Lossy,
         Profile::Crashy,
@@ -171,6 +173,7 @@ impl Profile {
         Profile::Splits,
         Profile::Placement,
         Profile::Everything,
+        Profile::Users,
     ];
 
     /// Its name on the command line.
@@ -186,6 +189,7 @@ impl Profile {
             Profile::Splits => "splits",
             Profile::Placement => "placement",
             Profile::Everything => "everything",
+            Profile::Users => "users",
         }
     }
 
@@ -201,6 +205,12 @@ impl Profile {
             Profile::Moves => MOVES.to_vec(),
             Profile::Splits => SPLITS.to_vec(),
             Profile::Placement => PLACEMENT.to_vec(),
+            Profile::Users => {
+                let mut all = [NETWORK, DEATH, &[Fault::Members, Fault::Drift, Fault::StallDisk]].concat();
+                all.sort_unstable();
+                all.dedup();
+                all
+            }
             Profile::Everything => {
                 let mut all = [NETWORK, DEATH, DISK, CLOCK, MOVES, SPLITS, PLACEMENT].concat();
                 all.sort_unstable();

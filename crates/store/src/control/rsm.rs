@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Heartbeat, Order, Recovery,
-    Survivor,
+    Survivor, Users,
 };
 use quorate_raft::Term;
 use quorate_storage::engine::{EngineError, Pair, View};
@@ -140,6 +140,11 @@ pub trait StateMachine: Send {
     /// The version that the cluster has switched to, as far as this replica has applied.
     fn version(&self) -> u16 {
         CLUSTER_VERSION_MIN
+    }
+
+    /// The users, as far as this replica has applied.
+    fn users(&self) -> Option<&Users> {
+        None
     }
 
     /// How many replicas each shard should have, as far as this replica has applied.

@@ -30,6 +30,7 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
         | ControlCommand::Admit(_)
         | ControlCommand::NameSplit { .. }
         | ControlCommand::Switch { .. }
+        | ControlCommand::SetUsers { .. }
         | ControlCommand::ReserveTimestamps { .. } => false,
     }
 }

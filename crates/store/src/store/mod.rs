@@ -33,10 +33,10 @@ mod under_replicated;
 pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
 
-use quorate_proto::UnknownReason;
+use quorate_proto::{ControlCommand, UnknownReason};
 use quorate_raft::{Buffers, Entry};
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
+use quorate_storage::engine::{Engine, EngineError};
 
 use crate::api::{ClientOutcome, Refusal};
 use crate::control::Control;
@@ -58,6 +58,7 @@ use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
 use crate::store::long_replies::LongReplies;
+use crate::users::{self, UserCopy};
 
 /// All shards of one node.
 pub struct Store<E: Engine> {
@@ -66,6 +67,7 @@ pub struct Store<E: Engine> {
     requests: Requests,
     snapshots: Snapshots<E>,
     control: Control,
+    users: UserCopy,
     unknown_shards: UnknownShards,
     steady_clock: SteadyClock,
     survey: Survey,
@@ -84,6 +86,7 @@ impl<E: Engine> Store<E> {
             Input::Peer { from, message } => self.peer(times, from, message)?,
             Input::PeerUp { store, version } => {
                 self.host.peers.up(store, version, times.mono_us);
+                self.users.ask(&mut self.host, store, times.mono_us);
                 self.control.peer_connected(self.host.ticks);
                 self.host.tell_health_to(store);
                 self.shards.tell_new_peer(&mut self.host, store);
@@ -91,6 +94,7 @@ impl<E: Engine> Store<E> {
             }
             Input::PeerDown { store } => {
                 self.host.peers.down(store);
+                self.users.peer_down(store);
                 self.requests.peer_down(&mut self.host, store);
                 for replica in self.shards.iter_mut() {
                     if let Some(peer) = replica.descriptor.replica_on(store) {
@@ -107,6 +111,10 @@ impl<E: Engine> Store<E> {
             }
             Input::AskController { id, command } => {
                 self.host.controller_commands.push((command, Purpose::Driver(id)))
+            }
+            Input::ChangeUsers { id, change, table } => {
+                let command = ControlCommand::SetUsers { change, table };
+                self.host.controller_commands.push((command, Purpose::Users(id)));
             }
             Input::DiskSpace { available_bytes } => self.host.disk_space(available_bytes),
             Input::Shutdown => self.host.stopping = self.host.stopping.or(Some(0)),
@@ -179,7 +187,7 @@ impl<E: Engine> Store<E> {
     fn take_step(&mut self, shard: ShardId, next: Next) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
         let own = match &next {
-            Next::Drop(_) | Next::Erase(..) | Next::UseVersion(_) => None,
+            Next::Drop(_) | Next::Erase(..) | Next::UseVersion(_) | Next::TellOfUsers(_) => None,
             Next::WriteFirstRecords(own)
             | Next::FinishCreation(own)
             | Next::ResetLog(own)
@@ -195,6 +203,7 @@ impl<E: Engine> Store<E> {
             (Next::Drop(garbage), _) => host.spaces.drop_data(garbage),
             (Next::Erase(replica, spaces), _) => lifecycle::erase(host, shard, replica, spaces),
             (Next::UseVersion(version), _) => host.version.record_is_durable(version),
+            (Next::TellOfUsers(edition), _) => self.users.became_durable(host, edition),
             (_, None) => {} // it was removed
             (Next::WriteFirstRecords(_), Some(at)) => lifecycle::created(host, shards, at)?,
             (Next::FinishCreation(_), Some(at)) => first_records_written(host, &mut shards[at])?,
@@ -216,6 +225,14 @@ impl<E: Engine> Store<E> {
     /// Handles answers of the controller, and failed attempts to reach it.
     fn take_controller_answers(&mut self, times: Times) -> Result<(), StoreError> {
         for reply in std::mem::take(&mut self.host.own_replies) {
+            if reply.0 == users::QUESTION {
+                self.update_users(|store| {
+                    store
+                        .users
+                        .question_ended(&mut store.host, times.mono_us, &reply.1)
+                })?;
+                continue;
+            }
             let (host, own) = (&mut self.host, self.requests.own_sessions());
             let Some((purpose, answer)) =
                 self.control
@@ -226,6 +243,7 @@ impl<E: Engine> Store<E> {
             };
             match purpose {
                 Purpose::Driver(id) => host.out.replies.push((id, ClientOutcome::Done(answer))),
+                Purpose::Users(id) => self.users.recorded(host, times.mono_us, id, answer)?,
                 // A refused command is sent again if it is still due.
                 Purpose::Record => {}
                 Purpose::Split(shard) => ids_for_split(host, &mut self.shards, times, shard, &answer)?,
@@ -233,6 +251,26 @@ impl<E: Engine> Store<E> {
             }
         }
         Ok(())
+    }
+
+    /// Runs a step in which the store may get its first users. U3: if they come late, nothing goes on that clients have
+    /// asked for without them.
+    fn update_users<T>(
+        &mut self,
+        step: impl FnOnce(&mut Self) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        let was_late = self.users.came_late();
+        let result = step(self)?;
+        if self.users.came_late() && !was_late {
+            self.abandon();
+        }
+        Ok(result)
+    }
+
+    /// This store's copy of the users.
+    #[must_use]
+    pub fn users(&self) -> &UserCopy {
+        &self.users
     }
 
     /// Whether another [`Store::advance`] has work now.
@@ -273,7 +311,7 @@ impl<E: Engine> Store<E> {
         led.any(|replica| replica.other_voters().any(|(_, on)| could_lead(on)))
     }
 
-    /// The node stops without being drained: answers all requests with what is known of them.
+    /// Answers all requests with what is known of them, for example because the node stops without being drained.
     pub fn abandon(&mut self) {
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);

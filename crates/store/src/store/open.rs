@@ -30,6 +30,7 @@ use crate::shards::Shards;
 use crate::snapshots::Snapshots;
 use crate::space::{self, Garbage};
 use crate::start::bootstrap::FIRST;
+use crate::users::UserCopy;
 
 impl<E: Engine> Store<E> {
     /// Whether an engine is empty: it was never formatted, or it was lost.
@@ -69,6 +70,7 @@ impl<E: Engine> Store<E> {
         let first_id = spread(process);
         let mut store = Self {
             requests: Requests::new(process, options.seed, identity.store),
+            users: UserCopy::load(&engine)?,
             host: Host::new(identity, process, options, engine, next_space, times)?,
             shards: Shards::default(),
             snapshots: Snapshots::new(first_id),

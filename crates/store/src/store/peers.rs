@@ -24,6 +24,14 @@ impl<E: Engine> Store<E> {
     ) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
         match message {
+            PeerMessage::Users(message) => {
+                self.update_users(|store| {
+                    store
+                        .users
+                        .message(&mut store.host, times.mono_us, from, *message)
+                })?;
+            }
+            _ if self.users.shuns(from, times.mono_us) => {}
             PeerMessage::Raft(envelope) => return self.step(times, from, envelope),
             PeerMessage::Request(request) => return self.forwarded(times, from, request),
             PeerMessage::Response(response) => self.requests.answered(host, from, response),

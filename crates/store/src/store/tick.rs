@@ -57,7 +57,12 @@ impl<E: Engine> Store<E> {
         host.stopping = host.stopping.map(|ticks| ticks + 1);
         leaders::tick(host, shards, times)?;
         self.control.version_tick(host, shards, times)?;
-        for request in asked_again {
+        let question = self.update_users(|store| {
+            store
+                .users
+                .tick(&mut store.host, times.mono_us, store.control.machine().users())
+        })?;
+        for request in asked_again.into_iter().chain(question) {
             self.client(times, request)?;
         }
         self.bound_replay();

@@ -1,0 +1,413 @@
+//! Brings the cluster's users to this store, and says whether clients may be judged by them (rules U; ADR 10).
+//!
+//! The controller puts changes in order, and stores hand the newest users to each other. A store serves under a lease,
+//! which half of the stores or the controller renew by saying that they know nothing newer. A change is answered when no
+//! lease for older users can be left.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_proto::{
+    Answer, Asked, ControlQuery, Edition, Feature, ForwardBody, PeerMessage, Query, UnknownReason, Users,
+    UsersMessage, decode_users, encode_users,
+};
+use quorate_storage::StoreId;
+use quorate_storage::engine::{Engine, EngineError, View};
+
+use crate::api::{ClientOutcome, ClientRequest, RequestId, RouteMode, Target};
+use crate::control::rsm::CONTROLLER;
+use crate::durability::Next;
+use crate::host::Host;
+use crate::replica::descriptor::damaged;
+
+const ROW: &[u8] = b"u";
+/// It is no setting, because all stores must agree on it.
+const LEASE_US: u64 = 1_000_000;
+const ASK_EVERY_US: u64 = LEASE_US / 4;
+/// So long clients wait for a lease: longer than an election, and shorter than their usual timeouts.
+const DOUBT_US: u64 = 1_500_000;
+/// The request that asks the controller.
+pub(crate) const QUESTION: RequestId = RequestId(u64::MAX);
+
+/// Whether clients may be judged by a store's users.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Standing {
+    /// They may.
+    #[default]
+    Current,
+    /// There may be newer ones. Commands wait.
+    InDoubt,
+    /// That has lasted. Commands are refused.
+    CutOff,
+}
+
+/// What a connected store has said.
+#[derive(Debug, Default)]
+struct Peer {
+    has: Edition,
+    durable: Edition,
+    /// It had nothing newer than this store at some time after this.
+    agreed_us: Option<u64>,
+    /// What it was given last, and when.
+    given: (Edition, u64),
+}
+
+/// A change of this node's that the controller has recorded, and that is not answered yet.
+#[derive(Debug)]
+struct Pending {
+    id: RequestId,
+    change: u64,
+    since_us: u64,
+    /// Since when most stores have it.
+    spread_us: Option<u64>,
+}
+
+/// A store's copy of the users.
+#[derive(Debug, Default)]
+pub struct UserCopy {
+    users: Users,
+    durable: Edition,
+    peers: BTreeMap<StoreId, Peer>,
+    lease_end_us: u64,
+    /// Since when newer users are known to exist.
+    behind_us: Option<u64>,
+    /// How long there has been doubt. It is counted by ticks, so that a pause of this process does not count.
+    doubt_us: u64,
+    next_ask_us: u64,
+    /// When the question to the controller was sent that is under way.
+    question_us: Option<u64>,
+    pending: Vec<Pending>,
+    /// Until then, the cluster's first users are left to the store that made them.
+    grace_end_us: u64,
+    came_late: bool,
+}
+
+impl UserCopy {
+    /// The users.
+    #[must_use]
+    pub fn get(&self) -> &Users {
+        &self.users
+    }
+
+    /// U1: whether commands that arrived before `now_us` may be judged by them.
+    #[must_use]
+    #[inline]
+    pub fn standing(&self, now_us: u64) -> Standing {
+        if self.behind_us.is_none() && (self.are_none() || now_us < self.lease_end_us) {
+            Standing::Current
+        } else if self.doubt_us < DOUBT_US {
+            Standing::InDoubt
+        } else {
+            Standing::CutOff
+        }
+    }
+
+    /// U3: whether this process may have let clients in without a login after the cluster was locked. It has given up
+    /// their requests, and the driver must end their connections.
+    #[must_use]
+    pub fn came_late(&self) -> bool {
+        self.came_late
+    }
+
+    pub(crate) fn load(view: &impl View) -> Result<Self, EngineError> {
+        let users = view.get(ROW)?.map_or(Ok(Users::default()), |row| decode(&row))?;
+        Ok(Self {
+            durable: users.edition,
+            users,
+            ..Self::default()
+        })
+    }
+
+    fn are_none(&self) -> bool {
+        self.users.edition.change == 0
+    }
+
+    /// U3: whether a store's messages are ignored, because it may serve anybody.
+    pub(crate) fn shuns(&self, store: StoreId, now_us: u64) -> bool {
+        !self.are_none()
+            && now_us >= self.grace_end_us
+            && self.peers.get(&store).is_none_or(|peer| peer.has.change == 0)
+    }
+
+    /// Asks a store what it has. On a new connection this comes first, so that nothing behind it is shunned.
+    pub(crate) fn ask<E: Engine>(&self, host: &mut Host<E>, store: StoreId, at_us: u64) {
+        if !self.are_none() {
+            let (has, asked) = (
+                self.users.edition,
+                Asked {
+                    process: host.process,
+                    at_us,
+                },
+            );
+            send(host, store, UsersMessage::Ask { has, asked });
+        }
+    }
+
+    fn ask_all<E: Engine>(&mut self, host: &mut Host<E>, now_us: u64) {
+        self.next_ask_us = now_us + ASK_EVERY_US;
+        for store in host.peers.all_up().collect::<Vec<_>>() {
+            self.ask(host, store, now_us);
+        }
+        self.renew(now_us);
+    }
+
+    fn tell<E: Engine>(&self, host: &mut Host<E>, store: StoreId, asked: Option<Asked>) {
+        let (has, durable) = (self.users.edition, self.durable);
+        send(host, store, UsersMessage::Tell { has, durable, asked });
+    }
+
+    pub(crate) fn peer_down(&mut self, store: StoreId) {
+        self.peers.remove(&store);
+    }
+
+    pub(crate) fn message<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        now_us: u64,
+        from: StoreId,
+        message: UsersMessage,
+    ) -> Result<(), EngineError> {
+        match message {
+            UsersMessage::Ask { has, asked } => {
+                self.hear(from, has, now_us);
+                self.tell(host, from, Some(asked));
+            }
+            UsersMessage::Tell { has, durable, asked } => {
+                let own = self.users.edition;
+                let peer = self.hear(from, has, now_us);
+                peer.durable = durable;
+                if let Some(asked) = asked.filter(|asked| asked.process == host.process && has <= own) {
+                    peer.agreed_us = Some(asked.at_us);
+                    self.renew(now_us);
+                }
+                self.give(host, from, now_us);
+                self.answer_changes(host, now_us);
+            }
+            UsersMessage::Give { users, is_timely } => self.adopt(host, now_us, &users, is_timely)?,
+        }
+        Ok(())
+    }
+
+    fn hear(&mut self, from: StoreId, has: Edition, now_us: u64) -> &mut Peer {
+        if has > self.users.edition {
+            self.behind_us.get_or_insert(now_us);
+        }
+        let peer = self.peers.entry(from).or_default();
+        peer.has = has;
+        peer
+    }
+
+    /// U1: the lease begins at the newest question to which half of the stores have agreed, this one included.
+    fn renew(&mut self, now_us: u64) {
+        let agreed = self
+            .users
+            .stores
+            .iter()
+            .filter_map(|store| self.peers.get(store)?.agreed_us);
+        let mut agreed: Vec<u64> = agreed.chain([now_us]).collect();
+        agreed.sort_unstable();
+        if let Some(begin_us) = agreed
+            .iter()
+            .nth_back(self.users.stores.len().saturating_sub(1) / 2)
+        {
+            self.lease_end_us = self.lease_end_us.max(begin_us + LEASE_US);
+        }
+    }
+
+    /// Sends the users to a store that has just told of older ones, and that has served nobody since.
+    fn give<E: Engine>(&mut self, host: &mut Host<E>, to: StoreId, now_us: u64) {
+        let own = self.users.edition;
+        let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.has < own) else {
+            return;
+        };
+        let is_young = now_us < self.grace_end_us;
+        let is_timely = is_young && self.pending.iter().any(|pending| pending.change == 1);
+        let is_on_its_way = peer.given.0 == own && now_us < peer.given.1 + ASK_EVERY_US;
+        if is_on_its_way || peer.has.change == 0 && is_young && !is_timely {
+            return;
+        }
+        peer.given = (own, now_us);
+        send(
+            host,
+            to,
+            UsersMessage::Give {
+                users: self.users.clone(),
+                is_timely,
+            },
+        );
+    }
+
+    fn adopt<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        now_us: u64,
+        users: &Users,
+        is_timely: bool,
+    ) -> Result<(), EngineError> {
+        if users.edition <= self.users.edition {
+            return Ok(());
+        }
+        if self.are_none() {
+            self.came_late = !is_timely;
+            self.grace_end_us = if is_timely { now_us + LEASE_US } else { 0 };
+        }
+        let mut row = Vec::new();
+        encode_users(&mut row, users);
+        let row = Bytes::from(row);
+        // A slice of the message would keep its whole buffer.
+        self.users = decode(&row)?;
+        host.note_version(Feature::Users.since())?;
+        let batch = host.write(vec![(Bytes::from_static(ROW), Some(row))])?;
+        host.durability
+            .after_batch(batch, CONTROLLER, Next::TellOfUsers(users.edition));
+        self.look_whether_behind();
+        self.ask_all(host, now_us);
+        Ok(())
+    }
+
+    fn look_whether_behind(&mut self) {
+        if self.peers.values().all(|peer| peer.has <= self.users.edition) {
+            self.behind_us = None;
+        }
+    }
+
+    pub(crate) fn became_durable<E: Engine>(&mut self, host: &mut Host<E>, edition: Edition) {
+        self.durable = edition;
+        for store in host.peers.all_up().collect::<Vec<_>>() {
+            self.tell(host, store, None);
+        }
+    }
+
+    /// The controller has answered a change.
+    pub(crate) fn recorded<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        now_us: u64,
+        id: RequestId,
+        answer: Answer,
+    ) -> Result<(), EngineError> {
+        let Answer::Bulk(users) = answer else {
+            host.out.replies.push((id, ClientOutcome::Done(answer)));
+            return Ok(());
+        };
+        let users = decode(&users)?;
+        self.pending.push(Pending {
+            id,
+            change: users.edition.change,
+            since_us: now_us,
+            spread_us: None,
+        });
+        self.adopt(host, now_us, &users, true)
+    }
+
+    /// U2: answers the changes that all stores have durably, or most for longer than any lease.
+    fn answer_changes<E: Engine>(&mut self, host: &mut Host<E>, now_us: u64) {
+        let drift = 1.0 + host.options.clock_drift_max;
+        let leases_us = ((LEASE_US + host.options.election_timeout_us()) as f64 * drift) as u64;
+        let (own, stores) = (host.id(), &self.users.stores);
+        let durable = |store: &StoreId| {
+            if *store == own {
+                Some(self.durable)
+            } else {
+                self.peers.get(store).map(|peer| peer.durable)
+            }
+        };
+        self.pending.retain_mut(|pending| {
+            let have = stores
+                .iter()
+                .filter_map(durable)
+                .filter(|has| has.change >= pending.change)
+                .count();
+            if have > stores.len() / 2 {
+                pending.spread_us.get_or_insert(now_us);
+            }
+            let outcome = match pending.spread_us {
+                Some(since_us) if have == stores.len() || now_us >= since_us + leases_us => {
+                    ClientOutcome::Done(Answer::Ok)
+                }
+                None if now_us >= pending.since_us + 4 * LEASE_US => {
+                    ClientOutcome::Unknown(UnknownReason::Timeout)
+                }
+                _ => return true,
+            };
+            host.out.replies.push((pending.id, outcome));
+            false
+        });
+    }
+
+    /// `recorded` is what a replica of the controller has here. Returns a question to the controller if the other stores
+    /// do not renew the lease.
+    pub(crate) fn tick<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        now_us: u64,
+        recorded: Option<&Users>,
+    ) -> Result<Option<ClientRequest>, EngineError> {
+        let is_current = self.standing(now_us) == Standing::Current;
+        self.doubt_us = if is_current {
+            0
+        } else {
+            self.doubt_us + host.options.tick_us
+        };
+        let recorded = recorded.filter(|users| users.edition > self.users.edition);
+        if recorded.is_some() {
+            self.behind_us.get_or_insert(now_us);
+        }
+        // The first users come from the store that made them, if it can: only that knows that they are not late.
+        if self.are_none() && self.behind_us.is_none_or(|since_us| now_us < since_us + LEASE_US) {
+            return Ok(None);
+        }
+        if let Some(users) = recorded {
+            self.adopt(host, now_us, users, false)?;
+        }
+        if !self.are_none() && now_us >= self.next_ask_us {
+            self.look_whether_behind();
+            self.ask_all(host, now_us);
+        }
+        self.answer_changes(host, now_us);
+        if now_us + LEASE_US / 2 < self.lease_end_us || self.question_us.is_some() || host.is_stopping() {
+            return Ok(None);
+        }
+        self.question_us = Some(now_us);
+        Ok(Some(ClientRequest {
+            id: QUESTION,
+            stream: QUESTION.0,
+            target: Target::Shard(CONTROLLER),
+            body: ForwardBody::Read(Query::Control(ControlQuery::Users {
+                has: self.users.edition,
+            })),
+            session: None,
+            mode: RouteMode::Proxy,
+            timeout_ms: (LEASE_US / 2000) as u32,
+        }))
+    }
+
+    /// The question to the controller has ended.
+    pub(crate) fn question_ended<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        now_us: u64,
+        outcome: &ClientOutcome,
+    ) -> Result<(), EngineError> {
+        let Some(asked_us) = self.question_us.take() else {
+            return Ok(());
+        };
+        match outcome {
+            ClientOutcome::Done(Answer::Bulk(newer)) => self.adopt(host, now_us, &decode(newer)?, false)?,
+            ClientOutcome::Done(Answer::Ok) => {}
+            _ => return Ok(()),
+        }
+        self.lease_end_us = self.lease_end_us.max(asked_us + LEASE_US);
+        Ok(())
+    }
+}
+
+fn decode(bytes: &Bytes) -> Result<Users, EngineError> {
+    decode_users(bytes).map_err(|_| damaged("users"))
+}
+
+fn send<E: Engine>(host: &mut Host<E>, to: StoreId, message: UsersMessage) {
+    if host.peers.version(to) >= Some(Feature::Users.since()) {
+        host.send((to, PeerMessage::Users(Box::new(message))));
+    }
+}
