@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::{bench, check, ctl, debug, dev, kv, serve, sim};
+use crate::{bench, cert, check, credentials, ctl, debug, dev, kv, serve, sim};
 
 /// The command succeeded.
 pub const OK: u8 = 0;
@@ -83,6 +83,8 @@ enum Command {
     Settle(kv::SettleArgs),
     /// Manage a running cluster: its stores, shards and replicas
     Ctl(ctl::CtlArgs),
+    /// Make certificates and secrets
+    Cert(cert::CertArgs),
     /// Measure the throughput and latency of Quorate or another Redis-compatible server
     Bench(bench::BenchArgs),
     /// Check whether recorded histories are linearizable
@@ -95,7 +97,10 @@ enum Command {
 
 /// Parses the process's arguments and runs the command.
 pub fn run() -> ExitCode {
-    let result = match Cli::parse().command {
+    let cli = Cli::parse();
+    credentials::hide_arguments();
+    let result = match cli.command {
+        Command::Cert(args) => cert::run(&args),
         Command::Serve(args) => serve::run(*args),
         Command::Dev(args) => dev::run(args),
         Command::Get(args) => kv::get(args),

@@ -18,6 +18,7 @@ mod place;
 mod recover;
 mod service;
 mod shortage;
+mod status;
 mod table;
 
 use table::{print, print_some};
@@ -85,6 +86,18 @@ pub struct CtlArgs {
 
 #[derive(Subcommand, Debug)]
 enum Command {
+    /// Say whether all is well: stores, replicas, disks, and ports that lie open
+    #[command(after_help = "Exits with 1 if there is a problem; warnings alone do not count.")]
+    Status,
+    /// Print a token with which nodes can join a cluster that has a secret or an authority
+    #[command(
+        after_help = "Give it to `quorate serve --join-token`. The part before its dot is a user: ACL DELUSER revokes it."
+    )]
+    Token {
+        /// Seconds until it expires
+        #[arg(long, default_value_t = 3600, value_name = "S")]
+        ttl: u32,
+    },
     /// List the shards: slots, leader, replicas, size and load
     #[command(after_help = LISTED)]
     Shards(find::Shards),
@@ -207,6 +220,23 @@ pub fn run(args: CtlArgs) -> Result<(), Failure> {
         command,
     } = args;
     match command {
+        Command::Status => status::run(&target, json),
+        Command::Token { ttl } => {
+            let token = crate::kv::text_of(&ask(
+                &target,
+                Effect::Write,
+                &[b"QUORATE", b"TOKEN", ttl.to_string().as_bytes()],
+            )?);
+            println!(
+                "{}",
+                if json {
+                    json!({ "token": token }).to_string()
+                } else {
+                    token
+                }
+            );
+            Ok(())
+        }
         Command::Shards(which) if which.is_all() => print_some(shards(&target)?, json, SHARD, SHARD_CHANGES),
         Command::Shards(which) => print(find::shards(&target, &which)?, json),
         Command::Stores { store: None } => {
@@ -337,11 +367,12 @@ fn stores(target: &Target) -> Result<Vec<Map<String, Value>>, Failure> {
 
 /// What the node itself knows, with a note that the controller did not answer.
 fn rows_of_node(target: &Target, what: &[u8], failure: &Failure) -> Result<Vec<Map<String, Value>>, Failure> {
+    let rows = rows(target, what)?;
     eprintln!(
         "quorate: the controller does not answer, so the list shows what the node itself knows: {}",
         failure.message
     );
-    rows(target, what)
+    Ok(rows)
 }
 
 /// The controller's map of shards. Empty if the controller does not answer.

@@ -9,17 +9,19 @@ use quorate_client::resp::Reply;
 use quorate_client::{Command, Error, Options, Reason, SessionId, Status, WriteId};
 
 use crate::cli::{FAILED, Failure, NO_ANSWER, UNKNOWN};
+use crate::credentials::{CredentialArgs, with_advice};
 use crate::output;
 
 /// The nodes to ask.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
-    /// Client addresses of one or more nodes, HOST:PORT, separated by commas; one that answers is enough
+    /// Client addresses of one or more nodes, HOST:PORT or redis[s]://… URLs, separated by commas; one that answers is enough
     #[arg(
         long,
         global = true,
         display_order = 100,
         env = "QUORATE_ENDPOINTS",
+        hide_env_values = true,
         value_delimiter = ',',
         default_value = "127.0.0.1:7001",
         value_name = "ADDRS"
@@ -34,6 +36,19 @@ pub struct Target {
         value_name = "MS"
     )]
     pub timeout_ms: u64,
+    /// What a locked cluster asks for.
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
+}
+
+impl Target {
+    /// A connection to one node of the cluster.
+    pub(crate) fn node(&self, address: &str) -> Result<crate::client::Client, Failure> {
+        let (_, mut common) = self.credentials.with(&self.endpoints, 0)?;
+        common.database = 0;
+        crate::client::Client::open(&common.at(address), Duration::from_millis(self.timeout_ms.max(1)))
+            .map_err(|error| Failure::new(with_advice(&error.to_string())))
+    }
 }
 
 /// The nodes to ask, and the database of the keys.
@@ -195,7 +210,7 @@ pub fn settle(args: SettleArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn text_of(reply: &Reply) -> String {
+pub(crate) fn text_of(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) => text.clone(),
         Reply::Int(number) => number.to_string(),
@@ -249,13 +264,19 @@ fn connect_to(Place { target, database }: &Place) -> Result<Client, Failure> {
         return Err(Failure::usage("--endpoints is empty"));
     }
     let deadline = Duration::from_millis(target.timeout_ms.max(1));
+    let (nodes, common) = target.credentials.with(&target.endpoints, *database)?;
     let options = Options::default()
         .deadline(deadline)
         .connect_max(deadline)
         .outage_ends(true)
-        .database(*database);
-    Client::connect(&target.endpoints, options)
-        .map_err(|error| Failure::new(format!("no node answers: {error}")))
+        .credentials(common.credentials)
+        .database(common.database);
+    Client::connect(nodes, options).map_err(|error| {
+        Failure::new(with_advice(&match error {
+            Error::Refused(why) => why.to_string(),
+            error => format!("no node answers: {error}"),
+        }))
+    })
 }
 
 impl From<Error> for Failure {

@@ -6,9 +6,11 @@
 mod output;
 
 pub mod bench;
+pub mod cert;
 pub mod check;
 pub mod cli;
 pub mod client;
+pub mod credentials;
 pub mod ctl;
 pub mod debug;
 pub mod dev;

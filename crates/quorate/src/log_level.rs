@@ -15,8 +15,9 @@ const REDIS: [(&str, &str); 4] = [
     ("verbose", "debug"),
 ];
 /// The parts of the program that log.
-const PARTS: [&str; 9] = [
+const PARTS: [&str; 10] = [
     "quorate",
+    "quorate_audit",
     "quorate_client",
     "quorate_controller",
     "quorate_proto",

@@ -6,6 +6,7 @@
 
 use clap::{Args as _, Command};
 
+use crate::credentials::CredentialArgs;
 use crate::serve::ServeArgs;
 
 /// The most letters that may be wrong.
@@ -13,7 +14,8 @@ const WRONG_MAX: usize = 2;
 
 /// The names that nearly match a setting, each with that setting.
 pub(crate) fn misspelt(names: impl Iterator<Item = String>) -> Vec<(String, String)> {
-    let command = ServeArgs::augment_args(Command::new("serve"));
+    // Those of a login are often set in the same shell.
+    let command = CredentialArgs::augment_args(ServeArgs::augment_args(Command::new("serve")));
     let settings = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());
     let settings: Vec<&str> = settings.collect();
     let names = names.filter(|name| name.starts_with("QUORATE_") && !settings.contains(&&name[..]));

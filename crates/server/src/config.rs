@@ -16,10 +16,12 @@ mod declare;
 #[cfg(test)]
 mod page;
 mod resolve;
+mod security;
 mod settings;
 mod store;
 mod values;
 
+pub use security::Security;
 pub use settings::{ConfigLayer, Settings};
 pub use values::{
     ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Member, Members, RedisMode, RoleList,
@@ -84,6 +86,8 @@ pub struct ServerConfig {
     pub advertise_http: HostPort,
     /// Which of the three have the name of this machine because nothing better was given: good for a node alone.
     pub guessed: Vec<&'static str>,
+    /// Certificates and passwords.
+    pub security: Security,
     /// The settings that stand for themselves.
     pub settings: Settings,
 }
@@ -119,6 +123,9 @@ pub enum ConfigError {
         /// What is wrong.
         reason: String,
     },
+    /// A value that may hold a secret, or a file of one, cannot be used. It is not quoted.
+    #[error("{0}")]
+    Unusable(String),
     /// A value is missing that has no default.
     #[error("{what} is missing: {cure}")]
     Missing {
@@ -147,13 +154,17 @@ impl ConfigLayer {
             path: path.to_owned(),
             source,
         })?;
-        toml::from_str(&text).map_err(|error| ConfigError::File {
+        let layer: Self = toml::from_str(&text).map_err(|error| ConfigError::File {
             path: path.to_owned(),
             line: error
                 .span()
                 .map_or(1, |span| 1 + text[..span.start].matches('\n').count()),
             reason: error.message().replace('\n', " "),
-        })
+        })?;
+        if layer.has_secret() {
+            quorate_tls::check_private(path).map_err(|error| ConfigError::Unusable(error.to_string()))?;
+        }
+        Ok(layer)
     }
 }
 

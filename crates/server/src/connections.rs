@@ -13,8 +13,9 @@
 
 mod drain;
 mod stall;
+mod strangers;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use quorate_store::RouteMode;
+use quorate_tls::Stream;
 
 use crate::client::{ClientSession, Numbering};
 use stall::Stall;
@@ -42,11 +44,20 @@ const FREE_PLACES_MIN: usize = 1024;
 /// A client that is silent for this long gets a TCP keepalive probe.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
+/// Sets the options of a socket that was accepted.
+pub(crate) fn tune(socket: &TcpStream) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    rustix::net::sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
+    Ok(rustix::net::sockopt::set_socket_keepalive(socket, true)?)
+}
+
 /// One connection.
 pub(crate) struct Connection {
-    socket: TcpStream,
+    socket: Stream<TcpStream>,
     pub(crate) session: ClientSession,
     id: u32,
+    /// Later connections have greater ones.
+    number: u64,
     /// There may be more to read.
     readable: bool,
     /// The end of the input, or an error, follows the data that can be read. The kernel reports it together with the
@@ -81,6 +92,11 @@ pub(crate) struct Connections {
     queued: Vec<usize>,
     /// Connections that every tick checks; see [`stall`].
     watched: Vec<usize>,
+    /// Connections that may be [`strangers`], by number: the place, and the first tick that saw it.
+    newcomers: BTreeMap<u64, (usize, Option<u64>)>,
+    /// Reads of this turn that may have worked on a handshake.
+    handshakes: usize,
+    pub(crate) handshakes_failed: u64,
     open: usize,
     /// See [`Connections::drain`].
     draining: bool,
@@ -107,6 +123,9 @@ impl Connections {
             dirty: Vec::new(),
             queued: Vec::new(),
             watched: Vec::new(),
+            newcomers: BTreeMap::new(),
+            handshakes: 0,
+            handshakes_failed: 0,
             open: 0,
             draining: false,
             refused: 0,
@@ -122,18 +141,15 @@ impl Connections {
     /// Adds an accepted socket. Returns its place.
     pub(crate) fn add(
         &mut self,
-        mut socket: TcpStream,
+        mut socket: Stream<TcpStream>,
         registry: &Registry,
         peer: String,
         (mode, numbering): (RouteMode, Numbering),
         wall_ms: u64,
     ) -> io::Result<usize> {
-        socket.set_nodelay(true)?;
-        rustix::net::sockopt::set_tcp_keepidle(&socket, KEEPALIVE)?;
-        rustix::net::sockopt::set_socket_keepalive(&socket, true)?;
         let at = self.take_place();
         let interest = Interest::READABLE | Interest::WRITABLE;
-        if let Err(error) = registry.register(&mut socket, Token(self.first_token + at), interest) {
+        if let Err(error) = registry.register(socket.socket(), Token(self.first_token + at), interest) {
             self.free.push_back(at);
             return Err(error);
         }
@@ -146,6 +162,7 @@ impl Connections {
                 .with_number(self.opened)
                 .with_numbering(numbering),
             id,
+            number: self.opened,
             readable: false,
             ending: false,
             ended: false,
@@ -157,6 +174,7 @@ impl Connections {
             held: 0,
             stall: Stall::default(),
         }));
+        self.newcomers.insert(self.opened, (at, None));
         self.open += 1;
         Ok(at)
     }
@@ -223,9 +241,11 @@ impl Connections {
         }
         if event.is_writable()
             && let Some(connection) = self.get(at)
-            && std::mem::take(&mut connection.blocked)
         {
-            self.touch(at);
+            connection.broken |= connection.socket.flush().is_err();
+            if std::mem::take(&mut connection.blocked) || connection.broken {
+                self.touch(at);
+            }
         }
     }
 
@@ -254,6 +274,7 @@ impl Connections {
 
     /// Takes the places of the connections that may have input.
     pub(crate) fn take_queued(&mut self, into: &mut Vec<usize>) {
+        self.handshakes = 0;
         for at in self.queued.drain(..) {
             if let Some(Some(connection)) = self.places.get_mut(at) {
                 connection.queued = false;
@@ -275,6 +296,12 @@ impl Connections {
         let Some(connection) = self.places.get_mut(at).and_then(Option::as_deref_mut) else {
             return false;
         };
+        let shakes_hands = connection.socket.may_shake_hands();
+        self.handshakes += usize::from(shakes_hands);
+        if shakes_hands && self.handshakes > strangers::HANDSHAKES_PER_TURN {
+            self.queue(at);
+            return false;
+        }
         let mut got = connection.session.release_ahead(READ_BYTES * READS_PER_TURN);
         for _ in 0..READS_PER_TURN {
             if !connection.wants_read(ahead_max) {
@@ -295,9 +322,13 @@ impl Connections {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.readable = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => {
+                Err(error) => {
                     connection.ended = true;
                     connection.broken = true;
+                    if shakes_hands {
+                        self.handshake_failed(at, &error);
+                    }
+                    break;
                 }
             }
         }
@@ -373,7 +404,9 @@ impl Connections {
     fn close(&mut self, at: usize, registry: &Registry) {
         if let Some(mut connection) = self.places.get_mut(at).and_then(Option::take) {
             // Dropping the socket closes it, which also ends its registration.
-            let _ = registry.deregister(&mut connection.socket);
+            let _ = registry.deregister(connection.socket.socket());
+            connection.socket.say_goodbye();
+            self.newcomers.remove(&connection.number);
             self.free.push_back(at);
             self.open -= 1;
             self.refused -= usize::from(connection.refused);

@@ -16,15 +16,16 @@ use axum::routing::get;
 use tokio::sync::oneshot;
 
 mod api;
-mod limit;
+mod door;
 
 pub use api::Node;
+pub(crate) use door::Door;
 
 use crate::descriptors;
 use crate::metrics::prometheus;
 use crate::status::Shared;
 
-/// Connections at a time. More must wait. Under a low limit of open files they take at most an eighth of it.
+/// Connections at a time. Under a low limit of open files they take at most an eighth of it.
 const CONNECTIONS_MAX: usize = 512;
 
 /// A running endpoint. Dropping it stops it.
@@ -61,22 +62,24 @@ pub fn spawn(addr: SocketAddr, shared: Arc<Shared>, node: Node) -> io::Result<Ht
         .enable_all()
         .build()?;
     let (stop, stopped) = oneshot::channel::<()>();
-    let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || {
-        let served = runtime.block_on(async {
-            let listener = tokio::net::TcpListener::from_std(listener)?;
-            let listener = limit::LimitedListener::new(listener, descriptors::share(CONNECTIONS_MAX, 8));
-            // No graceful shutdown, because it would wait for clients that keep their connections open.
-            tokio::select! {
-                served = std::future::IntoFuture::into_future(axum::serve(listener, router(shared).merge(api::router(node)))) => served,
-                _ = stopped => Ok(()),
+    let thread = std::thread::Builder::new()
+        .name("http".to_owned())
+        .spawn(move || {
+            let served = runtime.block_on(async {
+                let listener = tokio::net::TcpListener::from_std(listener)?;
+                let router = router(Arc::clone(&shared)).merge(api::router());
+                let most = descriptors::share(CONNECTIONS_MAX, 8);
+                tokio::spawn(door::serve(listener, most, router, node, shared));
+                // No graceful shutdown, because it would wait for clients that keep their connections open.
+                let _ = stopped.await;
+                io::Result::Ok(())
+            });
+            // Does not wait for requests to the node that are still under way.
+            runtime.shutdown_background();
+            if let Err(error) = served {
+                tracing::error!(%error, "http endpoint stopped");
             }
-        });
-        // Does not wait for requests to the node that are still under way.
-        runtime.shutdown_background();
-        if let Err(error) = served {
-            tracing::error!(%error, "http endpoint stopped");
-        }
-    })?;
+        })?;
     Ok(HttpHandle {
         addr,
         stop: Some(stop),

@@ -26,6 +26,8 @@
 //! | `publish`, [`status`], [`metrics`], [`http`] | the node's status, as JSON and as metrics, and the endpoint that serves it |
 //! | [`explain`] | names what does not fit the cluster when a change of the placement is refused |
 //! | [`json`] | converts lists in RESP replies to JSON |
+//! | `users` | checks passwords on a thread, and brings changes of users to the store |
+//! | `certificates`, `exposure` | reads certificates again when they change; warns of what lies open |
 //! | `memory` | how much memory the node may use |
 //! | `clock` | the only place that reads a clock |
 
@@ -41,11 +43,13 @@ pub mod status;
 pub mod whole_file;
 
 mod address_book;
+mod certificates;
 mod clock;
 mod connections;
 mod data_dir;
 mod descriptors;
 mod engine_worker;
+mod exposure;
 mod held_store;
 mod log_writer;
 mod memory;
@@ -54,7 +58,16 @@ mod node_command;
 mod publish;
 mod reactor;
 mod run;
+mod users;
 mod view;
 
 pub use data_dir::DataDirError;
 pub use run::{RunError, run, run_and_tell};
+
+/// The target of the log lines that say who has done what.
+const AUDIT: &str = "quorate_audit";
+
+/// What happens again and again is logged the first time, the tenth, the hundredth and so on.
+fn is_told(times: u64) -> bool {
+    times == 10_u64.pow(times.ilog10())
+}

@@ -13,7 +13,8 @@ use quorate_proto::{Admission, decode_admission};
 use quorate_storage::engine::Engine;
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_store::{Bootstrap, Store};
-use quorate_transport::{Inquiry, inquire};
+use quorate_tls::PeerTls;
+use quorate_transport::{Inquiry, inquire_with};
 
 use crate::config::{self, ServerConfig};
 use crate::data_dir::DataDir;
@@ -35,7 +36,11 @@ pub(crate) fn begins_cluster(config: &ServerConfig) -> bool {
 
 /// Formats an empty directory: writes the first state to the engine and then to the log, makes both durable, and then
 /// writes the identity (P4). Until then the node sends nothing but questions about its id.
-pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, RunError> {
+pub(crate) fn format(
+    dir: &DataDir,
+    config: &ServerConfig,
+    tls: Option<&PeerTls>,
+) -> Result<Opened, RunError> {
     let incarnation = Incarnation(random_u128()?);
     if !config.join.is_empty() {
         return join(dir, config, dir.joining_incarnation(incarnation)?);
@@ -43,7 +48,7 @@ pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, Run
     let (first, identity) = match (&config.bootstrap, config.store_id) {
         (Some(bootstrap), Some(store)) => {
             check_first_roles(&first_state(bootstrap.cluster_id(), bootstrap), store, config)?;
-            ask_peers(&config.data, bootstrap, store)?;
+            ask_peers(&config.data, bootstrap, store, tls)?;
             let cluster = bootstrap.cluster_id();
             let identity = Identity {
                 cluster,
@@ -164,6 +169,20 @@ fn join(dir: &DataDir, config: &ServerConfig, incarnation: Incarnation) -> Resul
                     };
                     return format_as(dir, config, identity, None);
                 }
+                // Asking again would not help.
+                Err(reason)
+                    if ["NOAUTH", "NOPERM", "WRONGPASS", "TLS"]
+                        .iter()
+                        .any(|sign| reason.contains(sign)) =>
+                {
+                    let reason = format!(
+                        "{node}: {reason} (a locked cluster wants its certificates or secret, and a --join-token from `quorate ctl token` that has not expired)"
+                    );
+                    return Err(RunError::Join {
+                        dir: config.data.clone(),
+                        reason,
+                    });
+                }
                 Err(reason) => {
                     tracing::info!(%node, reason, "not joined yet");
                     last = format!("{node}: {reason}");
@@ -180,7 +199,8 @@ fn join(dir: &DataDir, config: &ServerConfig, incarnation: Incarnation) -> Resul
 
 /// Asks one node once. Repeating the request does no harm, because an incarnation gets only one id.
 fn ask_to_join(node: &str, config: &ServerConfig, incarnation: Incarnation) -> Result<Admission, String> {
-    let mut client = Client::connect(node, JOIN_ATTEMPT_TIMEOUT).map_err(|error| error.to_string())?;
+    let mut client = Client::open(&config.security.joining.at(node), JOIN_ATTEMPT_TIMEOUT)
+        .map_err(|error| error.to_string())?;
     let mut words = vec![
         "QUORATE".to_owned(),
         "JOIN".to_owned(),
@@ -205,7 +225,12 @@ fn ask_to_join(node: &str, config: &ServerConfig, incarnation: Incarnation) -> R
 /// P7: an empty directory becomes a store only if none of the listed peers knows that store already. Peers that cannot
 /// be reached are ignored, because otherwise no cluster could begin. If one of them does know the store, it refuses it
 /// later.
-fn ask_peers(dir: &Path, bootstrap: &config::Bootstrap, own: StoreId) -> Result<(), RunError> {
+fn ask_peers(
+    dir: &Path,
+    bootstrap: &config::Bootstrap,
+    own: StoreId,
+    tls: Option<&PeerTls>,
+) -> Result<(), RunError> {
     let members = bootstrap
         .members
         .iter()
@@ -215,8 +240,17 @@ fn ask_peers(dir: &Path, bootstrap: &config::Bootstrap, own: StoreId) -> Result<
         .map(|(peer, address)| {
             let (cluster, address) = (bootstrap.cluster_id(), address.clone());
             let answer = thread::spawn({
-                let address = address.clone();
-                move || inquire(&address.resolve()?, cluster, own, peer, INQUIRY_TIMEOUT)
+                let (address, tls) = (address.clone(), tls.cloned());
+                move || {
+                    inquire_with(
+                        tls.as_ref(),
+                        &address.resolve()?,
+                        cluster,
+                        own,
+                        peer,
+                        INQUIRY_TIMEOUT,
+                    )
+                }
             });
             (peer, address, answer)
         })

@@ -2,7 +2,7 @@
 
 use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_raft::Role;
-use quorate_store::ReplicaStatus;
+use quorate_store::{ReplicaStatus, Standing};
 
 use crate::reactor::Reactor;
 use crate::status::{NodeStatus, ShardRole, ShardRow};
@@ -28,6 +28,7 @@ pub(crate) fn status(reactor: &mut Reactor) {
     let awaits_version = awaits_version(reactor);
     reactor.shared.publish(NodeStatus {
         awaits_version,
+        awaits_users: reactor.view.view().access.standing != Standing::Current,
         cluster: reactor.store.cluster().to_string(),
         store: reactor.store.id().0,
         disk_full: health.is_full,
@@ -94,6 +95,7 @@ fn take_over(reactor: &mut Reactor, replicas: &[ReplicaStatus]) {
     counters.store = *reactor.store.counters();
     (counters.client_read_bytes, counters.client_written_bytes) = reactor.connections.bytes();
     counters.connections_open = reactor.connections.open() as u64;
+    counters.handshakes_failed = reactor.connections.handshakes_failed;
     counters.peer_read_bytes = peers.bytes_in;
     counters.peer_written_bytes = peers.bytes_out;
     counters.peers_connected = reactor.view.peers_connected();

@@ -8,14 +8,17 @@ mod clients;
 mod disk;
 mod peers;
 mod stop;
+mod users;
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mio::net::TcpListener;
+use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 use quorate_proto::{CLUSTER_VERSION_MIN, PeerMessage};
 use quorate_storage::StoreId;
@@ -24,13 +27,18 @@ use quorate_store::{ClientOutcome, ClientRequest, Input, Registration, RequestId
 use quorate_transport::{PeerEvent, Peers};
 
 use crate::address_book::AddressBook;
-use crate::client::NodeCommand;
+use crate::certificates::Certificates;
+use crate::client::{Errand, NodeCommand};
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::{CONNECTIONS_MAX, Connections};
 use crate::engine_worker::EngineWorker;
 use crate::log_writer::LogWriter;
 use crate::run::RunError;
 use crate::status::{Counters, Shared};
+use crate::users::changes::Changes;
+use crate::users::hasher::Hasher;
+use crate::users::logins::Logins;
+use crate::users::refusals::Refusals;
 use crate::view::ViewKeeper;
 use crate::{clock, publish};
 
@@ -55,7 +63,12 @@ const _: () = assert!(
 pub(crate) struct Parts {
     pub(crate) config: ServerConfig,
     pub(crate) poll: Poll,
-    pub(crate) listener: TcpListener,
+    /// The clients' port, and then the one for TLS alone if there is one.
+    pub(crate) listeners: Vec<TcpListener>,
+    /// Connections of the HTTP thread, each with the client for which it speaks.
+    pub(crate) from_http: Receiver<(TcpStream, SocketAddr)>,
+    pub(crate) certificates: Arc<Certificates>,
+    pub(crate) hasher: Hasher,
     pub(crate) store: Store<LsmEngine>,
     pub(crate) peers: Peers,
     pub(crate) log: LogWriter,
@@ -71,8 +84,14 @@ pub(crate) struct Parts {
 pub(crate) struct Reactor {
     config: ServerConfig,
     poll: Poll,
-    /// `None` once a stopping node has closed its port.
-    listener: Option<TcpListener>,
+    /// Empty once a stopping node has closed its ports.
+    listeners: Vec<TcpListener>,
+    from_http: Receiver<(TcpStream, SocketAddr)>,
+    certificates: Arc<Certificates>,
+    hasher: Hasher,
+    logins: Logins,
+    changes: Changes,
+    refusals: Refusals,
     /// More connections may wait to be accepted. Readiness is edge-triggered, so the listener does not report them
     /// again.
     accept_more: bool,
@@ -107,6 +126,7 @@ pub(crate) struct Reactor {
     // Buffers that keep their allocations. All but `peer_events` are empty between turns.
     requests: Vec<ClientRequest>,
     node_commands: Vec<NodeCommand>,
+    errands: Vec<Errand>,
     peer_events: Vec<PeerEvent>,
     sends: Vec<(StoreId, PeerMessage)>,
     replies: Vec<(RequestId, ClientOutcome)>,
@@ -118,7 +138,10 @@ impl Reactor {
         let Parts {
             config,
             poll,
-            mut listener,
+            mut listeners,
+            from_http,
+            certificates,
+            hasher,
             store,
             peers,
             log,
@@ -129,15 +152,23 @@ impl Reactor {
             book,
             is_new,
         } = parts;
-        poll.registry()
-            .register(&mut listener, LISTENER, Interest::READABLE)
-            .map_err(RunError::os("epoll"))?;
+        for listener in &mut listeners {
+            poll.registry()
+                .register(listener, LISTENER, Interest::READABLE)
+                .map_err(RunError::os("epoll"))?;
+        }
         let times = clock::now();
         let clients_bytes_max = usize::try_from(config.clients_bytes_max).unwrap_or(usize::MAX);
         Ok(Self {
+            changes: Changes::new(&config, store.cluster().0),
             config,
             poll,
-            listener: Some(listener),
+            listeners,
+            from_http,
+            certificates,
+            hasher,
+            logins: Logins::default(),
+            refusals: Refusals::default(),
             accept_more: false,
             accept_failures: 0,
             store,
@@ -162,6 +193,7 @@ impl Reactor {
             bulk_responses: Vec::new(),
             requests: Vec::new(),
             node_commands: Vec::new(),
+            errands: Vec::new(),
             peer_events: Vec::new(),
             sends: Vec::new(),
             replies: Vec::new(),
@@ -180,6 +212,8 @@ impl Reactor {
         };
         self.store.handle(self.times, Input::Register(registration))?;
         self.adopt_version();
+        self.adopt_users()?;
+        self.look_at_locks();
         loop {
             // Do not block while there is work that no event will announce.
             let timeout = if self.connections.unfinished() || self.accept_more || !self.peer_events.is_empty()
@@ -207,9 +241,10 @@ impl Reactor {
 
     /// Reads everything that is ready, and hands it to the store.
     fn take_events(&mut self, events: &Events) -> Result<(), RunError> {
+        let mut is_woken = false;
         for event in events {
             match event.token() {
-                WAKE => {}
+                WAKE => is_woken = true,
                 LISTENER => self.accept_more = true,
                 token if self.peers.owns(token) => {
                     self.peers
@@ -217,9 +252,6 @@ impl Reactor {
                 }
                 _ => self.connections.note(event),
             }
-        }
-        if self.accept_more {
-            self.accept();
         }
         let mut queued = std::mem::take(&mut self.queued);
         self.connections.take_queued(&mut queued);
@@ -244,6 +276,14 @@ impl Reactor {
             self.log.maintain_now();
         }
         self.take_peer_events()?;
+        self.follow_users()?;
+        if is_woken {
+            self.take_hashes()?;
+            self.accept_from_http();
+        }
+        if self.accept_more {
+            self.accept();
+        }
         for &at in &queued {
             self.process(at)?;
         }
@@ -275,6 +315,7 @@ impl Reactor {
             self.store.apply(self.times)?;
             self.reply()?;
         }
+        self.follow_users()?;
         self.send();
         self.reply()?;
         self.update_addresses()?;
@@ -333,13 +374,15 @@ impl Reactor {
         }
         // Counted from now and not from when the tick was due, so that two ticks are never closer than a tick (L1, L2).
         self.next_tick_us = self.times.mono_us + u64::from(self.config.tick_ms) * 1000;
-        self.accept();
         self.connections.tick(self.times.mono_us, self.poll.registry());
         self.peers.on_timer(self.times.mono_us, &mut self.peer_events);
         self.take_peer_events()?;
         self.begin_shutdown()?;
         self.check_disk_space()?;
         self.store.handle(self.times, Input::Tick)?;
+        self.users_tick()?;
+        self.look_at_locks();
+        self.accept();
         self.turn()?;
         self.adopt_version();
         self.view.refresh(&self.connections, &self.counters);

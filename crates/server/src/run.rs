@@ -15,6 +15,7 @@ use quorate_store::{Store, StoreError};
 use quorate_transport::{PeerConfig, Peers};
 
 use crate::address_book::AddressBook;
+use crate::certificates::Certificates;
 use crate::config::{ConfigError, ServerConfig};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::engine_worker::EngineWorker;
@@ -22,6 +23,7 @@ use crate::held_store::HeldStore;
 use crate::log_writer::LogWriter;
 use crate::reactor::{FIRST_PEER_TOKEN, Parts, Reactor, WAKE};
 use crate::status::Shared;
+use crate::users::hasher::Hasher;
 use crate::view::ViewKeeper;
 use crate::{clock, data_dir, descriptors, http, new_store};
 
@@ -112,6 +114,9 @@ pub enum RunError {
     /// A peer refuses this store's identity (P7).
     #[error("refused by a peer: {0}")]
     Refused(String),
+    /// The users cannot be read, so the node cannot know whom to serve.
+    #[error("the cluster's users cannot be read: they are damaged, or a newer version has written them")]
+    Users,
     /// A system call failed that the node cannot do without.
     #[error("{what}: {source}")]
     Os {
@@ -149,6 +154,8 @@ pub fn run_and_tell(
     shutdown: Arc<AtomicBool>,
     started: impl FnOnce(),
 ) -> Result<(), RunError> {
+    let certificates = Certificates::load(&config.security.files)
+        .map_err(|error| ConfigError::Unusable(error.to_string()))?;
     descriptors::raise();
     config.settings.connections_max =
         descriptors::clients_max(config.connections_max, log_segments_max(&config));
@@ -171,7 +178,7 @@ pub fn run_and_tell(
             restore_engine(&mut opened, &dir, &config)?;
             opened
         }
-        None => new_store::format(&dir, &config)?,
+        None => new_store::format(&dir, &config, certificates.get().peers.as_ref())?,
     };
     let Opened {
         identity,
@@ -225,14 +232,26 @@ pub fn run_and_tell(
         what: "peers",
         source,
     })?;
-    let listener = descriptors::listen(config.listen).map_err(|source| RunError::Bind {
-        addr: config.listen,
-        what: "clients",
-        source,
-    })?;
-    let listener = mio::net::TcpListener::from_std(listener);
+    let tls_listen = config
+        .security
+        .tls_listen
+        .filter(|address| *address != config.listen);
+    let listeners = [config.listen]
+        .into_iter()
+        .chain(tls_listen)
+        .map(listen_for_clients)
+        .collect::<Result<_, _>>()?;
     let shared = Shared::new();
-    let node = http::Node::new(config.listen, config.request_timeout_ms);
+    let (to_reactor, from_http) = std::sync::mpsc::channel();
+    let node = http::Node::new(config.listen, config.request_timeout_ms).behind(http::Door {
+        certificates: Arc::clone(&certificates),
+        serves_plain: config.security.serves_plain(),
+        open_metrics: config.open_metrics,
+        to_reactor,
+        waker,
+    });
+    let hasher = Hasher::spawn(identity.cluster.0, wake.clone())
+        .map_err(RunError::os("starting the thread for passwords"))?;
     let http = http::spawn(config.http, Arc::clone(&shared), node).map_err(|source| RunError::Bind {
         addr: config.http,
         what: "HTTP",
@@ -253,7 +272,10 @@ pub fn run_and_tell(
     let parts = Parts {
         config,
         poll,
-        listener,
+        listeners,
+        from_http,
+        certificates,
+        hasher,
         store,
         peers,
         log,
@@ -267,6 +289,15 @@ pub fn run_and_tell(
     let reactor = Reactor::new(parts)?;
     started();
     reactor.run()
+}
+
+fn listen_for_clients(addr: SocketAddr) -> Result<mio::net::TcpListener, RunError> {
+    let listener = descriptors::listen(addr).map_err(|source| RunError::Bind {
+        addr,
+        what: "clients",
+        source,
+    })?;
+    Ok(mio::net::TcpListener::from_std(listener))
 }
 
 /// The most segments that the log can have. Each needs a descriptor (`docs/operations.md`, "How large the log

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use quorate_access::Table;
 use quorate_store::{Counter, counters};
 use serde::{Serialize, Serializer};
 
@@ -68,6 +69,10 @@ counters! {
             connections_accepted: "Client connections accepted.",
             connections_refused: "Client connections refused, too many.",
             commands: "Commands answered, errors included.",
+            handshakes_failed: "Handshakes of TLS that failed or took too long.",
+            logins_failed: "Logins with a wrong user or password.",
+            logins_throttled: "Logins refused because too many were being checked.",
+            commands_denied: "Commands that their user may not run.",
             outcomes_not_applied: "Answers: certainly not applied.",
             outcomes_unknown: "Answers: unknown whether applied.",
         }
@@ -79,6 +84,7 @@ counters! {
             peer_read_bytes: "Read from other nodes.",
             peer_written_bytes: "Written to other nodes.",
             peers_connected as "quorate_peer_connected_count": "Other nodes connected now.",
+            certificate_expires_us as "quorate_certificate_expiry_timestamp_seconds": "When the node's certificate expires; 0 without one.",
             log_syncs: "Syncs of the Raft log.",
             log_sync_us as "quorate_log_sync_seconds_total": "Spent in syncs of the Raft log.",
             log_sync_us_max as "quorate_log_sync_max_seconds": "The longest sync of the Raft log.",
@@ -126,6 +132,8 @@ pub struct NodeStatus {
     pub slots_without_leader: u32,
     /// Whether the store is new, and waits until its cluster takes all commands.
     pub awaits_version: bool,
+    /// Whether it serves nobody, because it may not have the newest users.
+    pub awaits_users: bool,
     /// Replicas that each shard of the cluster is to have; none before the controller has said so.
     pub replicas_wanted: Option<u8>,
     /// Shards of the cluster that have fewer on this node and those that are connected to it, as far as is known here.
@@ -143,6 +151,7 @@ pub struct NodeStatus {
 pub struct Shared {
     started: Instant,
     stopping: AtomicBool,
+    users: Mutex<Option<Arc<Table>>>,
     newest: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
 }
 
@@ -151,6 +160,7 @@ impl Default for Shared {
         Self {
             started: Instant::now(),
             stopping: AtomicBool::new(false),
+            users: Mutex::default(),
             newest: Mutex::new(None),
         }
     }
@@ -172,6 +182,11 @@ impl Shared {
     /// From now on the node is not ready: it hands its work over and ends.
     pub fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// The users, once the reactor has read them.
+    pub(crate) fn users(&self) -> MutexGuard<'_, Option<Arc<Table>>> {
+        self.users.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The newest account, if any.
@@ -212,6 +227,9 @@ impl Shared {
         if waiting.is_empty() {
             return match status.slots_without_leader {
                 0 if status.awaits_version => Err("the new store waits for its cluster's version".into()),
+                0 if status.awaits_users => {
+                    Err("neither the controller nor half of the stores have confirmed the users".into())
+                }
                 0 => Ok(()),
                 slots => Err(format!(
                     "no leader is known for {slots} slots of shards on other nodes"

@@ -11,7 +11,7 @@ use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 use quorate_store::{RouteMode, SLOTS, Store};
 
-use crate::client::{ClientLimits, NodeStats, NodeView, Numbering, StoreInfo};
+use crate::client::{Access, ClientLimits, NodeStats, NodeView, Numbering, StoreInfo};
 use crate::config::{HostPort, RedisMode, ServerConfig};
 use crate::connections::Connections;
 use crate::resp::Limits;
@@ -105,6 +105,10 @@ impl ViewKeeper {
                 connections_max: config.connections_max as u64,
             },
             secret,
+            access: Access {
+                needs_token: config.security.locks_peers(),
+                ..Access::default()
+            },
             cluster_version: store.version(),
             version: env!("CARGO_PKG_VERSION"),
             pid: std::process::id(),
@@ -126,6 +130,10 @@ impl ViewKeeper {
 
     pub(crate) fn view(&self) -> &NodeView {
         &self.view
+    }
+
+    pub(crate) fn access(&mut self) -> &mut Access {
+        &mut self.view.access
     }
 
     /// Takes over what the controller reports of a store. One without a peer address was removed.
@@ -163,6 +171,13 @@ impl ViewKeeper {
         match http_address.parse::<HostPort>() {
             Ok(http) => info.http_port = http.port,
             Err(error) => tracing::warn!(peer = store.0, error, "peer reports an invalid HTTP address"),
+        }
+    }
+
+    /// A peer has said where other nodes reach it.
+    pub(crate) fn peer_moved(&mut self, store: StoreId, address: &str) {
+        if let Ok(peer) = address.parse::<HostPort>() {
+            self.info(store).peer_port = peer.port;
         }
     }
 

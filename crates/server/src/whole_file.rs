@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Replaces `path`: writes `NAME.new`, syncs it, renames it, and syncs the folder. Without the syncs, a loss of power
@@ -10,11 +11,25 @@ use std::path::{Path, PathBuf};
 /// # Errors
 /// If the disk fails. The old file remains, unless only the last sync failed.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with_mode(path, bytes, 0o666)
+}
+
+/// [`replace`], by a file that has at most these permissions from its first moment on.
+///
+/// # Errors
+/// As there.
+pub fn replace_with_mode(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut aside = path.file_name().ok_or(ErrorKind::InvalidInput)?.to_os_string();
     aside.push(".new");
     let aside = path.with_file_name(aside);
     let write = || {
-        let mut file = File::create(&aside)?;
+        // One that was left over would keep its permissions.
+        let _ = fs::remove_file(&aside);
+        let mut file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(&aside)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&aside, path)

@@ -590,7 +590,7 @@ fn command_tables_are_those_of_redis() {
     assert!(page.contains(&row), "docs/commands.md lacks\n{row}");
     // Containers have fewer subcommands here, or another order, and some commands exist only here.
     let containers = [
-        "cas", "client", "cluster", "command", "config", "object", "once", "quorate",
+        "acl", "cas", "client", "cluster", "command", "config", "object", "once", "quorate",
     ];
     let names: Vec<&str> = list
         .split("\r\n")

@@ -3,11 +3,13 @@
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use quorate_client::Endpoint;
 use quorate_linearizability::OperationId;
+use quorate_tls::Stream;
 
 use super::plan::Kind;
 use crate::client::resp::{self, Reply};
@@ -29,7 +31,7 @@ pub(super) struct Op {
 
 /// A connection, and the operations on it that have no answer yet.
 pub(super) struct Conn {
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     /// The client that uses the connection.
     pub(super) client: usize,
     /// The number of the node in the slot map.
@@ -46,21 +48,37 @@ pub(super) struct Conn {
     end: usize,
 }
 
+/// Starts to connect; a failure appears at the first read. If there is a handshake, a login or a database, it waits for
+/// them.
+pub(super) fn connect(
+    addr: SocketAddr,
+    endpoint: &Endpoint,
+    timeout: Duration,
+) -> io::Result<Stream<TcpStream>> {
+    if endpoint.at("") == Endpoint::default() {
+        let socket = TcpStream::connect(addr)?;
+        // On Linux and BSD, this works before the connection is established.
+        socket.set_nodelay(true)?;
+        return Ok(Stream::dialed(socket, None));
+    }
+    let (socket, tls) = crate::client::Client::open(endpoint, timeout)
+        .map_err(io::Error::other)?
+        .into_socket();
+    socket.set_nonblocking(true)?;
+    Ok(Stream::dialed(TcpStream::from_std(socket), tls))
+}
+
 impl Conn {
-    /// Starts to connect. A failure appears at the first read.
     pub(super) fn open(
         registry: &Registry,
         token: Token,
-        addr: SocketAddr,
+        mut stream: Stream<TcpStream>,
         client: usize,
         node: usize,
     ) -> io::Result<Self> {
-        let mut stream = TcpStream::connect(addr)?;
-        // On Linux and BSD, this works before the connection is established.
-        stream.set_nodelay(true)?;
         // Edge-triggered, for reading and writing at once, so that no further system call is needed until the
         // connection is closed.
-        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        registry.register(stream.socket(), token, Interest::READABLE | Interest::WRITABLE)?;
         Ok(Self {
             stream,
             client,

@@ -9,10 +9,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use quorate_client::Endpoint;
 
 use crate::cli::Failure;
 use crate::client::Client;
 use crate::client::slots::SlotMap;
+use crate::credentials::{CredentialArgs, with_advice};
 use plan::{Limit, Phase, Plan, Work};
 use stats::Stats;
 use types::Type;
@@ -39,6 +41,7 @@ pub struct BenchArgs {
     #[arg(
         long,
         env = "QUORATE_ENDPOINTS",
+        hide_env_values = true,
         value_delimiter = ',',
         default_value = "127.0.0.1:7001",
         value_name = "ADDRS"
@@ -99,16 +102,20 @@ pub struct BenchArgs {
     /// Print one line of JSON, with latencies in microseconds
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    credentials: CredentialArgs,
 }
 
 /// Runs the load and prints the report. Fails if no operation succeeded.
-pub fn run(args: BenchArgs) -> Result<(), Failure> {
+pub fn run(mut args: BenchArgs) -> Result<(), Failure> {
     if args.history.is_some() && args.keys.is_some_and(|keys| keys > plan::HISTORY_KEYS_MAX) {
         let message = format!("--history allows {} --keys at most", plan::HISTORY_KEYS_MAX);
         return Err(Failure::usage(message));
     }
-    let map = discover(&args)?;
-    let plan = Arc::new(plan(&args));
+    let common;
+    (args.endpoints, common) = args.credentials.with(&args.endpoints, 0)?;
+    let map = discover(&args, &common)?;
+    let plan = Arc::new(plan(&args, common));
     let workers = (0..plan.threads)
         .map(|thread| Worker::new(plan.clone(), thread, map.clone()))
         .collect::<Result<Vec<_>, _>>()
@@ -155,7 +162,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
 
 /// Connects to every endpoint, so that a wrong address is one error now instead of many later. With `--cluster`, also
 /// reads the map of slots.
-fn discover(args: &BenchArgs) -> Result<SlotMap, Failure> {
+fn discover(args: &BenchArgs, common: &Endpoint) -> Result<SlotMap, Failure> {
     let timeout = Duration::from_millis(args.timeout_ms.min(5000));
     let mut map = SlotMap::default();
     for endpoint in &args.endpoints {
@@ -163,8 +170,8 @@ fn discover(args: &BenchArgs) -> Result<SlotMap, Failure> {
     }
     let mut routed = false;
     for endpoint in &args.endpoints {
-        let mut client =
-            Client::connect(endpoint, timeout).map_err(|error| Failure::new(error.to_string()))?;
+        let mut client = Client::open(&common.at(endpoint), timeout)
+            .map_err(|error| Failure::new(with_advice(&error.to_string())))?;
         if args.cluster && !routed {
             // In proxy mode, a node claims all slots for one node, unless the client asks for cluster mode first. Other
             // servers refuse this command and return their map anyway.
@@ -183,7 +190,7 @@ fn discover(args: &BenchArgs) -> Result<SlotMap, Failure> {
     Ok(map)
 }
 
-fn plan(args: &BenchArgs) -> Plan {
+fn plan(args: &BenchArgs, common: Endpoint) -> Plan {
     let clients = args.clients as usize;
     let threads = (args.threads as usize).min(clients);
     let records = args.history.is_some();
@@ -209,6 +216,7 @@ fn plan(args: &BenchArgs) -> Plan {
     ));
     Plan {
         endpoints: args.endpoints.clone(),
+        common,
         threads,
         clients,
         pipeline: args.pipeline as usize,

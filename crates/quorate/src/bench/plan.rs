@@ -101,6 +101,8 @@ impl Phase {
 /// The settings and the state that all threads share.
 pub(super) struct Plan {
     pub(super) endpoints: Vec<String>,
+    /// Login, TLS and database of all connections.
+    pub(super) common: quorate_client::Endpoint,
     pub(super) threads: usize,
     pub(super) clients: usize,
     pub(super) pipeline: usize,

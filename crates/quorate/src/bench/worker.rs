@@ -424,11 +424,16 @@ impl Worker {
                 *self.resolved[node].insert(addr)
             }
         };
+        let stream = super::conn::connect(
+            addr,
+            &self.plan.common.at(&self.map.addrs()[node]),
+            self.plan.timeout,
+        )?;
         let index = self.free.pop().unwrap_or_else(|| {
             self.conns.push(None);
             self.conns.len() - 1
         });
-        match Conn::open(self.poll.registry(), Token(index), addr, client, node) {
+        match Conn::open(self.poll.registry(), Token(index), stream, client, node) {
             Ok(conn) => {
                 self.conns[index] = Some(Box::new(conn));
                 self.clients[client].conns[node] = Some(index);

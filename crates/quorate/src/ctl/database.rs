@@ -1,14 +1,13 @@
 //! `ctl database`: where the databases lie, what they hold, and what clients call them.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_store::kv::{DATABASES, DATABASES_SLOT};
 use serde_json::{Map, Value, json};
 
 use super::table::print_some;
 use crate::cli::Failure;
-use crate::client::{Client, Reply};
+use crate::client::Reply;
 use crate::kv::{Target, unexpected};
 
 const COLUMNS: &[&str] = &[
@@ -49,24 +48,23 @@ pub(super) fn run(target: &Target, only: Option<u8>, json: bool) -> Result<(), F
     print_some(databases.map(row).collect(), json, COLUMNS, &[])
 }
 
-fn connect(target: &Target, address: &str) -> Option<Client> {
-    Client::connect(address, Duration::from_millis(target.timeout_ms.max(1))).ok()
-}
-
 /// INFO's section on keys, of the whole cluster and with the cluster's own numbers.
 fn keyspace(target: &Target) -> Result<String, Failure> {
-    let reply = target.endpoints.iter().find_map(|address| {
-        let mut client = connect(target, address)?;
+    let (nodes, _) = target.credentials.with(&target.endpoints, 0)?;
+    let mut why = nodes.join(", ");
+    let reply = nodes.iter().find_map(|address| {
+        let mut client = target
+            .node(address)
+            .map_err(|failure| why = failure.message)
+            .ok()?;
         client.command(&[b"QUORATE", b"MODE", b"proxy"]).ok()?;
         client.command(&[b"INFO", b"keyspace"]).ok()
     });
     match reply {
         Some(Reply::Bulk(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
+        Some(Reply::Error(text)) => Err(Failure::new(crate::credentials::with_advice(&text))),
         Some(other) => Err(unexpected(&other)),
-        None => Err(Failure::new(format!(
-            "no node answers: {}",
-            target.endpoints.join(", ")
-        ))),
+        None => Err(Failure::new(format!("no node answers: {why}"))),
     }
 }
 
@@ -86,7 +84,7 @@ fn stores_by_first_database(target: &Target) -> Result<BTreeMap<u8, Vec<u64>>, F
         if row.get("service").is_some_and(|service| service == "removed") {
             return None;
         }
-        let mut client = connect(target, row.get("client")?.as_str()?)?;
+        let mut client = target.node(row.get("client")?.as_str()?).ok()?;
         let is_single = match client.command(&[b"QUORATE", b"MODE"]).ok()? {
             Reply::Simple(mode) => mode == "single",
             Reply::Bulk(mode) => mode == b"single",

@@ -82,5 +82,9 @@ fn is_settled(client_port: u16) -> bool {
 }
 
 fn connect(client_port: u16) -> Option<Client> {
-    Client::connect(&format!("127.0.0.1:{client_port}"), TIMEOUT).ok()
+    // Nodes that the environment locks are reached as `ctl` would reach them.
+    let (nodes, common) = crate::credentials::CredentialArgs::of_environment()?
+        .with(&[format!("127.0.0.1:{client_port}")], 0)
+        .ok()?;
+    Client::open(&common.at(&nodes[0]), TIMEOUT).ok()
 }

@@ -115,7 +115,7 @@ pub(super) fn list(session: &mut ClientSession, args: &Args, ctx: &mut ClientCon
 
 /// Describes the connection as Redis does: with the fields of 7.0 in their order, and then those of 7.2 that are known
 /// here.
-fn describe(session: &ClientSession, args: &Args, ctx: &ClientContext<'_>) -> String {
+pub(super) fn describe(session: &ClientSession, args: &Args, ctx: &ClientContext<'_>) -> String {
     let age_s = ctx.wall_ms.saturating_sub(session.created_ms) / 1000;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let argument_bytes: usize = args.iter().map(<[u8]>::len).sum();
@@ -149,11 +149,8 @@ fn describe(session: &ClientSession, args: &Args, ctx: &ClientContext<'_>) -> St
             &(size_of::<ClientSession>() + input + output + argument_bytes),
         ),
         ("events", &"r"),
-        (
-            "cmd",
-            &format_args!("client|{}", text(&args.bytes(1)).to_ascii_lowercase()),
-        ),
-        ("user", &"default"),
+        ("cmd", &super::table::look_up(args).map_or("", |spec| spec.name)),
+        ("user", &String::from_utf8_lossy(session.user_name())),
         ("redir", &-1),
         ("resp", &(if session.protocol == Protocol::Resp2 { 2 } else { 3 })),
         ("lib-name", &text(&session.library_name)),

@@ -7,7 +7,11 @@ use super::{
 };
 
 /// Every command, sorted by name.
-pub(super) static COMMANDS: [CommandSpec; 66] = [
+pub(super) static COMMANDS: [CommandSpec; 67] = [
+    CommandSpec::new("acl", -2, container)
+        .acl("@slow")
+        .about("server", "6.0.0", "A container for commands about users")
+        .subcommands(&super::acl::ACL),
     CommandSpec::new("append", 3, strings::append)
         .flags("write denyoom fast")
         .acl("@write @string @fast")
@@ -113,12 +117,14 @@ pub(super) static COMMANDS: [CommandSpec; 66] = [
         .key_flags("RO access")
         .about("generic", "7.0.0", "Get the expiration Unix timestamp for a key"),
     CommandSpec::new("flushall", -1, scan::flush)
+        .audited()
         .alone()
         .flags("write")
         .acl("@keyspace @write @slow @dangerous")
         .tips("request_policy:all_shards response_policy:all_succeeded")
         .about("server", "1.0.0", "Remove all keys from all databases"),
     CommandSpec::new("flushdb", -1, scan::flush)
+        .audited()
         .alone()
         .flags("write")
         .acl("@keyspace @write @slow @dangerous")

@@ -84,10 +84,13 @@ pub(super) fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientCont
     Ok(())
 }
 
-/// `CONFIG SET parameter value [parameter value ...]`: nothing can be set.
+/// `CONFIG SET parameter value [parameter value ...]`: only `requirepass` can be set, by itself.
 pub(super) fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !args.len().is_multiple_of(2) {
         return Err(Failure::Syntax);
+    }
+    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"requirepass") {
+        return super::acl::require_password(session, args.get(3), ctx);
     }
     let known = |name: &[u8]| {
         settings(ctx)
@@ -132,7 +135,7 @@ pub(super) fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientC
             ),
             (
                 "SET <directive> <value>",
-                "Refused: configuration is by flags and file.",
+                "Set requirepass. All else is configured by flags and file.",
             ),
             ("RESETSTAT", "Refused: the counters are also the monitoring's."),
             ("REWRITE", "Refused: there is no configuration to write back."),

@@ -25,36 +25,27 @@ pub(super) fn echo(session: &mut ClientSession, args: &Args, _ctx: &mut ClientCo
     Ok(())
 }
 
-const WRONG_PASSWORD: Failure =
-    Failure::Fixed("WRONGPASS invalid username-password pair or user is disabled.");
-
-/// There are no passwords. As in a Redis without one, the default user is accepted with any password.
-fn check_user(user: &[u8]) -> Handled {
-    if user == b"default" {
-        Ok(())
-    } else {
-        Err(WRONG_PASSWORD)
-    }
-}
-
 /// `AUTH [username] password`
-pub(super) fn auth(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    match args.len() {
-        2 => {
+pub(super) fn auth(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let user = match args.len() {
+        2 if ctx.node.access.users.default_user().passwords().is_none() => {
             return Err(Failure::Fixed(
                 "ERR AUTH <password> called without any password configured for the default user. \
                  Are you sure your configuration is correct?",
             ));
         }
-        3 => check_user(args.get(1))?,
+        2 => quorate_access::DEFAULT,
+        3 => args.get(1),
         _ => return Err(Failure::Syntax),
+    };
+    if session.log_in(user, args.get(args.len() - 1), args, ctx) {
+        session.reply(|writer| writer.ok());
     }
-    session.reply(|writer| writer.ok());
     Ok(())
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME clientname]]`
-pub(super) fn hello(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+pub(super) fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let mut protocol = session.protocol;
     if args.len() > 1 {
         protocol = match parse_i64(args.get(1)) {
@@ -68,12 +59,12 @@ pub(super) fn hello(session: &mut ClientSession, args: &Args, _ctx: &mut ClientC
             }
         };
     }
-    let mut name = None;
+    let (mut name, mut login) = (None, None);
     let mut at = 2;
     while at < args.len() {
         let left = args.len() - at - 1;
         if args.get(at).eq_ignore_ascii_case(b"auth") && left >= 2 {
-            check_user(args.get(at + 1))?;
+            login = Some((args.get(at + 1), args.get(at + 2)));
             at += 3;
         } else if args.get(at).eq_ignore_ascii_case(b"setname") && left >= 1 {
             check_name(args.get(at + 1))?;
@@ -84,6 +75,15 @@ pub(super) fn hello(session: &mut ClientSession, args: &Args, _ctx: &mut ClientC
             session.reply(|writer| writer.error(&text));
             return Ok(());
         }
+    }
+    if login.is_some_and(|(user, password)| !session.log_in(user, password, args, ctx)) {
+        return Ok(());
+    }
+    if !session.is_logged_in() {
+        return Err(Failure::Fixed(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
+             option can be used to authenticate the client and select the RESP protocol version at the same time",
+        ));
     }
     session.protocol = protocol;
     if let Some(name) = name {
@@ -166,6 +166,7 @@ pub(super) fn reset(session: &mut ClientSession, _args: &Args, ctx: &mut ClientC
     session.count_databases(ctx.node.numbering);
     session.end_transaction();
     session.set_name(b"");
+    session.visitor.login = None;
     session.reply(|writer| writer.simple("RESET"));
     Ok(())
 }

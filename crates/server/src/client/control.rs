@@ -150,6 +150,10 @@ pub(super) fn timestamps(session: &mut ClientSession, args: &Args, ctx: &mut Cli
 /// `QUORATE JOIN incarnation client peer http roles [name=value ...]`: a new store asks for an id. The reply is an
 /// [`Admission`](quorate_proto::Admission) as a bulk string.
 pub(super) fn join(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let login = session.visitor.login.as_ref();
+    if ctx.node.access.needs_token && !login.is_some_and(|login| login.user().is_token(ctx.wall_ms)) {
+        return Err(Failure::Fixed("NOPERM a node needs a token to join this cluster"));
+    }
     if !(7..=7 + LABELS_MAX).contains(&args.len()) {
         return Err(Failure::Arity("quorate|join"));
     }

@@ -131,6 +131,8 @@ impl ClientSession {
             || self.ring.bytes() >= UNDER_WAY_BYTES_MAX
             || self.output.len() > self.limits.output_bytes_max
             || self.sending.is_some()
+            || self.visitor.is_held
+            || self.parser.is_for_stranger && self.output.len() > crate::resp::STRANGER_BYTES_MAX
             || (self.alone || self.waiting.is_some()) && !self.ring.is_empty()
     }
 

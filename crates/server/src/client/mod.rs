@@ -15,6 +15,8 @@
 //! The table of commands is in `table`. Each family of commands has a file in which the parsing of a command and its
 //! reply stand together. `failure` and `docs/commands.md` say how outcomes become error replies.
 
+mod access;
+mod acl;
 mod add_replicas;
 mod client_command;
 mod cluster;
@@ -40,8 +42,10 @@ mod overview;
 mod quorate;
 mod recover;
 mod reply;
+mod rights;
 mod ring;
 mod scan;
+mod sending;
 mod server_info;
 mod strings;
 mod subcommand_list;
@@ -51,23 +55,20 @@ mod view;
 mod walk;
 
 use bytes::{Bytes, BytesMut};
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, Session};
+use quorate_proto::{Answer, Feature, Session};
 use quorate_storage::StoreId;
-use quorate_store::kv::slot_of;
-use quorate_store::{ClientOutcome, ClientRequest, RequestId, RouteMode, Target};
+use quorate_store::{ClientOutcome, RequestId, RouteMode};
 
 use crate::resp::{Args, Parser, Protocol, RespValue, Writer};
-use add_replicas::AddReplicas;
 use failure::{Failure, Text};
 use flow::{Ahead, REPLY_BYTES_INITIAL};
-use gather::{Gather, Group, MakePart, Part, Unsent};
 use output::KEPT_BYTES_MAX;
 use reply::Shape;
 use ring::{Entry, Ring};
 use table::CommandSpec;
 use transaction::{Transaction, Watched};
-use walk::{Next, Walk};
 
+pub use access::{Access, Errand, Refusal};
 pub use numbering::Numbering;
 pub use output::Output;
 pub use view::{ClientContext, ClientLimits, NodeCommand, NodeStats, NodeView, StoreInfo};
@@ -118,6 +119,7 @@ pub struct ClientSession {
     /// Between MULTI and EXEC.
     transaction: Option<Transaction>,
     watched: Watched,
+    visitor: access::Visitor,
     /// No more input is read: after QUIT, a refusal, or bytes that are not a request.
     ended: bool,
     /// The server has ended the input, and the client may still be sending.
@@ -169,6 +171,7 @@ impl ClientSession {
             sending: None,
             transaction: None,
             watched: Watched::default(),
+            visitor: access::Visitor::default(),
             ended: false,
             ended_by_server: false,
             blocked: false,
@@ -244,6 +247,10 @@ impl ClientSession {
         self.ask_rest(ctx);
         let enough = ctx.requests.len() + REQUESTS_PER_CALL;
         loop {
+            self.parser.is_for_stranger = !self.is_logged_in() && {
+                self.greet(&ctx.node.access);
+                !ctx.node.access.users.default_user().is_open()
+            };
             self.blocked = self.full();
             self.paused = !self.blocked && ctx.requests.len() >= enough && !self.input.is_empty();
             if self.blocked || self.paused {
@@ -252,6 +259,7 @@ impl ClientSession {
             self.alone = false;
             if let Some(args) = self.waiting.take() {
                 self.execute(&args, ctx);
+                self.visitor.hash.take_if(|_| self.waiting.is_none());
                 continue;
             }
             if self.ended {
@@ -336,12 +344,7 @@ impl ClientSession {
     /// Takes the node's reply to a [`NodeCommand`]. The driver calls [`ClientSession::process`] afterwards, because
     /// later commands may have waited for this one.
     pub fn complete_node_command(&mut self, id: RequestId, value: RespValue) {
-        if let Some(entry) = self.ring.get_mut(id.0 as u32)
-            && let Entry::Node(protocol) = *entry
-        {
-            *entry = Entry::Encoded(encoded(protocol, |writer| value.write(writer)));
-            self.drain();
-        }
+        self.complete_errand(id, |writer| value.write(writer));
     }
 
     /// Whether the connection is to be closed as soon as the output is sent.
@@ -375,6 +378,11 @@ impl ClientSession {
 
     fn execute(&mut self, args: &Args, ctx: &mut ClientContext<'_>) {
         let spec = table::resolve(args).map_err(|text| self.malformed(args, text));
+        if let Ok(spec) = spec
+            && !self.admit(spec, args, ctx)
+        {
+            return;
+        }
         if self.queue(spec.as_ref().copied(), args, ctx) {
             return;
         }
@@ -386,13 +394,18 @@ impl ClientSession {
             self.alone = true;
         }
         self.commands += 1;
-        let place = self.ring.next();
+        if spec.as_ref().is_ok_and(|spec| spec.is_audited) {
+            self.audit(args);
+        }
+        let (place, sent) = (self.ring.next(), ctx.requests.len());
+        let bytes = args.wire_bytes() + self.queued_bytes();
         let outcome = match spec {
             Ok(spec) => self
                 .dispatch(spec, args, ctx)
                 .map_err(|failure| failure.to_string().into_bytes()),
             Err(text) => Err(text),
         };
+        sending::allow_time(&mut ctx.requests[sent..], bytes);
         self.ring.add_bytes(place, args.wire_bytes());
         if let Err(text) = outcome {
             self.reply(|writer| writer.error(&text));
@@ -520,45 +533,6 @@ impl ClientSession {
         }
     }
 
-    /// Sends a further request of a group.
-    fn send_part(&mut self, group_number: u32, part: usize, request: Part, ctx: &mut ClientContext<'_>) {
-        let Some(Entry::Group(group)) = self.ring.get_mut(group_number) else {
-            return;
-        };
-        group.pending += 1;
-        let session = group.identity_of_part(part);
-        let number = self.ring.push(Entry::Member {
-            group: group_number,
-            part: part as u32,
-        });
-        self.send(number, request, session, ctx);
-    }
-
-    fn send(&self, number: u32, request: Part, session: Option<Session>, ctx: &mut ClientContext<'_>) {
-        let mode = match &request.body {
-            // Every node accepts what concerns the cluster, whatever the mode of the connection.
-            ForwardBody::Manage(_)
-            | ForwardBody::Read(Query::Control(_) | Query::Timestamps { .. })
-            | ForwardBody::Write(Op::Control(_)) => RouteMode::Proxy,
-            _ => self.mode,
-        };
-        ctx.requests.push(ClientRequest {
-            id: self.request_id(number),
-            stream: u64::from(self.id),
-            target: request.target,
-            body: request.body,
-            session,
-            mode,
-            timeout_ms: ctx.node.config.request_timeout_ms,
-        });
-    }
-
-    fn request_id(&self, number: u32) -> RequestId {
-        RequestId(u64::from(self.id) << 32 | u64::from(number))
-    }
-
-    // Functions for the handlers of commands.
-
     /// Replies at once, or as soon as the replies before it are out.
     fn reply(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
         if self.ring.is_empty() {
@@ -566,138 +540,6 @@ impl ClientSession {
         } else {
             self.ring.push(Entry::Encoded(encoded(self.protocol, write)));
         }
-    }
-
-    /// Sends a read of `key`, whose answer becomes the reply.
-    fn read(&mut self, ctx: &mut ClientContext<'_>, key: &[u8], query: Query, shape: Shape) -> Handled {
-        self.send_single(ctx, slot_of(key), ForwardBody::Read(query), shape)
-    }
-
-    /// Sends a write of `key`, whose answer becomes the reply.
-    fn write(&mut self, ctx: &mut ClientContext<'_>, key: &[u8], op: Op, shape: Shape) -> Handled {
-        self.send_single(ctx, slot_of(key), ForwardBody::Write(op), shape)
-    }
-
-    fn send_single(
-        &mut self,
-        ctx: &mut ClientContext<'_>,
-        slot: u16,
-        body: ForwardBody,
-        shape: Shape,
-    ) -> Handled {
-        let write = matches!(body, ForwardBody::Write(_));
-        let number = self.ring.push(Entry::Single {
-            shape,
-            protocol: self.protocol,
-            slot,
-            write,
-        });
-        self.send(
-            number,
-            Part {
-                target: Target::Slot(slot),
-                body,
-            },
-            self.once,
-            ctx,
-        );
-        Ok(())
-    }
-
-    /// Sends `parts` requests, whose answers together become the reply. At most `pipeline_depth_max` of them are under
-    /// way. No later command is parsed until the last one is sent.
-    fn send_group(
-        &mut self,
-        ctx: &mut ClientContext<'_>,
-        args: &Args,
-        (slot, write, gather): (u16, bool, Gather),
-        (parts, make): (usize, MakePart),
-    ) {
-        let mut group = Group::new(self.protocol, slot, write, gather);
-        group.once = self.once;
-        let number = self.ring.push(Entry::Group(Box::new(group)));
-        let window = parts.min(self.limits.pipeline_depth_max.max(1));
-        for part in 0..window {
-            let request = make(args, part);
-            if part > 0 {
-                self.send_part(number, part, request, ctx);
-            } else {
-                self.send_first(number, request, ctx);
-            }
-        }
-        if window < parts
-            && let Some(Entry::Group(group)) = self.ring.get_mut(number)
-        {
-            group.unsent = Some(Unsent {
-                args: args.clone(),
-                next: window,
-                parts,
-                make,
-            });
-            self.sending = Some(number);
-        }
-    }
-
-    /// Sends a write to each of several shards, whose answers together become the reply.
-    fn send_writes(&mut self, ctx: &mut ClientContext<'_>, slot: u16, parts: Vec<Part>) {
-        let group = Group::new(self.protocol, slot, true, Gather::AllOk);
-        let number = self.ring.push(Entry::Group(Box::new(group)));
-        for (part, request) in parts.into_iter().enumerate() {
-            if part > 0 {
-                self.send_part(number, part, request, ctx);
-            } else {
-                self.send_first(number, request, ctx);
-            }
-        }
-    }
-
-    /// Sends a change that adds replicas, after a query to the controller.
-    fn send_add_replicas(&mut self, ctx: &mut ClientContext<'_>, slot: u16, change: AddReplicas) {
-        let group = Group::new(
-            self.protocol,
-            slot,
-            true,
-            Gather::AddReplicas(Some(Box::new(change))),
-        );
-        let number = self.ring.push(Entry::Group(Box::new(group)));
-        self.send_first(number, AddReplicas::controller_query(), ctx);
-        if let Some(query) = ctx.requests.last_mut() {
-            query.timeout_ms = query.timeout_ms.min(add_replicas::QUERY_TIMEOUT_MS);
-        }
-    }
-
-    /// Begins a walk, whose result becomes the reply.
-    fn send_walk(&mut self, ctx: &mut ClientContext<'_>, mut walk: Walk) {
-        match walk.next(ctx) {
-            Next::Failed(text) => self.reply(|writer| writer.error(&text)),
-            Next::Done => self.reply(|writer| walk.write(writer)),
-            Next::Request(request) => {
-                let slot = walk.from.slot;
-                let group = Group::new(self.protocol, slot, false, Gather::Walk(walk));
-                let number = self.ring.push(Entry::Group(Box::new(group)));
-                self.send_first(number, request, ctx);
-            }
-        }
-    }
-
-    /// Sends the first request of a group, which shares the group's place in the ring.
-    fn send_first(&mut self, number: u32, request: Part, ctx: &mut ClientContext<'_>) {
-        let mut session = None;
-        if let Some(Entry::Group(group)) = self.ring.get_mut(number) {
-            group.pending += 1;
-            session = group.identity_of_part(0);
-        }
-        self.send(number, request, session, ctx);
-    }
-
-    /// Leaves a command to the node.
-    fn send_to_node(&mut self, ctx: &mut ClientContext<'_>, args: &Args) {
-        let number = self.ring.push(Entry::Node(self.protocol));
-        let args = (0..args.len()).map(|index| args.bytes(index)).collect();
-        ctx.node_commands.push(NodeCommand {
-            id: self.request_id(number),
-            args,
-        });
     }
 }
 

@@ -45,7 +45,8 @@ impl Output {
     pub fn advance(&mut self, bytes: usize) {
         let Some(front) = self.parts.front_mut() else {
             self.tail.advance(bytes);
-            if self.tail.is_empty() && self.tail.capacity() > KEPT_BYTES_MAX {
+            // The capacity would not count the part that was sent.
+            if self.tail.is_empty() && self.tail.try_reclaim(KEPT_BYTES_MAX + 1) {
                 self.tail = BytesMut::new();
             }
             return;

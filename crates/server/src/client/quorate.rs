@@ -3,12 +3,21 @@
 use quorate_store::RouteMode;
 
 use super::failure::Failure;
-use super::{ClientContext, ClientSession, Handled, Numbering, control, manage, overview, recover};
+use super::{ClientContext, ClientSession, Handled, Numbering, acl, control, manage, overview, recover};
 use crate::resp::Args;
 
 /// Runs the subcommands that sessions know. All others are left to the node.
 pub(super) fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    match args.get(1).to_ascii_lowercase().as_slice() {
+    let subcommand = args.get(1).to_ascii_lowercase();
+    if matches!(
+        &subcommand[..],
+        b"join" | b"place" | b"recover" | b"replica" | b"split" | b"store" | b"transfer"
+    ) {
+        session.audit(args);
+    }
+    match &subcommand[..] {
+        b"token" => acl::token(session, args, ctx),
+        b"warnings" => acl::warnings(session, ctx),
         b"mode" => mode(session, args),
         b"shards" => shards(session, args, ctx),
         b"stores" => manage::stores(session, args, ctx),

@@ -55,6 +55,8 @@ pub(super) struct CommandSpec {
     pub(super) subcommands: &'static [CommandSpec],
     /// Whether it must run alone on its connection, because it concerns all keys.
     pub(super) alone: bool,
+    /// Whether the log says who has sent it.
+    pub(super) is_audited: bool,
     /// How often it was called in this process, and how often with a wrong number of arguments.
     pub(super) calls: Counter,
     pub(super) rejected: Counter,
@@ -78,6 +80,7 @@ impl CommandSpec {
             summary: "",
             subcommands: &[],
             alone: false,
+            is_audited: false,
             calls: Counter(AtomicU64::new(0)),
             rejected: Counter(AtomicU64::new(0)),
         }
@@ -90,6 +93,11 @@ impl CommandSpec {
 
     pub(super) const fn alone(mut self) -> Self {
         self.alone = true;
+        self
+    }
+
+    pub(super) const fn audited(mut self) -> Self {
+        self.is_audited = true;
         self
     }
 
@@ -148,21 +156,28 @@ impl CommandSpec {
     /// The positions of a request's keys. `None` if there are fewer keys than the request says.
     pub(super) fn key_places(&self, args: &Args) -> Option<Vec<usize>> {
         let mut places = Vec::new();
+        self.each_key(args, |at, _| places.push(at))?;
+        Some(places)
+    }
+
+    /// Calls `found` with the position and the flags of each key. `None` as above.
+    pub(super) fn each_key(&self, args: &Args, mut found: impl FnMut(usize, &'static str)) -> Option<()> {
         for spec in self.key_specs {
             let at = spec.at as usize;
+            let mut found = |at| found(at, spec.flags);
             match spec.find {
-                Find::One => places.push(at),
-                Find::Rest => places.extend(at..args.len()),
+                Find::One => found(at),
+                Find::Rest => (at..args.len()).for_each(found),
                 Find::Counted => {
                     let count = parse_i64(args.get(at)).and_then(|count| usize::try_from(count).ok())?;
                     let end = (at + 1).checked_add(count).filter(|end| *end <= args.len())?;
-                    places.extend(at + 1..end);
+                    (at + 1..end).for_each(found);
                 }
                 Find::Unknown("") => {}
                 Find::Behind(word) | Find::Unknown(word) => {
                     let is_word = |at: &usize| args.get(*at).eq_ignore_ascii_case(word.as_bytes());
                     let last = args.len().saturating_sub(1);
-                    places.extend((at..last).filter(is_word).map(|at| at + 1));
+                    (at..last).filter(is_word).for_each(|at| found(at + 1));
                 }
             }
         }
@@ -173,9 +188,11 @@ impl CommandSpec {
             } else {
                 last as usize + 1
             };
-            places.extend((first as usize..end).step_by(step as usize));
+            (first as usize..end)
+                .step_by(step as usize)
+                .for_each(|at| found(at, self.key_flags));
         }
-        Some(places)
+        Some(())
     }
 
     /// Whether a request may have this many arguments.
@@ -304,8 +321,9 @@ fn find_in(table: &'static [CommandSpec], container: &str, name: &[u8]) -> Optio
     Some(&table[at])
 }
 
-/// The command of a request, if it exists and the number of arguments is right.
-pub(super) fn resolve(args: &Args) -> Result<&'static CommandSpec, Text> {
+/// The command of a request, if it exists.
+#[inline]
+pub(super) fn look_up(args: &Args) -> Result<&'static CommandSpec, Text> {
     let Some(mut spec) = find_command(args.get(0)) else {
         return Err(failure::unknown_command(args.get(0), args.iter().skip(1)));
     };
@@ -313,6 +331,12 @@ pub(super) fn resolve(args: &Args) -> Result<&'static CommandSpec, Text> {
         let subcommand = find_in(spec.subcommands, spec.name, args.get(1));
         spec = subcommand.ok_or_else(|| failure::unknown_subcommand(spec.name, args.get(1)))?;
     }
+    Ok(spec)
+}
+
+/// The same if the number of arguments is right, too. Counts the call.
+pub(super) fn resolve(args: &Args) -> Result<&'static CommandSpec, Text> {
+    let spec = look_up(args)?;
     if spec.arity_fits(args.len()) {
         spec.calls.count();
         Ok(spec)

@@ -61,6 +61,8 @@ pub(super) struct Transaction {
     size: Size,
     /// A command was refused, so none will run.
     is_void: bool,
+    /// The user's rules have changed since MULTI.
+    is_in_doubt: bool,
 }
 
 /// The watched keys.
@@ -136,6 +138,9 @@ impl ClientSession {
         match queued {
             Ok(command) => {
                 transaction.commands.extend(command);
+                if spec.is_ok_and(|spec| spec.is_audited) {
+                    self.audit(args);
+                }
                 self.reply(|writer| writer.simple("QUEUED"));
             }
             Err(text) => {
@@ -153,6 +158,13 @@ impl ClientSession {
                 is_void: true,
                 ..Transaction::default()
             };
+        }
+    }
+
+    /// Has EXEC judge the queued commands again.
+    pub(super) fn doubt_transaction(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.is_in_doubt = true;
         }
     }
 
@@ -214,6 +226,16 @@ pub(super) fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientCo
     }
     if transaction.is_void {
         return Err(ABORTED);
+    }
+    if transaction.is_in_doubt {
+        for args in transaction.commands.iter().map(Prepared::args) {
+            if let Err(why) = table::look_up(&args).and_then(|spec| session.judge(spec, &args, ctx)) {
+                session.reply(|writer| {
+                    writer.error(&[b"EXECABORT Transaction discarded because of: ", &why[..]].concat())
+                });
+                return Ok(());
+            }
+        }
     }
     // A client that pipelines sends EXEC before it has seen the error.
     if has_missed || !asked.is_empty() {

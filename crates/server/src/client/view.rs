@@ -6,7 +6,7 @@ use quorate_random::scatter;
 use quorate_storage::{ClusterId, StoreId};
 use quorate_store::{ClientRequest, RequestId, RouteMode, ShardRoute};
 
-use super::Numbering;
+use super::{Access, Numbering};
 use crate::resp::Limits;
 
 /// What a session works with during one call.
@@ -51,6 +51,8 @@ pub struct NodeView {
     pub stats: NodeStats,
     /// Limits for clients.
     pub config: ClientLimits,
+    /// Who may do what.
+    pub access: Access,
     /// Random. Ids of sessions are derived from it.
     pub secret: u128,
     /// Quorate's version.
@@ -157,7 +159,7 @@ impl NodeView {
     }
 
     /// Whether the cluster has switched to a feature.
-    pub(super) fn knows(&self, feature: Feature) -> bool {
+    pub(crate) fn knows(&self, feature: Feature) -> bool {
         feature.since() <= self.cluster_version
     }
 

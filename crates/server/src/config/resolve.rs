@@ -5,13 +5,15 @@ use std::net::SocketAddr;
 use quorate_storage::StoreId;
 
 use super::{
-    Bootstrap, ConfigError, ConfigLayer, HostPort, HostPorts, LabelList, Members, ServerConfig, Settings,
+    Bootstrap, ConfigError, ConfigLayer, HostPort, HostPorts, LabelList, Members, Security, ServerConfig,
+    Settings,
 };
 
 impl ServerConfig {
     /// Fills in the defaults and checks every value. Resolves host names of the three listening addresses.
     pub fn resolve(layer: ConfigLayer) -> Result<Self, ConfigError> {
         let settings = Settings::resolve(&layer)?;
+        let (security, join) = Security::resolve(&layer, &settings)?;
         let data = layer.data.ok_or(ConfigError::Missing {
             what: "the data directory",
             cure: "give --data DIR, QUORATE_DATA or `data` in the file",
@@ -25,7 +27,7 @@ impl ServerConfig {
         if layer.store_id == Some(0) {
             return Err(invalid("store_id", 0, "store ids are counted from 1"));
         }
-        let is_alone = begins_alone(bootstrap.as_ref(), layer.join.as_ref(), settings.new_cluster)?;
+        let is_alone = begins_alone(bootstrap.as_ref(), join.as_ref(), settings.new_cluster)?;
         check_distinct(&settings)?;
 
         let members = bootstrap.iter().flat_map(|bootstrap| &bootstrap.members);
@@ -47,12 +49,13 @@ impl ServerConfig {
             data,
             store_id: layer.store_id.map(StoreId),
             bootstrap,
-            join: layer.join.map_or_else(Vec::new, |HostPorts(nodes)| nodes),
+            join: join.map_or_else(Vec::new, |HostPorts(nodes)| nodes),
             labels: layer.label.map(|LabelList(labels)| labels).unwrap_or_default(),
             advertise_listen,
             advertise_peer,
             advertise_http,
             guessed,
+            security,
             settings,
         })
     }

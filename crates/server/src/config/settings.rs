@@ -5,17 +5,20 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::declare::settings;
+use super::security::Secret;
 use super::values::{
-    ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Members, RedisMode, RoleList, Switch,
+    ByteSize, HostPort, LabelList, LogFormat, LogSync, Members, RedisMode, RoleList, Switch,
 };
 use crate::memory;
 
 // Names that operators see.
 type Address = HostPort;
-type Addresses = HostPorts;
+/// URLs among them may hold a password.
+type Addresses = Secret;
 type Choice<T> = T;
 type Count = u32;
 type Directory = PathBuf;
+type File = PathBuf;
 type Id = u64;
 type Labels = LabelList;
 type Level = String;
@@ -47,12 +50,16 @@ settings! {
         /// replicas, the number of replicas, but not from addresses. So nodes with different settings refuse each other. It
         /// is not a secret.
         bootstrap_token: Text;
-        /// Join the cluster of these nodes, given by their client addresses: `10.0.0.1:7001,10.0.0.2:7001`. One that
-        /// answers is enough.
+        /// Join the cluster of these nodes, given by their client addresses: `10.0.0.1:7001,10.0.0.2:7001`, or URLs.
+        /// One that answers is enough.
         ///
         /// The node becomes a new store of the cluster. Not with `--bootstrap`. Ignored if the data directory already holds
         /// a store.
+        #[arg(hide_env_values = true)]
         join: Addresses;
+        /// What `quorate ctl token` has printed. Required with `--join` if the cluster has a secret or an authority.
+        #[arg(hide_env_values = true)]
+        join_token: Secret;
         /// Start a new, empty cluster although the data directory held a store before.
         ///
         /// The flag needs no value. Not with `--bootstrap` or `--join`. Ignored while the directory holds a store. See
@@ -101,6 +108,40 @@ settings! {
         advertise_http: Address = "`--http`";
     }
 
+    "Security" {
+        /// File with the password of the default user. Others must not be able to read it.
+        ///
+        /// The node gives it to the whole cluster, once for each new value: see [security.md](security.md#users).
+        requirepass_file: File;
+        /// That password itself. Prefer the file: the flag can be seen in the list of processes for a moment.
+        #[arg(hide_env_values = true, allow_hyphen_values = true)]
+        requirepass: Secret;
+        /// Give the default user that password and all rights, whatever it has now. For one start, if nobody can log in.
+        #[arg(num_args = 0..=1, default_missing_value = "on")]
+        reset_default_user: Switch as bool = Switch::Off;
+        /// The node's certificate, in PEM. With it, clients and HTTP must use TLS, unless there is `--tls-listen`.
+        ///
+        /// The files of certificates, keys and the cluster's secret are read again when they change.
+        tls_cert: File;
+        /// The key of that certificate. Others must not be able to read it.
+        tls_key: File;
+        /// Address for clients with TLS; then `--listen` and `--http` serve with and without. It may be `--listen` itself.
+        tls_listen: Address;
+        /// Authority of the nodes' certificates. With it, nodes encrypt and show each other their certificates.
+        tls_ca: File;
+        /// Authority of which clients with TLS must show a certificate. They still log in as usual.
+        tls_client_ca: File;
+        /// File with a secret that all nodes share. With it, they encrypt and prove to each other that they have it, and
+        /// need no certificates for that.
+        cluster_secret_file: File;
+        /// Also speak to nodes that do not encrypt, while a running cluster [is locked](security.md#locking-a-running-cluster).
+        #[arg(num_args = 0..=1, default_missing_value = "on")]
+        plain_peers: Switch as bool = Switch::Off;
+        /// Serve `/metrics` to anybody, also without TLS.
+        #[arg(num_args = 0..=1, default_missing_value = "on")]
+        open_metrics: Switch as bool = Switch::Off;
+    }
+
     "Clients" {
         /// How the node serves Redis clients.
         redis_mode: Choice<RedisMode> as RedisMode = RedisMode::Proxy;
@@ -126,7 +167,7 @@ settings! {
         /// Time limit for a command; after it, the client gets an error.
         ///
         /// The error says whether the command was applied, not applied, or unknown. It comes sooner if [there is no
-        /// leader](guarantees.md#without-a-leader).
+        /// leader](guarantees.md#without-a-leader). A command of more than 1 MiB gets as much again for each 16 MiB.
         request_timeout_ms: Milliseconds as u32 = 5000, in 100..=600_000;
     }
 

@@ -28,6 +28,6 @@ impl Connections {
 impl Connection {
     /// Whether everything that the client has sent has its reply in the output, and nothing more is in the socket.
     pub(super) fn has_answered_all(&mut self) -> bool {
-        self.session.has_answered() && !matches!(self.socket.peek(&mut [0]), Ok(1..))
+        self.session.has_answered() && !matches!(self.socket.socket().peek(&mut [0]), Ok(1..))
     }
 }

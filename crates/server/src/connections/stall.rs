@@ -59,8 +59,9 @@ impl super::Connection {
     pub(super) fn close_write(&mut self) {
         if !std::mem::replace(&mut self.stall.write_closed, true) {
             self.stall.since_us = None;
+            self.socket.say_goodbye();
             // This fails if the client is gone.
-            let _ = self.socket.shutdown(std::net::Shutdown::Write);
+            let _ = self.socket.socket().shutdown(std::net::Shutdown::Write);
         }
     }
 }
@@ -74,7 +75,7 @@ impl Connections {
         if !connection.blocked {
             return 0;
         }
-        if self.held >= self.held_max / 4 * 3 {
+        if self.held >= self.held_max / 4 * 3 || !connection.session.is_logged_in() {
             return AHEAD_BYTES_MIN;
         }
         let all = connection.session.limits().pipeline_bytes_max;
@@ -97,6 +98,7 @@ impl Connections {
 
     /// Checks the connections that wait for their client. Called every tick.
     pub(crate) fn tick(&mut self, now_us: u64, registry: &Registry) {
+        self.look_at_newcomers(now_us, registry);
         for at in std::mem::take(&mut self.watched) {
             let (ahead_max, all_held_bytes) = (self.ahead_max(at), self.held);
             let Some(connection) = self.get(at) else { continue };

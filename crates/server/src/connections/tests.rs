@@ -40,6 +40,7 @@ impl Node {
                 stats: NodeStats::default(),
                 config: limits,
                 secret: 1,
+                access: Default::default(),
                 version: "test",
                 cluster_version: quorate_proto::CLUSTER_VERSION_MIN,
                 pid: 1,
@@ -67,10 +68,11 @@ impl Node {
                 accepted => break accepted.unwrap(),
             }
         };
+        tune(&socket).unwrap();
         let registry = self.poll.registry();
         self.connections
             .add(
-                socket,
+                Stream::accepted(socket, None),
                 registry,
                 from.to_string(),
                 (RouteMode::Proxy, Numbering::CLUSTER),

@@ -12,10 +12,11 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
+use axum::extract::{DefaultBodyLimit, Extension, Path, RawQuery};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use quorate_client::Login;
 use quorate_client::plain::{Client, ClientError};
 use quorate_client::resp::Reply;
 use quorate_client::slots::slot_of;
@@ -24,6 +25,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
+use super::door::Door;
 use crate::explain::{Listed, explain};
 use crate::json;
 
@@ -39,6 +41,10 @@ pub struct Node {
     /// How long it may take to answer.
     timeout: Duration,
     permits: Arc<Semaphore>,
+    pub(super) door: Option<Door>,
+    /// For whom it is asked.
+    pub(super) client: Option<SocketAddr>,
+    pub(super) login: Option<Login>,
 }
 
 impl Node {
@@ -56,15 +62,45 @@ impl Node {
             addr,
             timeout: Duration::from_millis(u64::from(request_timeout_ms) + 1000),
             permits: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
+            door: None,
+            client: None,
+            login: None,
         }
     }
 
-    async fn ask(&self, words: Vec<String>) -> Result<Reply, ApiError> {
-        let _permit = self.permits.acquire().await;
-        let (addr, timeout) = (self.addr.to_string(), self.timeout);
+    pub(crate) fn behind(self, door: Door) -> Self {
+        Self {
+            door: Some(door),
+            ..self
+        }
+    }
+
+    fn command(&self, words: &[String]) -> Result<Reply, ClientError> {
+        let addr = self.addr.to_string();
+        let mut client = match self
+            .door
+            .as_ref()
+            .zip(self.client)
+            .map(|(door, client)| door.connect(client))
+        {
+            Some(Ok(socket)) => Client::over(socket, &addr, self.timeout),
+            Some(Err(source)) => return Err(ClientError::Connect { addr, source }),
+            None => Client::connect(&addr, self.timeout)?,
+        };
+        if let Some(login) = &self.login
+            && let refused @ Reply::Error(_) = client.command(&login.command())?
+        {
+            return Ok(refused);
+        }
+        client.command(&words.iter().map(String::as_bytes).collect::<Vec<_>>())
+    }
+
+    pub(super) async fn ask(&self, words: Vec<String>) -> Result<Reply, ApiError> {
+        let (permit, node) = (Arc::clone(&self.permits).acquire_owned().await, self.clone());
         let asked = tokio::task::spawn_blocking(move || {
-            let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
-            Client::connect(&addr, timeout)?.command(&words)
+            // The thread keeps it also if the client has gone.
+            let _permit = permit;
+            node.command(&words)
         });
         match asked.await {
             Ok(Ok(Reply::Error(text))) => Err(ApiError::from_node(text)),
@@ -98,13 +134,13 @@ impl Node {
 }
 
 /// An error response.
-struct ApiError {
+pub(super) struct ApiError {
     status: StatusCode,
     why: String,
 }
 
 impl ApiError {
-    fn new(status: StatusCode, why: impl Into<String>) -> Self {
+    pub(super) fn new(status: StatusCode, why: impl Into<String>) -> Self {
         let why = why.into();
         Self { status, why }
     }
@@ -123,6 +159,8 @@ impl ApiError {
 
     fn from_node(text: String) -> Self {
         let status = match text.split(' ').next() {
+            Some("NOAUTH" | "WRONGPASS") => StatusCode::UNAUTHORIZED,
+            Some("NOPERM") => StatusCode::FORBIDDEN,
             Some("ERR") => StatusCode::CONFLICT,
             Some("UNKNOWN") => StatusCode::GATEWAY_TIMEOUT,
             // BUSY, NOTAPPLIED, CLUSTERDOWN and the like: the same request may succeed later.
@@ -134,7 +172,14 @@ impl ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        (self.status, json_response(&json!({ "error": self.why }))).into_response()
+        let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"quorate\"")];
+        let challenge = (self.status == StatusCode::UNAUTHORIZED).then_some(challenge);
+        (
+            self.status,
+            challenge,
+            json_response(&json!({ "error": self.why })),
+        )
+            .into_response()
     }
 }
 
@@ -146,7 +191,7 @@ fn json_response(value: &Value) -> Response {
         .into_response()
 }
 
-pub(super) fn router(node: Node) -> Router {
+pub(super) fn router() -> Router {
     Router::new()
         .route("/v1/config", get(config))
         .route("/v1/stores", get(stores))
@@ -154,7 +199,6 @@ pub(super) fn router(node: Node) -> Router {
         .route("/v1/moves", get(moves))
         .route("/v1/{verb}", post(change))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .with_state(node)
 }
 
 async fn list(node: &Node, words: &[&str]) -> Result<Response, ApiError> {
@@ -162,11 +206,11 @@ async fn list(node: &Node, words: &[&str]) -> Result<Response, ApiError> {
     rows(&node.ask(words.collect()).await?)
 }
 
-async fn moves(State(node): State<Node>) -> Result<Response, ApiError> {
+async fn moves(Extension(node): Extension<Node>) -> Result<Response, ApiError> {
     list(&node, &["MOVES"]).await
 }
 
-async fn stores(State(node): State<Node>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
+async fn stores(Extension(node): Extension<Node>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
     match parameters(query.as_deref()).collect::<Vec<_>>().as_slice() {
         [] => list(&node, &["REGISTRY"]).await,
         [("store", store)] => list(&node, &["REGISTRY", store]).await.map_err(ApiError::lookup),
@@ -174,7 +218,7 @@ async fn stores(State(node): State<Node>, RawQuery(query): RawQuery) -> Result<R
     }
 }
 
-async fn shards(State(node): State<Node>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
+async fn shards(Extension(node): Extension<Node>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
     let asked: Vec<(&str, &str)> = parameters(query.as_deref()).collect();
     // The shard of a key is looked up by its slot, because a word of a command is text here, and a key may be any
     // bytes.
@@ -222,7 +266,7 @@ fn unescaped(text: &str) -> Option<Vec<u8>> {
     Some(found)
 }
 
-async fn config(State(node): State<Node>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
+async fn config(Extension(node): Extension<Node>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
     let mut words = vec!["QUORATE".to_owned(), "CONFIG".to_owned()];
     for (name, value) in parameters(query.as_deref()) {
         if name != "num" || value.parse::<i64>().is_err() {
@@ -259,7 +303,7 @@ fn parameters(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
 
 /// Carries out a change. With `dry_run`, lists what it would move.
 async fn change(
-    State(node): State<Node>,
+    Extension(node): Extension<Node>,
     Path(verb): Path<String>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,

@@ -4,26 +4,49 @@ use std::io::{ErrorKind, Write as _};
 
 use mio::net::TcpStream;
 use quorate_store::{ClientOutcome, Input, RequestId};
+use quorate_tls::{Acceptor, Stream};
 
 use super::Reactor;
 use crate::client::{ClientContext, ClientSession};
-use crate::connections::CONNECTIONS_MAX;
+use crate::connections::{CONNECTIONS_MAX, tune};
 use crate::node_command;
 use crate::run::RunError;
+use crate::users::changes::UNDER_WAY;
 
 /// Connections accepted in one turn.
 const ACCEPTS_PER_TURN: usize = 128;
 const FULL: &str = "ERR max number of clients reached";
+const TLS_ONLY: &[u8] = b"-ERR this port takes TLS only: use rediss:// or redis-cli --tls\r\n";
 /// Connections beyond the limit that stay open until they have received the refusal. Further ones are closed at once.
 const REFUSED_MAX: usize = 16;
 
 impl Reactor {
     pub(super) fn accept(&mut self) {
         self.accept_more = false;
+        (0..self.listeners.len()).for_each(|port| self.accept_on(port));
+    }
+
+    pub(super) fn accept_from_http(&mut self) {
+        while let Ok((socket, address)) = self.from_http.try_recv() {
+            self.add_client(Stream::accepted(socket, None), address.to_string());
+        }
+    }
+
+    fn accept_on(&mut self, port: usize) {
+        let refusal = (port > 0 || !self.config.security.serves_plain()).then_some(TLS_ONLY);
+        let acceptor = self
+            .certificates
+            .get()
+            .clients
+            .map(|config| Acceptor { config, refusal });
         for _ in 0..ACCEPTS_PER_TURN {
-            let Some(listener) = &self.listener else { return };
-            match listener.accept() {
-                Ok((socket, address)) => self.add_client(socket, address.to_string()),
+            match self.listeners[port].accept() {
+                Ok((socket, address)) => match tune(&socket) {
+                    Ok(()) => {
+                        self.add_client(Stream::accepted(socket, acceptor.clone()), address.to_string())
+                    }
+                    Err(error) => self.accept_failed(&error),
+                },
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 // This connection is gone already, but the next one may not be.
                 Err(error)
@@ -40,9 +63,10 @@ impl Reactor {
         self.accept_more = true;
     }
 
-    pub(super) fn add_client(&mut self, mut socket: TcpStream, address: String) {
+    fn add_client(&mut self, mut socket: Stream<TcpStream>, address: String) {
         let (served, refused) = self.connections.served_and_refused();
-        let has_room = served < self.config.connections_max.min(CONNECTIONS_MAX - REFUSED_MAX);
+        let has_room = served < self.config.connections_max.min(CONNECTIONS_MAX - REFUSED_MAX)
+            || self.connections.close_a_stranger(self.poll.registry());
         if has_room {
             self.counters.connections_accepted += 1;
         } else {
@@ -58,7 +82,9 @@ impl Reactor {
         let (mode, wall_ms) = ((view.mode_default, view.numbering), self.times.wall_ms);
         let registry = self.poll.registry();
         match self.connections.add(socket, registry, address, mode, wall_ms) {
-            Ok(_) if has_room => {}
+            Ok(at) if has_room => {
+                self.with_session(at, |session, context| session.greet(&context.node.access))
+            }
             // For the same reason the connection stays open until the client has had time to read the refusal.
             Ok(at) => self.connections.refuse(at, FULL),
             Err(error) => self.accept_failed(&error),
@@ -66,11 +92,10 @@ impl Reactor {
         self.view.count_connections(&self.connections, &self.counters);
     }
 
-    /// Logs the first failure, the tenth, the hundredth and so on.
     fn accept_failed(&mut self, error: &std::io::Error) {
         self.accept_failures += 1;
         let times = self.accept_failures;
-        if times == 10_u64.pow(times.ilog10()) {
+        if crate::is_told(times) {
             tracing::warn!(%error, times, "client connection cannot be accepted");
         }
     }
@@ -119,6 +144,9 @@ impl Reactor {
         };
         work(&mut connection.session, &mut context);
         self.counters.commands += connection.session.take_commands();
+        if !connection.session.errands().is_empty() {
+            self.errands.append(connection.session.errands());
+        }
         self.connections.touch(at);
     }
 
@@ -130,8 +158,11 @@ impl Reactor {
                 self.store.handle(self.times, Input::Client(request))?;
             }
             self.requests = requests;
-            if self.node_commands.is_empty() {
+            if self.node_commands.is_empty() && self.errands.is_empty() {
                 return Ok(());
+            }
+            for errand in std::mem::take(&mut self.errands) {
+                self.run_errand(errand);
             }
             for command in std::mem::take(&mut self.node_commands) {
                 let reply = node_command::run(&self.store, self.times, &command)?;
@@ -145,9 +176,16 @@ impl Reactor {
 
     pub(super) fn reply(&mut self) -> Result<(), RunError> {
         while !self.store.effects().replies.is_empty() {
+            // Sessions go on with further commands.
+            self.follow_users()?;
             let mut replies = std::mem::take(&mut self.replies);
             std::mem::swap(&mut replies, &mut self.store.effects().replies);
             for (id, outcome) in replies.drain(..) {
+                if id == UNDER_WAY {
+                    self.changes.ended(&outcome, self.times.mono_us);
+                    self.run_changes()?;
+                    continue;
+                }
                 match outcome {
                     ClientOutcome::NotApplied(_) => self.counters.outcomes_not_applied += 1,
                     ClientOutcome::Unknown(_) => self.counters.outcomes_unknown += 1,

@@ -63,6 +63,7 @@ impl Reactor {
         let Some(address) = self.peers.said_address(store).map(str::to_owned) else {
             return Ok(());
         };
+        self.view.peer_moved(store, &address);
         if self.book.learn(store, &address)? {
             tracing::info!(%store, address, "peer address");
             self.peers.set_address(store, Some(&address));

@@ -75,7 +75,7 @@ impl Reactor {
         while self.accept_more {
             self.accept();
         }
-        if let Some(mut listener) = self.listener.take() {
+        for mut listener in self.listeners.drain(..) {
             // If this fails, dropping the listener still closes it.
             let _ = self.poll.registry().deregister(&mut listener);
         }

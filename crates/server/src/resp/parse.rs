@@ -37,6 +37,9 @@ const ARGUMENTS_MAX: i64 = 1024 * 1024;
 const ARGUMENTS_SKIPPED_MAX: i64 = i32::MAX as i64;
 /// Longest inline request, and longest header line, in bytes.
 pub(super) const LINE_BYTES_MAX: usize = 64 * 1024;
+/// Before a login, a request has at most so many arguments of so many bytes, as in Redis.
+const STRANGER_ARGUMENTS_MAX: i64 = 10;
+pub(crate) const STRANGER_BYTES_MAX: usize = 16 << 10;
 /// Argument tables up to this size are kept for the next request.
 const RANGES_KEPT_MAX: usize = 1024;
 
@@ -89,6 +92,9 @@ pub enum ProtocolError {
     /// A request that is too large even to be skipped.
     #[error("ERR Protocol error: too big request")]
     FrameLength,
+    /// Too many arguments (`multibulk`) or too long a one (`bulk`) before a login.
+    #[error("ERR Protocol error: unauthenticated {0} length")]
+    BeforeLogin(&'static str),
 }
 
 impl ProtocolError {
@@ -132,6 +138,19 @@ impl Args {
     #[allow(clippy::len_without_is_empty, reason = "a request has at least its name")]
     pub fn len(&self) -> usize {
         self.ranges.len()
+    }
+
+    /// A request of these arguments.
+    pub(crate) fn of(words: &[Bytes]) -> Self {
+        let mut end = 0;
+        let range = |word: &Bytes| {
+            end += word.len() as u32;
+            (end - word.len() as u32, word.len() as u32)
+        };
+        Self {
+            ranges: words.iter().map(range).collect(),
+            frame: words.concat().into(),
+        }
     }
 
     /// The length of the request on the wire.
@@ -194,6 +213,8 @@ pub struct Parser {
     ranges: Vec<(u32, u32)>,
     /// Set while a request that is too large is skipped.
     skipping: Option<Skip>,
+    /// The client has to log in first.
+    pub(crate) is_for_stranger: bool,
 }
 
 impl Parser {
@@ -221,6 +242,9 @@ impl Parser {
                                 self.at = 0;
                                 self.searched = 0;
                                 continue;
+                            }
+                            if count > STRANGER_ARGUMENTS_MAX && self.is_for_stranger {
+                                return Err(ProtocolError::BeforeLogin("multibulk"));
                             }
                             if count > ARGUMENTS_MAX {
                                 let why = ProtocolError::ManyArguments(count as u32);
@@ -291,6 +315,9 @@ impl Parser {
                     };
                     debug_assert!(start < self.at);
                     let length = argument_length(length)?;
+                    if length > STRANGER_BYTES_MAX && self.is_for_stranger {
+                        return Err(ProtocolError::BeforeLogin("bulk"));
+                    }
                     let max = limits.argument_bytes_max();
                     let why = if length > max {
                         Some(ProtocolError::LongArgument { bytes: length, max })

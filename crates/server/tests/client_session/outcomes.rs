@@ -258,3 +258,14 @@ fn outcomes_have_their_error_texts() {
         );
     }
 }
+
+#[test]
+fn a_large_write_has_more_time() {
+    use crate::client_support::{Harness, encode, view};
+    let mut node = Harness::new(view(&[0]), 1);
+    for (bytes, times) in [(1000, 1), (32 << 20, 3)] {
+        node.view.config.request_timeout_ms = 1600;
+        node.send(&encode(&[b"SET", b"k", &vec![0; bytes]]));
+        assert_eq!(node.take()[0].timeout_ms, times * 1600);
+    }
+}

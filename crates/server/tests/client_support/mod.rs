@@ -6,11 +6,14 @@ pub mod redis;
 pub mod reply;
 
 use std::collections::VecDeque;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
+use quorate_access::{Digest, SlowHash};
 use quorate_proto::{Answer, ForwardBody, Op};
 use quorate_server::client::{
-    ClientContext, ClientLimits, ClientSession, NodeCommand, NodeStats, NodeView, Numbering, StoreInfo,
+    ClientContext, ClientLimits, ClientSession, Errand, NodeCommand, NodeStats, NodeView, Numbering,
+    StoreInfo,
 };
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, View, WriteBatch};
 use quorate_storage::{ClusterId, ShardId, StoreId};
@@ -109,6 +112,7 @@ pub fn view(starts: &[u16]) -> NodeView {
         stats: NodeStats::default(),
         config: ClientLimits::default(),
         secret: 1,
+        access: Default::default(),
         version: "0.1.0",
         cluster_version: quorate_proto::CLUSTER_VERSION_MIN,
         pid: 1,
@@ -166,9 +170,54 @@ impl Harness {
 
     /// Lets the session go on until it needs something from outside.
     pub fn go_on(&mut self) {
-        while self.session.paused() || self.session.release_ahead(usize::MAX) {
-            self.with(ClientSession::process);
+        loop {
+            if let Some(errand) = self.session.errands().pop() {
+                self.run_errand(errand);
+            } else if self.session.paused() || self.session.release_ahead(usize::MAX) {
+                self.with(ClientSession::process);
+            } else {
+                return;
+            }
         }
+    }
+
+    fn run_errand(&mut self, errand: Errand) {
+        match errand {
+            Errand::Login {
+                id, user, password, ..
+            } => {
+                self.with(|session, context| {
+                    session.complete_login(id, Some(quick_hash(&user, password)), context)
+                });
+            }
+            Errand::Change { id, mut change, .. } => {
+                change
+                    .rules_mut()
+                    .into_iter()
+                    .for_each(|rules| rules.hash(quick_hash));
+                let before = self.view.access.users.clone();
+                let changed = before.changed(&change, id.0, self.wall_ms).map(|table| {
+                    self.view.access.users = before.decode_next(&table.encode()).unwrap().into();
+                    before.users().len().saturating_sub(table.users().len())
+                });
+                self.session.users_changed(&self.view.access);
+                self.with(|session, context| {
+                    session.complete_change(id, changed.map_err(|error| error.to_string()), context)
+                });
+            }
+            Errand::Log { id, .. } => {
+                self.session.complete_errand(id, |writer| writer.array(0));
+                self.with(ClientSession::process);
+            }
+            Errand::Refused { .. } | Errand::ResetLog => {}
+        }
+    }
+
+    /// Takes over the users that another session has changed.
+    pub fn follow(&mut self, other: &Harness) {
+        self.view.access = other.view.access.clone();
+        self.session.users_changed(&self.view.access);
+        self.send(b"");
     }
 
     /// Takes the requests that the session has made.
@@ -197,6 +246,11 @@ impl Harness {
         self.settle(store);
         self.output()
     }
+}
+
+fn quick_hash(user: &[u8], password: Digest) -> SlowHash {
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((user, password));
+    SlowHash(hash.to_le_bytes().repeat(4).try_into().unwrap())
 }
 
 /// A request as an array of bulk strings.

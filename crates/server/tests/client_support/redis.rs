@@ -1,6 +1,6 @@
 //! A real Redis beside a session of ours.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -149,6 +149,33 @@ impl Pair {
 
     pub fn ask_redis(&mut self, request: &[u8]) -> Vec<u8> {
         self.peer.ask(request)
+    }
+
+    /// For a connection that may not send ECHO.
+    pub fn ask_redis_alone(&mut self, request: &[u8]) -> Vec<u8> {
+        self.peer.socket.write_all(request).unwrap();
+        let (mut reader, mut reply, mut missing) = (BufReader::new(&self.peer.socket), String::new(), 1);
+        while missing > 0 {
+            let at = reply.len();
+            assert!(
+                reader.read_line(&mut reply).unwrap() > 0,
+                "Redis has closed the connection"
+            );
+            match (&reply[at..=at], reply[at + 1..].trim_end().parse::<usize>()) {
+                ("$", Ok(length)) => {
+                    _ = reader
+                        .by_ref()
+                        .take(length as u64 + 2)
+                        .read_to_string(&mut reply)
+                        .unwrap()
+                }
+                ("*" | "~", Ok(count)) => missing += count,
+                ("%", Ok(count)) => missing += 2 * count,
+                _ => {}
+            }
+            missing -= 1;
+        }
+        reply.into_bytes()
     }
 
     /// The first word of `shown` chooses the rule by which the replies are compared.

@@ -185,6 +185,44 @@ pub(super) const fn block(name: &'static str, parts: &'static [Argument]) -> Arg
 
 /// Sorted by name.
 static SYNTAX: &[Syntax] = &[
+    Syntax::of("acl", "Depends on subcommand.", &[]),
+    Syntax::of("acl|cat", "O(1)", &[string("categoryname").optional()]),
+    Syntax::of(
+        "acl|deluser",
+        "O(N), N being the size of all users",
+        &[string("username").multiple()],
+    ),
+    Syntax::of(
+        "acl|dryrun",
+        "O(1)",
+        &[
+            string("username"),
+            string("command"),
+            string("arg").optional().multiple(),
+        ],
+    ),
+    Syntax::of("acl|genpass", "O(1)", &[integer("bits").optional()]),
+    Syntax::of(
+        "acl|getuser",
+        "O(N), N being the number of rules",
+        &[string("username")],
+    ),
+    Syntax::of("acl|help", "O(1)", &[]),
+    Syntax::of("acl|list", "O(N), N being the size of all users", &[]),
+    Syntax::of("acl|load", "O(1)", &[]),
+    Syntax::of(
+        "acl|log",
+        "O(N), N being the count",
+        &[one_of("operation", &[integer("count"), flag("reset", "RESET")]).optional()],
+    ),
+    Syntax::of("acl|save", "O(1)", &[]),
+    Syntax::of(
+        "acl|setuser",
+        "O(N), N being the size of all users",
+        &[string("username"), string("rule").optional().multiple()],
+    ),
+    Syntax::of("acl|users", "O(N), N being the number of users", &[]),
+    Syntax::of("acl|whoami", "O(1)", &[]),
     Syntax::of(
         "append",
         "O(N), N being the length of the value",

@@ -45,6 +45,10 @@ impl Prepared {
         }
     }
 
+    pub(super) fn args(&self) -> Args {
+        Args::of(&self.args)
+    }
+
     /// The bytes of its keys, which an entry names a second time.
     pub(super) fn key_bytes(&self) -> usize {
         self.keys.iter().map(Bytes::len).sum()

@@ -172,6 +172,7 @@ pub(in super::super) static SPECIAL: [CommandSpec; 28] = [
         .key_specs(&[KeySpec::at(1, "RO access"), KeySpec::unknown("", "RO access", "For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from the content of the key we sort")])
         .about("generic", "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT."),
     CommandSpec::new("swapdb", 3, swap_databases)
+        .audited()
         .flags("write fast")
         .acl("@keyspace @write @fast @dangerous")
         .about("server", "4.0.0", "Swaps two Redis databases"),

@@ -1,0 +1,62 @@
+//! The node's certificates and secrets. A thread reads them again when they change.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use quorate_tls::node::{NodeFiles, NodeTls};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Certificates(Mutex<NodeTls>);
+
+impl Certificates {
+    pub(crate) fn load(files: &NodeFiles) -> io::Result<Arc<Self>> {
+        let loaded = files.fingerprint();
+        let certificates = Arc::new(Self(Mutex::new(files.load()?)));
+        if *files != NodeFiles::default() {
+            let (watched, files) = (Arc::downgrade(&certificates), files.clone());
+            std::thread::Builder::new()
+                .name("certificates".to_owned())
+                .spawn(move || watch(&watched, &files, loaded))?;
+        }
+        Ok(certificates)
+    }
+
+    pub(crate) fn get(&self) -> NodeTls {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, NodeTls> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Until the node has stopped.
+fn watch(certificates: &Weak<Certificates>, files: &NodeFiles, mut loaded: Vec<u8>) {
+    let mut told = String::new();
+    loop {
+        std::thread::sleep(LOOK_EVERY);
+        let Some(certificates) = certificates.upgrade() else {
+            return;
+        };
+        let found = files.fingerprint();
+        if found == loaded {
+            continue;
+        }
+        match files.load() {
+            Ok(tls) => {
+                *certificates.lock() = tls;
+                (loaded, told) = (found, String::new());
+                tracing::info!("certificates read again");
+            }
+            Err(error) if error.to_string() == told => {}
+            // For example, the certificate was replaced and its key not yet.
+            Err(error) => {
+                tracing::warn!(%error, "changed certificates cannot be used; the earlier ones stay");
+                told = error.to_string();
+            }
+        }
+    }
+}

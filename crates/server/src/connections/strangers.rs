@@ -1,0 +1,77 @@
+//! Connections that have not finished their handshake or not logged in. Anybody can make them, so they must not keep
+//! others out or hold up the reactor.
+
+use mio::Registry;
+
+use super::{Connection, Connections};
+use crate::client::Access;
+
+/// Reads in one turn that may work on a handshake, each of which takes up to a millisecond.
+pub(super) const HANDSHAKES_PER_TURN: usize = 16;
+const HANDSHAKE_US_MAX: u64 = 10_000_000;
+
+impl Connection {
+    pub(super) fn is_stranger(&self) -> bool {
+        self.socket.awaits_handshake() || !self.session.is_logged_in()
+    }
+}
+
+impl Connections {
+    /// Closes the oldest stranger, to make room. Returns whether there was one.
+    pub(crate) fn close_a_stranger(&mut self, registry: &Registry) -> bool {
+        while let Some((_, (at, _))) = self.newcomers.pop_first() {
+            if self
+                .get(at)
+                .is_some_and(|connection| connection.is_stranger() && !connection.refused)
+            {
+                self.close(at, registry);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Forgets the newcomers that are no strangers any more, and closes those whose handshake takes too long.
+    pub(super) fn look_at_newcomers(&mut self, now_us: u64, registry: &Registry) {
+        let mut late = Vec::new();
+        self.newcomers.retain(|_, (at, since_us)| {
+            let Some(connection) = &self.places[*at] else {
+                return false;
+            };
+            if now_us >= *since_us.get_or_insert(now_us) + HANDSHAKE_US_MAX
+                && connection.socket.awaits_handshake()
+            {
+                late.push(*at);
+            }
+            connection.is_stranger()
+        });
+        for at in late {
+            self.handshake_failed(at, &"it took too long");
+            self.close(at, registry);
+        }
+    }
+
+    pub(super) fn handshake_failed(&mut self, at: usize, why: &dyn std::fmt::Display) {
+        self.handshakes_failed += 1;
+        let times = self.handshakes_failed;
+        if let Some(connection) = self.get(at).filter(|_| crate::is_told(times)) {
+            tracing::warn!(client = connection.session.peer(), %why, times, "client handshake failed");
+        }
+    }
+
+    /// Lets all sessions follow the users, and go on if they have waited for them.
+    pub(crate) fn users_changed(&mut self, access: &Access) {
+        for at in 0..self.places.len() {
+            if self
+                .get(at)
+                .is_some_and(|connection| connection.session.users_changed(access))
+            {
+                self.queue(at);
+            }
+        }
+    }
+
+    pub(crate) fn close_all(&mut self, registry: &Registry) {
+        (0..self.places.len()).for_each(|at| self.close(at, registry));
+    }
+}

@@ -1,0 +1,79 @@
+//! What an operator should know of a node's locks, for its log and `ctl status`.
+
+use std::net::SocketAddr;
+
+use crate::config::ServerConfig;
+
+const DAY_S: u64 = 86_400;
+/// An expiry is announced so long before.
+const NOTICE_S: u64 = 14 * DAY_S;
+
+/// `is_open`: clients need no login. `left_s`: how long the node's certificate is still valid.
+pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>) -> Vec<String> {
+    let security = &config.security;
+    let is_exposed = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
+    let mut warnings = Vec::new();
+    let needs_certificate = security.files.client_authority.is_some();
+    let tls_only = security.tls_listen.filter(|address| *address != config.listen);
+    let ports = [config.listen, config.http].map(|address| (address, security.serves_plain()));
+    for (address, is_plain) in ports.into_iter().chain(tls_only.map(|address| (address, false))) {
+        if !is_exposed(&address) {
+            continue;
+        }
+        if is_open && (is_plain || !needs_certificate) {
+            warnings.push(format!(
+                "{address} serves anybody, without a password; set --requirepass-file"
+            ));
+        } else if is_plain {
+            warnings.push(format!(
+                "{address} takes passwords and data unencrypted; see --tls-cert"
+            ));
+        }
+    }
+    if security.locks_peers() && config.plain_peers {
+        warnings.push(
+            "nodes without the cluster's secret are taken; remove --plain-peers when all have it".to_owned(),
+        );
+    } else if !security.locks_peers() && is_exposed(&config.peer) {
+        warnings.push(format!(
+            "{} takes anybody for a node; set --cluster-secret-file or --tls-ca",
+            config.peer
+        ));
+    }
+    warnings.extend(
+        left_s
+            .filter(|left_s| *left_s < NOTICE_S)
+            .map(|left_s| match left_s.div_ceil(DAY_S) {
+                0 => "the node's certificate has expired, so new connections fail; replace its files"
+                    .to_owned(),
+                1 => "the node's certificate expires within a day; replace its files".to_owned(),
+                days => format!("the node's certificate expires within {days} days; replace its files"),
+            }),
+    );
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(settings: &str, is_open: bool, left_s: Option<u64>) -> String {
+        let layer = toml::from_str(&format!("data = 'd'\n{settings}")).unwrap();
+        warnings(&ServerConfig::resolve(layer).unwrap(), is_open, left_s).join("\n")
+    }
+
+    #[test]
+    fn what_lies_open_beyond_loopback_is_named() {
+        assert_eq!(told("", true, Some(NOTICE_S)), "");
+        let wide = "listen = '192.0.2.1:1'\n";
+        assert!(told(wide, true, None).starts_with("192.0.2.1:1 serves anybody"));
+        assert!(told(wide, false, None).contains("unencrypted"));
+        let encrypted = format!("{wide}tls_cert = 'c'\ntls_key = 'k'\n");
+        assert_eq!(told(&encrypted, false, None), "");
+        assert!(told(&encrypted, true, None).contains("serves anybody"));
+        assert_eq!(told(&(encrypted + "tls_client_ca = 'a'"), true, None), "");
+        assert!(told("peer = '192.0.2.1:1'", false, None).contains("anybody for a node"));
+        assert!(told("cluster_secret_file = 's'\nplain_peers = true", false, None).contains("--plain-peers"));
+        assert!(told("", true, Some(2 * DAY_S)).contains("within 2 days"));
+    }
+}

@@ -1,0 +1,159 @@
+//! Whose password is checked next.
+//!
+//! Hosts take turns, and one that has failed waits before its next turn. A password that was right is remembered, so that
+//! connections of applications wait for nothing. Whoever guesses could learn from that, by not waiting for the answer.
+//! So a guess keeps its place when its connection is gone, and a host with too many gets no login at all.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use quorate_access::{Digest, SlowHash};
+use quorate_store::RequestId;
+
+/// Different guesses that may wait: of one host, and of all.
+const HOST_GUESSES_MAX: usize = 64;
+const GUESSES_MAX: usize = 4096;
+const PAUSE_US: u64 = 100_000;
+const REMEMBERED_MAX: usize = 16_384;
+
+/// A user's name and a password.
+pub(crate) type Guess = (Vec<u8>, Digest);
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Arrival {
+    Known(SlowHash),
+    Waits,
+    TooMany,
+}
+
+#[derive(Default)]
+struct Host {
+    /// Each with the logins that wait for it.
+    guesses: VecDeque<(Guess, Vec<RequestId>)>,
+    due_us: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Logins {
+    remembered: HashMap<Guess, SlowHash>,
+    hosts: BTreeMap<String, Host>,
+    waiting: usize,
+    /// The host whose first guess is being hashed.
+    busy: Option<String>,
+}
+
+impl Logins {
+    pub(crate) fn arrive(&mut self, host: &str, guess: Guess, id: RequestId, now_us: u64) -> Arrival {
+        let waiting = self.hosts.get(host).map_or(0, |host| host.guesses.len());
+        if waiting >= HOST_GUESSES_MAX || self.waiting >= GUESSES_MAX {
+            return Arrival::TooMany;
+        }
+        if let Some(hash) = self.remembered.get(&guess) {
+            return Arrival::Known(*hash);
+        }
+        let host = self.hosts.entry(host.to_owned()).or_insert_with(|| Host {
+            due_us: now_us,
+            ..Host::default()
+        });
+        match host.guesses.iter_mut().find(|(known, _)| *known == guess) {
+            Some((_, ids)) => ids.push(id),
+            None => {
+                host.guesses.push_back((guess, vec![id]));
+                self.waiting += 1;
+            }
+        }
+        Arrival::Waits
+    }
+
+    /// The guess to hash now.
+    pub(crate) fn next(&mut self, now_us: u64) -> Option<Guess> {
+        if self.busy.is_some() {
+            return None;
+        }
+        self.hosts
+            .retain(|_, host| !host.guesses.is_empty() || host.due_us > now_us);
+        let (name, host) = self
+            .hosts
+            .iter()
+            .filter(|(_, host)| host.due_us <= now_us)
+            .min_by_key(|(_, host)| host.due_us)?;
+        self.busy = Some(name.clone());
+        host.guesses.front().map(|(guess, _)| guess.clone())
+    }
+
+    /// The hash of that guess is there. `accepts` is asked with the user's name. Returns the logins that waited.
+    pub(crate) fn hashed(
+        &mut self,
+        hash: SlowHash,
+        accepts: impl FnOnce(&[u8]) -> bool,
+        now_us: u64,
+    ) -> Option<Checked> {
+        let name = self.busy.take()?;
+        let host = self.hosts.get_mut(&name)?;
+        let (guess, ids) = host.guesses.pop_front()?;
+        self.waiting -= 1;
+        let is_right = accepts(&guess.0);
+        host.due_us = now_us + if is_right { 0 } else { PAUSE_US };
+        if is_right {
+            if self.remembered.len() >= REMEMBERED_MAX {
+                self.remembered.clear();
+            }
+            self.remembered.insert(guess.clone(), hash);
+        }
+        Some(Checked {
+            host: name,
+            user: guess.0,
+            is_right,
+            ids,
+        })
+    }
+}
+
+/// A guess that was checked.
+pub(crate) struct Checked {
+    pub(crate) host: String,
+    pub(crate) user: Vec<u8>,
+    pub(crate) is_right: bool,
+    pub(crate) ids: Vec<RequestId>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HASH: SlowHash = SlowHash([1; 32]);
+
+    fn guess(number: usize) -> Guess {
+        (b"app".to_vec(), Digest::of(&number.to_le_bytes()))
+    }
+
+    #[test]
+    fn a_host_that_guesses_is_slowed_and_then_refused_and_others_are_not() {
+        let mut logins = Logins::default();
+        for number in 1..=HOST_GUESSES_MAX {
+            assert_eq!(logins.arrive("a", guess(number), RequestId(0), 0), Arrival::Waits);
+        }
+        assert_eq!(logins.next(0), Some(guess(1)));
+        assert_eq!(logins.next(0), None, "one at a time");
+        logins.hashed(HASH, |_| false, 0);
+        assert_eq!(logins.next(PAUSE_US - 1), None);
+        // A pool of connections takes one hash.
+        for id in 0..1000 {
+            assert_eq!(logins.arrive("b", guess(0), RequestId(id), 1), Arrival::Waits);
+        }
+        assert_eq!(logins.next(PAUSE_US), Some(guess(0)));
+        assert_eq!(logins.hashed(HASH, |_| true, PAUSE_US).unwrap().ids.len(), 1000);
+        assert_eq!(
+            logins.arrive("a", guess(0), RequestId(0), PAUSE_US),
+            Arrival::Known(HASH)
+        );
+        assert_eq!(
+            logins.arrive("a", guess(99), RequestId(0), PAUSE_US),
+            Arrival::Waits
+        );
+        assert_eq!(
+            logins.arrive("a", guess(0), RequestId(0), PAUSE_US),
+            Arrival::TooMany
+        );
+        assert_eq!(logins.next(PAUSE_US), Some(guess(2)));
+    }
+}
