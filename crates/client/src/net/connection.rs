@@ -245,6 +245,11 @@ impl Driver {
 
     /// Tells all callers that the connection has ended.
     fn end(&mut self, why: &str) {
+        // A node that turns the connection away says why in its first reply, for which nobody waits.
+        let why = match &self.refusal {
+            Some(Reply::Error(said)) => &format!("{why}, after it said: {said}"),
+            _ => why,
+        };
         for waiting in self.waiting.drain(..).flatten() {
             let _ = waiting.send(AttemptEnd::Lost(why.to_owned()));
         }

@@ -47,6 +47,8 @@ fn each_port_takes_what_the_settings_say() {
     ));
     connect(cluster.nodes[0].client, None).unwrap();
     assert_has(connect(port, None).unwrap_err(), "TLS only");
+    let (_, said) = run(&keys.flags(&format!("ctl status --endpoints 127.0.0.1:{port}")));
+    assert_has(said, "TLS only");
     for port in [port, cluster.nodes[0].client] {
         connect(port, Some(keys.tls(Some("client.app")))).unwrap();
         assert_has(
