@@ -1,4 +1,4 @@
-//! All users, and changes of them. `docs/formats-engine.md` has the stored form.
+//! All users, and changes of them. `docs/internals/formats-engine.md` has the stored form.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! PS-11 of docs/scenarios.md: get, put, delete and scan, in each of several keyspaces that share an engine.
+//! PS-11 of docs/internals/scenarios.md: get, put, delete and scan, in each of several keyspaces that share an engine.
 
 #![allow(clippy::unwrap_used, reason = "an error is a failed test, in helpers too")]
 

@@ -15,7 +15,7 @@ OPTIONS
   --short         short seeds of the simulator: a few virtual seconds instead of a minute
   --verbose       the seed, and what the property saw
   --control       no mutant at all: the seeds must pass
-  --markdown      the table as it stands in docs/mutants.md
+  --markdown      the table as it stands in docs/internals/mutants.md
   --check         run nothing, only see that every mutant compiles
 ";
 

@@ -1,4 +1,4 @@
-//! The simulated network: NET-01 to NET-07 of docs/scenarios.md.
+//! The simulated network: NET-01 to NET-07 of docs/internals/scenarios.md.
 
 use bytes::Bytes;
 use quorate_node::NodeId;

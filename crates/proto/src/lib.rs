@@ -2,7 +2,7 @@
 //! snapshot chunk holds.
 //!
 //! The types are plain data. Most are declared with `wire!` (in `codec`), which also writes and reads their bytes: the fields
-//! in the order of the declaration. `docs/formats-wire.md` draws them.
+//! in the order of the declaration. `docs/internals/formats-wire.md` draws them.
 //!
 //! Decoding borrows: every `Bytes` in a decoded value is a slice of the input, so whoever keeps one for long keeps the whole
 //! input alive and should copy it instead.

@@ -4,7 +4,8 @@ use quorate_proto::*;
 use quorate_raft::{Index, ReplicaId, Term};
 use quorate_storage::{ClusterId, Incarnation, ShardId, StoreId};
 
-/// Each command and its bytes, drawn in `docs/formats-wire.md`. They are stored: a change of them is a change of format.
+/// Each command and its bytes, drawn in `docs/internals/formats-wire.md`. They are stored: a change of them is a change
+/// of format.
 fn cases() -> Vec<(ControlCommand, &'static str)> {
     vec![
         (

@@ -50,7 +50,7 @@ fn a_split_is_found_in_entries_of_every_version() {
 #[test]
 fn the_example_in_the_documentation() {
     let drawn = "01 00 00 68 e5 cf 8b 01 00 00   01 00   01 6b   05 68 65 6c 6c 6f";
-    let page = include_str!("../../../docs/formats-wire.md");
+    let page = include_str!("../../../docs/internals/formats-wire.md");
     assert!(page.contains(drawn));
     let hex: Vec<_> = drawn.split_whitespace().collect();
     let bytes = plain_set(1_700_000_000_000, "k", "hello");

@@ -1,4 +1,4 @@
-//! `sim`: simulates whole clusters from seeds and checks every property. See docs/testing.md.
+//! `sim`: simulates whole clusters from seeds and checks every property. See docs/internals/testing.md.
 
 use std::fs::File;
 use std::io::{BufWriter, Stdout, Write as _};
@@ -34,7 +34,7 @@ const SHRINK_ATTEMPTS: u64 = 200;
   everything  all of these
 
 The seed decides everything that happens in a run. If a run fails, the command prints how to repeat it with a trace of all \
-                  events. See docs/testing.md.")]
+                  events. See docs/internals/testing.md.")]
 pub struct SimArgs {
     /// Kinds of faults to inject: one of the profiles below, or `all` to run them one after the other
     #[arg(long, short, default_value = "everything", value_name = "P", value_parser = parse_profiles)]

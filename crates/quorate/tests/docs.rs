@@ -56,7 +56,7 @@ fn is_rule(word: &str) -> bool {
 
 #[test]
 fn every_rule_that_code_cites_is_listed_and_every_listed_one_is_cited() {
-    let page = read(&root().join("docs/rules.md"));
+    let page = read(&root().join("docs/internals/rules.md"));
     let listed: BTreeSet<&str> = first_cells(&page).filter(|cell| is_rule(cell)).collect();
     let mut cited = BTreeMap::new();
     for path in files(&root().join("crates"), ".rs") {
@@ -70,7 +70,7 @@ fn every_rule_that_code_cites_is_listed_and_every_listed_one_is_cited() {
         .iter()
         .filter(|(rule, _)| !listed.contains(rule.as_str()))
         .collect();
-    assert!(unknown.is_empty(), "not in docs/rules.md: {unknown:?}");
+    assert!(unknown.is_empty(), "not in docs/internals/rules.md: {unknown:?}");
     let unused: Vec<_> = listed.iter().filter(|rule| !cited.contains_key(**rule)).collect();
     assert!(unused.is_empty(), "no code cites {unused:?}");
 }
@@ -123,7 +123,7 @@ fn ids(text: &str) -> BTreeSet<String> {
 }
 
 fn scenarios_page() -> String {
-    read(&root().join("docs/scenarios.md"))
+    read(&root().join("docs/internals/scenarios.md"))
 }
 
 #[test]
@@ -137,7 +137,10 @@ fn every_scenario_has_a_test_and_every_test_of_one_is_explained() {
         }
     }
     let unknown: Vec<_> = tests.difference(&listed).collect();
-    assert!(unknown.is_empty(), "not in docs/scenarios.md: {unknown:?}");
+    assert!(
+        unknown.is_empty(),
+        "not in docs/internals/scenarios.md: {unknown:?}"
+    );
     // H scenarios are checks that the others make, so they have no tests of their own.
     let untested: Vec<_> = listed
         .difference(&tests)
@@ -278,7 +281,7 @@ fn log_positions_are_in_the_code() {
         .iter()
         .map(|source| (types(source), words(source).collect()))
         .collect();
-    let page = read(&root().join("docs/log-positions.md"));
+    let page = read(&root().join("docs/internals/log-positions.md"));
     let mut missing = Vec::new();
     for span in spans(&page) {
         let parts: Vec<&str> = words(span).collect();
@@ -295,6 +298,6 @@ fn log_positions_are_in_the_code() {
     }
     assert!(
         missing.is_empty(),
-        "docs/log-positions.md names what the code does not have: {missing:#?}"
+        "docs/internals/log-positions.md names what the code does not have: {missing:#?}"
     );
 }

@@ -1,8 +1,8 @@
 //! The reactor: one thread that owns the client sockets, the peer sockets and the store, and drives them in turns.
 //!
 //! A turn reads all input and hands it to the store, sends appends, applies and replies, then writes the log, and then
-//! sends the acknowledgements (`docs/architecture.md`, "A turn"). The thread never sleeps and blocks only on the log
-//! write, which moves to a thread of its own when syncs are slow.
+//! sends the acknowledgements (`docs/internals/architecture.md`, "A turn"). The thread never sleeps and blocks only on
+//! the log write, which moves to a thread of its own when syncs are slow.
 
 mod clients;
 mod disk;

@@ -1,4 +1,4 @@
-//! Rows PS-02, PS-04 and PS-05 of docs/scenarios.md as the disk sees them: what a restart finds.
+//! Rows PS-02, PS-04 and PS-05 of docs/internals/scenarios.md as the disk sees them: what a restart finds.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -15,8 +15,8 @@
 //! The frames can carry any [`PeerCodec`]: stores send [`PeerMessage`](quorate_proto::PeerMessage), members of a
 //! `quorate-node` group [`NodeMessage`](quorate_proto::NodeMessage).
 //!
-//! The bytes are drawn in `docs/formats-wire.md`. With [`Peers::set_tls`] they are encrypted, and both sides show a
-//! certificate. Without it, a peer that reaches the port and knows the cluster's id is trusted.
+//! The bytes are drawn in `docs/internals/formats-wire.md`. With [`Peers::set_tls`] they are encrypted, and both sides
+//! show a certificate. Without it, a peer that reaches the port and knows the cluster's id is trusted.
 
 mod admission;
 mod api;

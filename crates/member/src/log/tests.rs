@@ -1,4 +1,4 @@
-//! Rows PS-01, PS-03, PS-04 and PS-05 of docs/scenarios.md, and the core's suite for storages.
+//! Rows PS-01, PS-03, PS-04 and PS-05 of docs/internals/scenarios.md, and the core's suite for storages.
 
 use bytes::Bytes;
 use quorate_raft::Payload;

@@ -1,4 +1,5 @@
-//! What the rows share: peers by number, disconnections, crashes, and the checks H-01 to H-04 (docs/scenarios.md).
+//! What the rows share: peers by number, disconnections, crashes, and the checks H-01 to H-04
+//! (docs/internals/scenarios.md).
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! The rows R-01 to R-28 and RSM-01 to RSM-08 of docs/scenarios.md, on virtual time.
+//! The rows R-01 to R-28 and RSM-01 to RSM-08 of docs/internals/scenarios.md, on virtual time.
 //!
 //! ```text
 //! cargo test -p quorate-node --test rows                                            a few seeds of each row

@@ -1,5 +1,5 @@
-//! One declaration for a type with bytes: the type, how it is written, how it is read, and how `docs/formats-wire.md`
-//! draws it.
+//! One declaration for a type with bytes: the type, how it is written, how it is read, and how
+//! `docs/internals/formats-wire.md` draws it.
 
 use super::error::DecodeError;
 #[cfg(test)]
@@ -20,7 +20,7 @@ pub(crate) trait Wire<Form = Usual>: Sized {
     /// Reads one value and leaves the reader behind it. Errors about a value that has no fields name it `what`.
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError>;
 
-    /// What `docs/formats-wire.md` calls the type; draws its fields on the page.
+    /// What `docs/internals/formats-wire.md` calls the type; draws its fields on the page.
     #[cfg(test)]
     fn draw(page: &mut Page) -> String;
 }

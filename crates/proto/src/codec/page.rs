@@ -1,4 +1,4 @@
-//! `docs/formats-wire.md` against the declarations.
+//! `docs/internals/formats-wire.md` against the declarations.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ fn the_page_has_what_is_declared() {
     draw!(PeerMessage, NodeMessage, Op, SessionWrite);
     draw!(Admission, Config, Delta, FirstState);
     draw!(StoreRow, ShardRow, PlannedMove, MoveRow, LossRow);
-    let text = include_str!("../../../../docs/formats-wire.md");
+    let text = include_str!("../../../../docs/internals/formats-wire.md");
     let missing: Vec<_> = page
         .0
         .into_values()
@@ -89,7 +89,7 @@ fn the_page_has_what_is_declared() {
         .collect();
     assert!(
         missing.is_empty(),
-        "docs/formats-wire.md differs from the declarations, which say:\n\n{}",
+        "docs/internals/formats-wire.md differs from the declarations, which say:\n\n{}",
         missing.join("\n")
     );
 }

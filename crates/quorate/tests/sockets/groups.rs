@@ -1,5 +1,5 @@
-//! The rows S of docs/scenarios.md: groups of stores join and leave, and the schedulers move the shards while clients
-//! work.
+//! The rows S of docs/internals/scenarios.md: groups of stores join and leave, and the schedulers move the shards while
+//! clients work.
 //!
 //! Stores 1 to 3 hold the controller, and belong to no group once a row has begun. Stores 4 to 6 are group 1, stores 7
 //! to 9 group 2, and so on. The course counts groups from 0, so its group 0 is group 1 here.

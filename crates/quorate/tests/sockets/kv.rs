@@ -1,4 +1,4 @@
-//! The rows K of docs/scenarios.md: a replicated key-value store with clients that append and read.
+//! The rows K of docs/internals/scenarios.md: a replicated key-value store with clients that append and read.
 
 use std::sync::mpsc;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Scenarios of docs/scenarios.md on real processes, disks and sockets, with a proxy on every link
+//! Scenarios of docs/internals/scenarios.md on real processes, disks and sockets, with a proxy on every link
 //! (`support/proxy.rs`).
 //!
 //! Each row has two forms. The short one runs with all tests: a round of a second and a half, with as many kinds of

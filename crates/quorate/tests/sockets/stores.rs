@@ -1,4 +1,4 @@
-//! The rows T of docs/scenarios.md: stores with shards that move and split.
+//! The rows T of docs/internals/scenarios.md: stores with shards that move and split.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
 //! What a member and a small cluster do, one claim a test. Names that begin with `tr_`, `tp_` and `rn_` are scenarios
-//! of docs/scenarios.md.
+//! of docs/internals/scenarios.md.
 
 mod elections;
 mod fuzz;

@@ -5,7 +5,7 @@
 //! - No generation has two uses, and none is above the shard's count.
 //! - Every deadline is in the expiry index.
 //!
-//! Rows are read as docs/formats-engine.md draws them, not by the code that writes them.
+//! Rows are read as docs/internals/formats-engine.md draws them, not by the code that writes them.
 
 use std::collections::BTreeMap;
 

@@ -39,7 +39,7 @@ impl Plan {
         let is_placed = spares > 0;
         let mut faults = faults_of(profile, store.leases, rng);
         faults.extend(operations_of(profile, placing, apart));
-        // Where disks rot nothing moves yet: see docs/testing.md.
+        // Where disks rot nothing moves yet: see docs/internals/testing.md.
         if faults.iter().any(|(fault, _)| fault.moves()) {
             faults.retain(|(fault, _)| *fault != Fault::Rot);
         }

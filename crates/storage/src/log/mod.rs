@@ -10,7 +10,7 @@
 //! | `raft_log`, `encoder`, `ahead` | writing; large batches in steps |
 //! | `recover`, `scan`, `replay`, `entries` | opening |
 //! | `gc`, `pool`, `index` | freeing and preparing segments; which records are live |
-//! | `frame`, `op`, `segment` | the format, drawn in `docs/formats-log.md` |
+//! | `frame`, `op`, `segment` | the format, drawn in `docs/internals/formats-log.md` |
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The scenarios PS of docs/scenarios.md that need whole stores: removed replicas, snapshots, messages that create
-//! replicas, and requests with an old epoch.
+//! The scenarios PS of docs/internals/scenarios.md that need whole stores: removed replicas, snapshots, messages that
+//! create replicas, and requests with an old epoch.
 
 #![allow(clippy::unwrap_used, reason = "an error is a failed test, in helpers too")]
 

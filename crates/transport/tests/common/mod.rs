@@ -191,7 +191,7 @@ impl Node {
     }
 }
 
-/// A peer written by hand, byte by byte, as `docs/formats-wire.md` draws it.
+/// A peer written by hand, byte by byte, as `docs/internals/formats-wire.md` draws it.
 pub(crate) struct ByHand(pub(crate) TcpStream);
 
 impl ByHand {
