@@ -9,8 +9,12 @@ use clap::{Args as _, Command};
 use crate::credentials::CredentialArgs;
 use crate::serve::ServeArgs;
 
-/// The most letters that may be wrong.
-const WRONG_MAX: usize = 2;
+const PREFIX: &str = "QUORATE_";
+
+/// The most letters that may be wrong: two, but one in a short name, where two make another word (`PORT` and `CERT`).
+fn wrong_max(setting: &str) -> usize {
+    if setting.len() < PREFIX.len() + 6 { 1 } else { 2 }
+}
 
 /// The names that nearly match a setting, each with that setting.
 pub(crate) fn misspelt(names: impl Iterator<Item = String>) -> Vec<(String, String)> {
@@ -18,10 +22,10 @@ pub(crate) fn misspelt(names: impl Iterator<Item = String>) -> Vec<(String, Stri
     let command = CredentialArgs::augment_args(ServeArgs::augment_args(Command::new("serve")));
     let settings = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());
     let settings: Vec<&str> = settings.collect();
-    let names = names.filter(|name| name.starts_with("QUORATE_") && !settings.contains(&&name[..]));
+    let names = names.filter(|name| name.starts_with(PREFIX) && !settings.contains(&&name[..]));
     let nearest = |name: &str| {
         let setting = settings.iter().min_by_key(|setting| distance(name, setting))?;
-        (distance(name, setting) <= WRONG_MAX).then(|| (*setting).to_owned())
+        (distance(name, setting) <= wrong_max(setting)).then(|| (*setting).to_owned())
     };
     names
         .filter_map(|name| nearest(&name).map(|setting| (name, setting)))
