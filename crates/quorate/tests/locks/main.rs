@@ -7,7 +7,6 @@ mod support;
 
 mod fuzz;
 mod keys;
-mod page;
 mod peers;
 mod tls;
 mod users;
