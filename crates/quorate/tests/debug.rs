@@ -69,7 +69,13 @@ fn debug_shows_a_stopped_store_and_leaves_its_log_unchanged() {
         "eight, and shard 0"
     );
     let (_, table, _) = debug(&["shards"], &data[0]);
-    assert!(table.contains("[0, 2048)"), "{table}");
+    let last: Vec<&str> = table.lines().last().unwrap().split_whitespace().collect();
+    assert_eq!(last[..3], ["8", "14336-16383", "1,2,3"], "voters are stores");
+    let (_, log, _) = debug(&["log", "--shard", "0"], &data[0]);
+    assert!(
+        log.contains("registers at 127.0.0.1:") && !log.contains('{'),
+        "{log}"
+    );
 
     // The writes may be in the engine, or only in the log. They are listed in order, and the last one decides.
     let key = json(&["key", "k"], &data[0]);

@@ -82,7 +82,7 @@ fn groups_come_and_go_by_ctl() {
     assert_eq!(ctl_json(&cluster, "config"), config);
     assert_eq!(
         ctl_text(&cluster, "rebalance --dry-run"),
-        "0 shards would move, 0 bytes; nothing was changed\n"
+        "0 shards would move, 0 B; nothing was changed\n"
     );
 
     assert_eq!(ctl_text(&cluster, "group remove 1 3"), "config 2\n");

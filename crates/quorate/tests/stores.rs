@@ -6,9 +6,10 @@ mod support;
 
 use std::time::Duration;
 
+use quorate::client::Reply;
 use serde_json::Value;
 use support::control::answered;
-use support::{Cluster, until};
+use support::{Cluster, Node, ask, until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -48,17 +49,35 @@ fn a_store_is_labelled_drained_and_removed_and_its_id_is_gone() {
     assert_eq!(row["service"], "active");
     assert_eq!(row["labels"], serde_json::json!(["disk=ssd", "zone=b"]));
 
+    // Both know the other's peer port, although no list of members has it.
+    for (node, other) in [(0, 1), (1, 0)] {
+        let Node { client, peer, .. } = cluster.nodes[other];
+        until("CLUSTER NODES has the peer port", || {
+            let mut asked = cluster.client(node);
+            ask(&mut asked, "QUORATE MODE cluster");
+            let Reply::Bulk(text) = ask(&mut asked, "CLUSTER NODES") else {
+                return false;
+            };
+            let text = String::from_utf8(text).unwrap();
+            assert!(!text.contains("@0 "), "{text}");
+            text.contains(&format!(":{client}@{peer} "))
+        });
+    }
+
     refused(&cluster, "remove 2", "drain it first");
     refused(&cluster, "drain 9", "no id of this cluster");
     for _ in 0..2 {
         expect_output(&cluster, "drain 2", "store 2: draining");
     }
     assert_eq!(listed(&cluster, 2)["service"], "draining");
-    expect_output(&cluster, "undrain 2", "store 2: active");
+    let by_address = format!("undrain {}", cluster.nodes[1].addr());
+    expect_output(&cluster, &by_address, "store 2: active");
     expect_output(&cluster, "drain 2 --json", r#"{"service":"draining","store":2}"#);
-    refused(&cluster, "replica add 1 2", "store 2 is draining");
+    let why = "quorate: store 2 is draining, and is to hold nothing more; `quorate ctl undrain 2` lets it";
+    refused(&cluster, "replica add 1 2", why);
     for _ in 0..2 {
-        expect_output(&cluster, "remove 2", "store 2: removed");
+        let said = "store 2: removed\nits process may be stopped now, and its directory erased";
+        expect_output(&cluster, "remove 2", said);
     }
     assert_eq!(listed(&cluster, 2)["service"], "removed");
     refused(&cluster, "undrain 2", "gone for good");

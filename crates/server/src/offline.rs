@@ -9,10 +9,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_storage::Identity;
-pub use quorate_storage::ShardId;
 use quorate_storage::disk::OverlayDisk;
 use quorate_storage::engine::{Engine as _, EngineError, LsmEngine, WriteBatch};
 use quorate_storage::log::{LogOptions, OpenError, RaftLog, Recovered};
+pub use quorate_storage::{ShardId, StoreId};
 use quorate_store::inspect::{self, ShardReport};
 use quorate_store::recovery_offline::{self, Standing};
 

@@ -1,11 +1,12 @@
 //! `ctl database`: where the databases lie, what they hold, and what clients call them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_store::kv::{DATABASES, DATABASES_SLOT};
 use serde_json::{Map, Value, json};
 
-use super::table::print_some;
+use super::rows::{Fields as _, Listing, Row, as_registered, print_json};
+use super::table::{self, Format, Line, cell, list, named};
 use crate::cli::Failure;
 use crate::client::Reply;
 use crate::kv::{Target, unexpected};
@@ -15,17 +16,19 @@ const COLUMNS: &[&str] = &[
 ];
 
 /// Prints all databases, or one.
-pub(super) fn run(target: &Target, only: Option<u8>, json: bool) -> Result<(), Failure> {
+pub(super) fn run(target: &Target, only: Option<u8>, format: Format) -> Result<(), Failure> {
     let keyspace = keyspace(target)?;
-    let shards = super::shards(target)?;
+    let shards = super::shards::all(target)?;
     let home = shards
         .iter()
         .find(|row| row["first-slot"] == json!(DATABASES_SLOT));
     let firsts = stores_by_first_database(target)?;
     if let (Some(plain), Some(single)) = (firsts.get(&0), firsts.get(&1)) {
         eprintln!(
-            "quorate: stores {single:?} run with `--redis-mode single` and stores {plain:?} do not, so their clients mean \
-             different databases by the same number; give all nodes the same mode"
+            "quorate: the mode is `single` on {} and not on {}, so their clients mean different databases by the same \
+             number; give all nodes the same --redis-mode",
+            named("store", single),
+            named("store", plain)
         );
     }
     let row = |database: u8| {
@@ -45,7 +48,21 @@ pub(super) fn run(target: &Target, only: Option<u8>, json: bool) -> Result<(), F
         Map::from_iter(COLUMNS.iter().map(ToString::to_string).zip(values))
     };
     let databases = only.map_or(0..DATABASES, |only| only..only + 1);
-    print_some(databases.map(row).collect(), json, COLUMNS, &[])
+    let rows: Vec<Row> = databases.map(row).collect();
+    match format {
+        Format::Json => print_json(rows),
+        _ => print!("{}", table::text(&Vec::from_iter(rows.iter().map(line)), format)),
+    }
+    Ok(())
+}
+
+fn line(row: &Row) -> Line {
+    let cells = COLUMNS.iter().map(|name| match *name {
+        "kind" => (*name, row.text(name).to_owned()),
+        "select" => (*name, list(&row.numbers(name))),
+        _ => (*name, cell(row.number(name))),
+    });
+    cells.collect()
 }
 
 /// INFO's section on keys, of the whole cluster and with the cluster's own numbers.
@@ -79,8 +96,8 @@ fn count(keyspace: &str, database: u8, field: &str) -> Option<u64> {
 }
 
 /// The stores that answer, by the database that their clients call 0.
-fn stores_by_first_database(target: &Target) -> Result<BTreeMap<u8, Vec<u64>>, Failure> {
-    let ask = |row: &Map<String, Value>| {
+fn stores_by_first_database(target: &Target) -> Result<BTreeMap<u8, BTreeSet<u64>>, Failure> {
+    let ask = |row: Row| {
         if row.get("service").is_some_and(|service| service == "removed") {
             return None;
         }
@@ -92,9 +109,14 @@ fn stores_by_first_database(target: &Target) -> Result<BTreeMap<u8, Vec<u64>>, F
         };
         Some((u8::from(is_single), row["store"].as_u64()?))
     };
-    let mut stores: BTreeMap<u8, Vec<u64>> = BTreeMap::new();
-    for (first, store) in super::stores(target)?.iter().filter_map(ask) {
-        stores.entry(first).or_default().push(store);
+    let mut stores: BTreeMap<u8, BTreeSet<u64>> = BTreeMap::new();
+    for (first, store) in Listing::stores(target)?
+        .rows
+        .into_iter()
+        .map(as_registered)
+        .filter_map(ask)
+    {
+        stores.entry(first).or_default().insert(store);
     }
     Ok(stores)
 }

@@ -3,21 +3,25 @@
 use clap::Args;
 use serde_json::json;
 
+use super::rows::{Fields as _, request};
 use super::shortage::{Capacity, Yes};
-use super::{Wait, find, place, request, retry_while_busy};
+use super::store_name::StoreName;
+use super::stores;
+use super::table::{cell, size};
+use super::wait::{Wait, Waiting, is_busy, is_watched, retry_until_known};
 use crate::cli::Failure;
 use crate::kv::Target;
 
 /// `ctl drain`
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Debug)]
 #[command(
     after_help = "The replicas move to the other stores of the group, and the store gets no new ones. It continues \
                   to serve clients. `quorate ctl stores` shows how many shards it still holds. To replace a machine, add the new one \
                   first."
 )]
 pub(super) struct Drain {
-    /// Id of the store
-    store: u64,
+    /// Id or address of the store
+    store: StoreName,
     /// Show what would move and whether enough stores are left, without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -26,53 +30,80 @@ pub(super) struct Drain {
 }
 
 /// `ctl remove`
-#[derive(Args, Clone, Copy, Debug)]
+#[derive(Args, Clone, Debug)]
 #[command(
     after_help = "Run `quorate ctl drain` first. The command waits until the store holds no replicas. The store's id is \
                   never used again; with an empty data directory, the node can join as a new store."
 )]
 pub(super) struct Remove {
-    /// Id of the store
-    store: u64,
+    /// Id or address of the store
+    store: StoreName,
     #[command(flatten)]
     wait: Wait,
     #[command(flatten)]
     yes: Yes,
 }
 
-pub(super) fn drain(target: &Target, args: Drain, json: bool) -> Result<(), Failure> {
-    let warning = warning(target, args.store, "active");
+pub(super) fn drain(target: &Target, args: &Drain, json: bool) -> Result<(), Failure> {
+    let store = args.store.id(target)?;
+    let warning = warning(target, store, "active");
     if args.dry_run {
-        return print_dry_run(target, args.store, warning, json);
+        return print_dry_run(target, store, warning, json);
     }
     if let Some(warning) = warning {
         args.yes.confirm(&warning)?;
     }
-    set(target, "DRAIN", args.store, json, "draining")
+    retry_until_known(|| request(target, &["STORE", "DRAIN", &store.to_string()]))?;
+    print_service(store, "draining", json);
+    Ok(())
 }
 
 pub(super) fn undrain(target: &Target, store: u64, json: bool) -> Result<(), Failure> {
-    set(target, "UNDRAIN", store, json, "active")
+    retry_until_known(|| request(target, &["STORE", "UNDRAIN", &store.to_string()]))?;
+    print_service(store, "active", json);
+    Ok(())
 }
 
-pub(super) fn remove(target: &Target, args: Remove, json: bool) -> Result<(), Failure> {
-    if let Some(warning) = warning(target, args.store, "draining") {
+pub(super) fn remove(target: &Target, args: &Remove, json: bool) -> Result<(), Failure> {
+    let store = args.store.id(target)?;
+    if let Some(warning) = warning(target, store, "draining") {
         args.yes.confirm(&warning)?;
     }
-    let is_emptied = || set(target, "REMOVE", args.store, json, "removed");
-    retry_while_busy(args.wait, is_emptied)
+    let remove = || request(target, &["STORE", "REMOVE", &store.to_string()]);
+    let mut waiting = Waiting::up_to(args.wait.seconds);
+    let mut outcome = remove();
+    while outcome.as_ref().is_err_and(is_busy) && waiting.goes_on() {
+        match is_watched()
+            .then(|| stores::find(target, store).ok()?.number("shards"))
+            .flatten()
+        {
+            Some(0) | None => waiting.tell(format!("store {store}: making sure that it is empty"), None),
+            held => waiting.tell(format!("store {store}: moving its replicas away"), held),
+        }
+        outcome = remove();
+    }
+    drop(waiting);
+    match outcome {
+        // Even without --wait, a controller that was just elected gets its time.
+        Err(failure) if is_busy(&failure) => retry_until_known(remove)?,
+        outcome => outcome?,
+    }
+    print_service(store, "removed", json);
+    if !json {
+        println!("its process may be stopped now, and its directory erased");
+    }
+    Ok(())
 }
 
 /// The shortage that the cluster would have without this store. `None` if the store is not in state `is`: then the
 /// command changes nothing, or is refused.
 fn warning(target: &Target, store: u64, is: &str) -> Option<String> {
-    let row = find::store(target, store).ok()?.pop()?;
-    (row.get("service")? == is).then_some(())?;
+    (stores::find(target, store).ok()?.text("service") == is).then_some(())?;
     Capacity::ask(target)?.without(store)
 }
 
 fn print_dry_run(target: &Target, store: u64, warning: Option<String>, json: bool) -> Result<(), Failure> {
-    let row = find::store(target, store)?.pop().unwrap_or_default();
+    let row = stores::find(target, store)?;
     let [service, shards, leads, bytes] =
         ["service", "shards", "leads", "bytes"].map(|name| row.get(name).cloned().unwrap_or_default());
     if json {
@@ -84,7 +115,8 @@ fn print_dry_run(target: &Target, store: u64, warning: Option<String>, json: boo
         );
         return Ok(());
     }
-    println!("store {store} holds {shards} shards, {bytes} bytes, and leads {leads} of them");
+    let data = cell(bytes.as_u64().map(size));
+    println!("store {store} holds {shards} shards with {data}, and leads {leads} of them");
     if let Some(warning) = warning {
         println!("{warning}");
     }
@@ -92,12 +124,10 @@ fn print_dry_run(target: &Target, store: u64, warning: Option<String>, json: boo
     Ok(())
 }
 
-fn set(target: &Target, verb: &str, store: u64, json: bool, becomes: &str) -> Result<(), Failure> {
-    place::retry_until_known(|| request(target, &["STORE", verb, &store.to_string()]))?;
+fn print_service(store: u64, service: &str, json: bool) {
     if json {
-        println!("{}", json!({ "store": store, "service": becomes }));
+        println!("{}", json!({ "store": store, "service": service }));
     } else {
-        println!("store {store}: {becomes}");
+        println!("store {store}: {service}");
     }
-    Ok(())
 }

@@ -6,13 +6,12 @@ use std::time::Instant;
 
 use clap::Args;
 use quorate_controller::replicas_for;
-use serde_json::{Map, Value};
 
-use super::{LOOK, MAP_PATIENCE, find, place, rows};
+use super::rows::{self, Fields as _, Row, down, rows};
+use super::table::{counted, subject};
+use super::wait::{LOOK, MAP_PATIENCE};
 use crate::cli::Failure;
 use crate::kv::Target;
-
-type Row = Map<String, Value>;
 
 /// Whether to go on without a question.
 #[derive(Args, Clone, Copy, Default, Debug)]
@@ -39,36 +38,9 @@ pub(super) struct Capacity {
     down: BTreeSet<u64>,
 }
 
-fn number(row: &Row, name: &str) -> Option<u64> {
-    row.get(name)?.as_u64()
-}
-
-fn numbers(row: &Row, name: &str) -> BTreeSet<u64> {
-    let list = row.get(name).and_then(Value::as_array).into_iter().flatten();
-    list.filter_map(Value::as_u64).collect()
-}
-
-fn part<'a>(config: &'a Row, name: &str) -> impl Iterator<Item = &'a Row> {
-    let rows = config.get(name).and_then(Value::as_array).into_iter().flatten();
-    rows.filter_map(Value::as_object)
-}
-
 /// `store 4 is`, `stores 4, 5 are`.
 fn are(stores: &BTreeSet<u64>) -> String {
-    let ids: Vec<String> = stores.iter().map(u64::to_string).collect();
-    match ids.as_slice() {
-        [one] => format!("store {one} is"),
-        several => format!("stores {} are", several.join(", ")),
-    }
-}
-
-fn down(stores: &[Row]) -> BTreeSet<u64> {
-    let is_down = |row: &&Row| {
-        let has = |name: &str, value: &str| row.get(name).is_some_and(|of| of == value);
-        has("state", "down") && !has("service", "removed")
-    };
-    let down = stores.iter().filter(is_down);
-    down.filter_map(|row| number(row, "store")).collect()
+    subject("store", stores, "is", "are")
 }
 
 impl Capacity {
@@ -78,35 +50,28 @@ impl Capacity {
         // Every shard reports that number. Right after an election the controller may not know any shard yet.
         let deadline = Instant::now() + MAP_PATIENCE;
         let shard = loop {
-            match find::found(target, "MAP", &["FROM", "0", "1"].map(str::to_owned))
-                .ok()?
-                .pop()
-            {
+            match rows(target, &["MAP", "FROM", "0", "1"]).ok()?.pop() {
                 Some(shard) => break shard,
                 None if Instant::now() >= deadline => return None,
                 None => std::thread::sleep(LOOK),
             }
         };
-        let replicas = number(&shard, "replicas-wanted")?;
-        let config = place::config_of(target, None).ok()?;
-        let stores = rows(target, b"REGISTRY").ok()?;
+        let replicas = shard.number("replicas-wanted")?;
+        let config = rows::config(target, None).ok()?;
+        let stores = rows(target, &["REGISTRY"]).ok()?;
         Some(Self::of(replicas as usize, &config, &stores))
     }
 
     fn of(replicas: usize, config: &Row, stores: &[Row]) -> Self {
-        let is_active = |row: &&Row| row.get("service").is_some_and(|service| service == "active");
-        let active = || stores.iter().filter(is_active);
-        let controls = |row: &&Row| {
-            let roles = row.get("roles").and_then(Value::as_array).into_iter().flatten();
-            roles.into_iter().any(|role| role == "controller")
-        };
-        let id = |row: &Row| number(row, "store");
-        let group = |row: &Row| Some((number(row, "group")?, numbers(row, "stores")));
-        let shard = |row: &Row| Some((number(row, "shard")?, number(row, "group")?));
+        let active = || stores.iter().filter(|row| row.text("service") == "active");
+        let controls = |row: &&Row| row.texts("roles").contains(&"controller");
+        let id = |row: &Row| row.number("store");
+        let group = |row: &Row| Some((row.number("group")?, row.numbers("stores")));
+        let shard = |row: &Row| Some((row.number("shard")?, row.number("group")?));
         Self {
             replicas,
-            groups: part(config, "groups").filter_map(group).collect(),
-            shards: part(config, "shards").filter_map(shard).collect(),
+            groups: config.rows("groups").into_iter().filter_map(group).collect(),
+            shards: config.rows("shards").into_iter().filter_map(shard).collect(),
             active: active().filter_map(id).collect(),
             controllers: active().filter(controls).filter_map(id).collect(),
             down: down(stores),
@@ -259,36 +224,63 @@ impl Capacity {
     }
 }
 
-/// Counts the shards with too few replicas, in words: `8 shards have 2 of 3 replicas`. Replicas on stores that are down
-/// do not count.
+/// The stores of a shard that vote and are down.
+fn silent_voters(shard: &Row, down: &BTreeSet<u64>) -> usize {
+    (&shard.numbers("stores") - &shard.numbers("learners"))
+        .intersection(down)
+        .count()
+}
+
+/// Whether a shard can have the leader that was last reported. Nobody reports the end of a leader.
+pub(super) fn has_leader(shard: &Row, down: &BTreeSet<u64>) -> bool {
+    let voters = shard
+        .numbers("stores")
+        .difference(&shard.numbers("learners"))
+        .count();
+    let is_up = shard
+        .number("leader")
+        .is_some_and(|leader| !down.contains(&leader));
+    is_up && 2 * silent_voters(shard, down) < voters
+}
+
+/// How many replicas a shard has and how many are wanted, if it has too few. Those on stores that are down do not count.
+pub(super) fn lack(shard: &Row, down: &BTreeSet<u64>) -> Option<(u64, u64)> {
+    let (has, wanted) = shard.number("replicas").zip(shard.number("replicas-wanted"))?;
+    let has = has.saturating_sub(silent_voters(shard, down) as u64);
+    (has < wanted).then_some((has, wanted))
+}
+
+/// Counts the shards with too few replicas, in words: `8 shards have 2 of 3 replicas`.
 fn lacking(shards: &[Row], down: &BTreeSet<u64>) -> Option<String> {
     let mut lacking: BTreeMap<(u64, u64), usize> = BTreeMap::new();
-    for row in shards {
-        let Some((has, wanted)) = number(row, "replicas").zip(number(row, "replicas-wanted")) else {
-            continue;
-        };
-        let learners = numbers(row, "learners");
-        let silent = numbers(row, "stores").into_iter();
-        let silent = silent.filter(|store| down.contains(store) && !learners.contains(store));
-        let has = has.saturating_sub(silent.count() as u64);
-        if has < wanted {
-            *lacking.entry((has, wanted)).or_default() += 1;
-        }
+    for lack in shards.iter().filter_map(|shard| lack(shard, down)) {
+        *lacking.entry(lack).or_default() += 1;
     }
-    let told = lacking.into_iter().map(|((has, wanted), count)| {
-        let shards = if count == 1 { "shard has" } else { "shards have" };
-        format!("{count} {shards} {has} of {wanted} replicas")
+    let ((fewest, _), _) = lacking.first_key_value()?;
+    if lacking.len() > 2 {
+        let all: usize = lacking.values().sum();
+        return Some(format!("{all} shards have too few replicas, some only {fewest}"));
+    }
+    let told = lacking.iter().map(|((has, wanted), count)| {
+        format!(
+            "{} {has} of {wanted} replicas",
+            counted(*count, "shard has", "shards have")
+        )
     });
-    Some(told.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+    Some(told.collect::<Vec<_>>().join(", "))
 }
 
 /// The current shortage of the cluster, with the reason if it is known.
 pub(super) fn current(target: &Target) -> Option<String> {
-    let stores = rows(target, b"REGISTRY").ok()?;
-    let down = down(&stores);
-    let lacking = lacking(&rows(target, b"MAP").ok()?, &down)?;
+    let down = down(&rows(target, &["REGISTRY"]).ok()?);
+    explained(target, &rows(target, &["MAP"]).ok()?, &down)
+}
+
+/// The shortage of these shards, with the reason if it is known.
+pub(super) fn explained(target: &Target, shards: &[Row], down: &BTreeSet<u64>) -> Option<String> {
+    let lacking = lacking(shards, down)?;
     Some(if !down.is_empty() {
-        format!("{lacking}: {} down", are(&down))
+        format!("{lacking}: {} down", are(down))
     } else if Capacity::ask(target).is_some_and(|capacity| capacity.are_too_few()) {
         format!("{lacking}: there are too few stores (`quorate serve --join` adds one)")
     } else {
@@ -323,13 +315,10 @@ fn is_yes(mut from: impl BufRead) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
+    use super::rows::row;
     use super::*;
-
-    fn row(fields: Value) -> Row {
-        fields.as_object().cloned().unwrap_or_default()
-    }
 
     /// Stores 1 to 3 in group 1, store 4 in none; eight shards of three replicas.
     fn capacity() -> Capacity {

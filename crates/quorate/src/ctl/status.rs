@@ -1,63 +1,64 @@
 //! `ctl status`: whether all is well, and what to do if not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-use super::{rows, shortage, unknown_slots};
+use super::rows::{self, Fields as _, Listing, Row, as_registered, ids, rows, unknown_slots};
+use super::shortage::{self, has_leader};
+use super::table::{Format, named, size, subject};
 use crate::cli::Failure;
 use crate::client::Reply;
-use crate::kv::Target;
+use crate::kv::{Target, text_of};
 
-pub(super) fn run(target: &Target, json: bool) -> Result<(), Failure> {
-    let mut stores = rows(target, b"REGISTRY")?;
-    stores.retain(|row| row["service"] != "removed");
-    let shards = rows(target, b"MAP")?;
-    let mut problems = Vec::from_iter(shortage::current(target));
-    let unknown = unknown_slots(&shards);
-    if unknown > 0 {
-        problems.push(format!(
-            "no leader has reported for {unknown} slots; see `quorate ctl shards`"
-        ));
-    }
-    // Nodes mostly have the same ones.
-    let mut warned = BTreeMap::<String, Vec<String>>::new();
-    for row in &stores {
-        let store = &row["store"];
-        if row["state"] == "down" {
-            problems.push(format!("store {store} is down; start it, or see docs/repair.md"));
-            continue;
-        }
-        for (field, what) in [
-            ("full", "full; delete keys or add space"),
-            ("slow", "slow; look at its load"),
-        ] {
-            if row.get(field).is_some_and(|is_so| *is_so == true || *is_so == 1) {
-                problems.push(format!("the disk of store {store} is {what}"));
-            }
-        }
-        for warning in warnings_of(target, row) {
-            warned.entry(warning).or_default().push(store.to_string());
-        }
-    }
-    let warnings: Vec<_> = warned
-        .iter()
-        .map(|(what, stores)| format!("store {}: {what}", stores.join(", ")))
-        .collect();
-    let up = stores.iter().filter(|row| row["state"] == "up").count();
-    let shards = shards.iter().filter(|row| row["shard"] != 0).count();
-    if json {
-        println!(
-            "{}",
-            json!({ "stores": stores.len(), "stores-up": up, "shards": shards, "problems": problems, "warnings": warnings })
-        );
+/// With three lines above them and the verdict below, these make ten.
+const FINDINGS_MAX: usize = 6;
+/// So many stores are asked at a time, each by a thread.
+const ASKED_AT_ONCE: usize = 64;
+
+/// What is known of the cluster.
+#[derive(Default)]
+struct Seen {
+    /// Why stores and shards are as one node knows them.
+    no_controller: Option<String>,
+    /// Without those that were removed.
+    stores: Vec<Row>,
+    shards: Vec<Row>,
+    down: BTreeSet<u64>,
+    moving: usize,
+    shortage: Option<String>,
+    /// What each store that is not down says of itself, or why it does not.
+    answers: BTreeMap<u64, Result<Answer, String>>,
+}
+
+#[derive(Clone)]
+struct Answer {
+    version: String,
+    warnings: Vec<String>,
+}
+
+pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
+    let seen = Seen::ask(target)?;
+    let problems = seen.problems();
+    if format == Format::Json {
+        let document = json!({
+            "stores": seen.stores.len(),
+            "stores-up": seen.stores.len() - seen.down.len(),
+            "stores-down": seen.down,
+            "controller-answers": seen.no_controller.is_none(),
+            "shards": seen.data_shards(),
+            "shards-without-leader": seen.leaderless(),
+            "shards-under-replicated": ids(&seen.shards, "shard", |row| shortage::lack(row, &seen.down).is_some()),
+            "shards-moving": seen.moving,
+            "disks-full": seen.stores_with("full"),
+            "disks-slow": seen.stores_with("slow"),
+            "versions": seen.versions(),
+            "problems": problems,
+            "warnings": seen.warnings(),
+        });
+        println!("{document}");
     } else {
-        println!("stores: {up} of {} up\nshards: {shards}", stores.len());
-        problems.iter().for_each(|problem| println!("problem: {problem}"));
-        warnings.iter().for_each(|warning| println!("warning: {warning}"));
-        if problems.is_empty() && warnings.is_empty() {
-            println!("all is well");
-        }
+        print!("{}", seen.text(format));
     }
     if problems.is_empty() {
         Ok(())
@@ -66,18 +67,337 @@ pub(super) fn run(target: &Target, json: bool) -> Result<(), Failure> {
     }
 }
 
-fn warnings_of(target: &Target, store: &Map<String, Value>) -> Vec<String> {
-    let client = target.node(store["client"].as_str().unwrap_or_default());
-    let asked = client.and_then(|mut client| {
-        client
-            .command(&[b"QUORATE", b"WARNINGS"])
-            .map_err(|error| Failure::new(error.to_string()))
-    });
-    match asked {
-        Ok(Reply::Array(warnings)) => warnings.iter().map(crate::kv::text_of).collect(),
-        Ok(Reply::Error(why)) | Err(Failure { message: why, .. }) => {
-            vec![format!("its locks are not known: {why}")]
+impl Seen {
+    fn ask(target: &Target) -> Result<Self, Failure> {
+        let Listing {
+            rows: stores,
+            no_controller,
+        } = Listing::stores(target)?;
+        let mut stores = Vec::from_iter(stores.into_iter().map(as_registered));
+        stores.retain(|row| row.text("service") != "removed");
+        let mut seen = Self {
+            no_controller: no_controller.map(|failure| failure.message),
+            down: rows::down(&stores),
+            ..Self::default()
+        };
+        for some in stores.chunks(ASKED_AT_ONCE) {
+            std::thread::scope(|scope| {
+                let asked = some.iter().filter_map(|row| {
+                    let id = row.number("store").filter(|id| !seen.down.contains(id))?;
+                    Some((id, scope.spawn(|| Answer::ask(target, row.text("client")))))
+                });
+                let answers = Vec::from_iter(asked).into_iter();
+                seen.answers
+                    .extend(answers.filter_map(|(id, thread)| Some((id, thread.join().ok()?))));
+            });
         }
-        Ok(other) => vec![crate::kv::unexpected(&other).message],
+        seen.stores = stores;
+        if seen.no_controller.is_some() {
+            seen.shards = rows(target, &["SHARDS"])?;
+            return Ok(seen);
+        }
+        // The controller notices a death only after ten seconds. Two who cannot reach a store are as good.
+        let cut_off = ids(&rows(target, &["STORES"])?, "store", |row| {
+            row.number("up") == Some(0)
+        });
+        let is_silent = |id: &u64| seen.answers.get(id).is_some_and(Result::is_err);
+        seen.down.extend(cut_off.into_iter().filter(is_silent));
+        seen.shards = rows(target, &["MAP"])?;
+        seen.moving = rows(target, &["MOVES"])?.len();
+        seen.shortage = shortage::explained(target, &seen.shards, &seen.down);
+        Ok(seen)
+    }
+
+    fn data_shards(&self) -> usize {
+        self.shards.iter().filter_map(rows::slots).count()
+    }
+
+    fn leaderless(&self) -> BTreeSet<u64> {
+        ids(&self.shards, "shard", |row| !has_leader(row, &self.down))
+    }
+
+    /// The stores that are not down, and have this flag.
+    fn stores_with(&self, flag: &str) -> BTreeSet<u64> {
+        &ids(&self.stores, "store", |row| row.number(flag) == Some(1)) - &self.down
+    }
+
+    fn versions(&self) -> BTreeMap<&str, BTreeSet<u64>> {
+        let mut versions = BTreeMap::<_, BTreeSet<_>>::new();
+        for (id, answer) in &self.answers {
+            if let Ok(answer) = answer {
+                versions.entry(answer.version.as_str()).or_default().insert(*id);
+            }
+        }
+        versions
+    }
+
+    /// The worst comes first.
+    fn problems(&self) -> Vec<String> {
+        let of = |noun: &str, ids: &BTreeSet<u64>, one: &str, several: &str, rest: &str| {
+            (!ids.is_empty()).then(|| format!("{} {rest}", subject(noun, ids, one, several)))
+        };
+        let unknown = unknown_slots(&self.shards);
+        let all = [
+            self.no_controller.as_ref().map(|_| {
+                "the controller does not answer, so this is one node's view; see docs/repair.md".to_owned()
+            }),
+            of(
+                "store",
+                &self.down,
+                "is down; start it,",
+                "are down; start them,",
+                "or see docs/repair.md",
+            ),
+            of(
+                "shard",
+                &self.leaderless(),
+                "has",
+                "have",
+                "no leader; start most of the stores in `quorate ctl shards`",
+            ),
+            (unknown > 0).then(|| {
+                format!("no leader has reported for {unknown} slots; if that lasts, see docs/repair.md")
+            }),
+            self.shortage.clone(),
+            of(
+                "store",
+                &self.stores_with("full"),
+                "has a full disk;",
+                "have full disks;",
+                "delete keys or add space",
+            ),
+            of(
+                "store",
+                &self.stores_with("slow"),
+                "has a slow disk;",
+                "have slow disks;",
+                "look at the load and the hardware",
+            ),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let versions = self.versions();
+        if versions.len() > 1 {
+            let each = versions
+                .iter()
+                .map(|(version, stores)| format!("{version} on {}", named("store", stores)));
+            warnings.push(format!(
+                "mixed versions, {}; finish the upgrade",
+                Vec::from_iter(each).join(", ")
+            ));
+        }
+        // Nodes mostly warn of the same things, at other addresses.
+        let mut warned = BTreeMap::<&str, (BTreeSet<u64>, BTreeSet<u64>)>::new();
+        let mut unasked = (BTreeSet::new(), None);
+        for (id, answer) in self.answers.iter().filter(|(id, _)| !self.down.contains(id)) {
+            match answer {
+                Ok(answer) => {
+                    for (port, what) in answer.warnings.iter().map(|warning| without_address(warning)) {
+                        let (stores, ports) = warned.entry(what).or_default();
+                        stores.insert(*id);
+                        ports.extend(port);
+                    }
+                }
+                Err(why) => {
+                    unasked.0.insert(*id);
+                    unasked.1.get_or_insert(why);
+                }
+            }
+        }
+        warnings.extend(warned.iter().map(|(what, (stores, ports))| {
+            let ports = match ports.len() {
+                0 => String::new(),
+                1 => format!("{} ", named("port", ports)),
+                _ => format!("each of {} ", named("port", ports)),
+            };
+            format!("{}: {ports}{what}", named("store", stores))
+        }));
+        if let (stores, Some(why)) = unasked {
+            warnings.push(format!(
+                "{} cannot be asked from here: {why}",
+                named("store", &stores)
+            ));
+        }
+        warnings
+    }
+
+    fn text(&self, format: Format) -> String {
+        let (problems, warnings) = (self.problems(), self.warnings());
+        let mut findings = Vec::from_iter(problems.iter().map(|problem| format!("problem: {problem}")));
+        findings.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+        if format == Format::Short && findings.len() > FINDINGS_MAX {
+            let more = findings.drain(FINDINGS_MAX - 1..).count();
+            findings.push(format!("and {more} more; `quorate ctl status --wide` lists all"));
+        }
+        let verdict = match (problems.len(), warnings.len()) {
+            (0, 0) => Some("all is well".to_owned()),
+            (0, _) => Some("all is well, but for the warnings".to_owned()),
+            _ => None,
+        };
+        let lines = self.summary().into_iter().chain(findings).chain(verdict);
+        lines.map(|line| line + "\n").collect()
+    }
+
+    fn summary(&self) -> Vec<String> {
+        let up = self.stores.len() - self.down.len();
+        let mut stores = format!("stores: {up} of {} up", self.stores.len());
+        if let [version] = Vec::from_iter(self.versions().into_keys())[..] {
+            stores += &format!(", version {version}");
+        }
+        let mut shards = format!("shards: {}", self.data_shards());
+        let is_behind = |row: &Row| !row.numbers("pending").is_subset(&self.down);
+        for (count, what) in [
+            (self.leaderless().len(), "without a leader"),
+            (self.moving, "moving"),
+            (
+                ids(&self.shards, "shard", is_behind).len(),
+                "with a replica that is behind",
+            ),
+        ] {
+            if count > 0 {
+                shards += &format!(", {count} {what}");
+            }
+        }
+        let running = self.stores.iter().filter(|row| row.text("state") == "up");
+        let free = running.filter_map(|row| row.number("free-bytes").zip(row.number("store")));
+        let bytes = self.shards.iter().filter_map(|row| row.number("bytes")).sum();
+        let disks = free.min().map(|(free, store)| {
+            format!(
+                "disks:  {} of data; the fullest, of store {store}, has {} free",
+                size(bytes),
+                size(free)
+            )
+        });
+        [stores, shards].into_iter().chain(disks).collect()
+    }
+}
+
+/// Splits `10.0.0.1:7001 serves anybody` into the port and the rest.
+fn without_address(warning: &str) -> (Option<u64>, &str) {
+    let split = warning.split_once(' ');
+    let split = split.and_then(|(first, rest)| Some((first.rsplit_once(':')?.1.parse().ok()?, rest)));
+    split.map_or((None, warning), |(port, rest)| (Some(port), rest))
+}
+
+impl Answer {
+    fn ask(target: &Target, address: &str) -> Result<Self, String> {
+        let mut client = target.node(address).map_err(|failure| failure.message)?;
+        let mut ask = |words: &[&[u8]]| client.command(words).map_err(|error| error.to_string());
+        let info = text_of(&ask(&[b"INFO", b"server"])?);
+        let version = info
+            .lines()
+            .find_map(|line| line.strip_prefix("quorate_version:"));
+        let mut version = version.unwrap_or("unknown").to_owned();
+        let warnings = match ask(&[b"QUORATE", b"WARNINGS"])? {
+            Reply::Array(warnings) => warnings.iter().map(text_of).collect(),
+            // The first release has the same number as some later builds.
+            Reply::Error(why) if why.contains("unknown subcommand") => {
+                version += " (first release)";
+                Vec::new()
+            }
+            Reply::Error(why) => return Err(why),
+            other => return Err(crate::kv::unexpected(&other).message),
+        };
+        Ok(Self { version, warnings })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::rows::row;
+    use super::*;
+
+    /// Each shard is on three stores in a row.
+    fn cluster(stores: u64, shards: u64) -> Seen {
+        let store = |id: u64| row(json!({"store": id, "state": "up", "free-bytes": (100 + id) << 30}));
+        let shard = |at: u64| {
+            let on = [0, 1, 2].map(|next| (at + next) % stores + 1);
+            row(json!({
+                "shard": at + 1, "first-slot": at * 16384 / shards, "last-slot": (at + 1) * 16384 / shards - 1,
+                "leader": on[0], "stores": on, "replicas": 3, "replicas-wanted": 3, "bytes": 1 << 20,
+            }))
+        };
+        Seen {
+            stores: (1..=stores).map(store).collect(),
+            shards: (0..shards).map(shard).collect(),
+            answers: (1..=stores).map(|id| (id, answer("0.2.0", &[]))).collect(),
+            ..Seen::default()
+        }
+    }
+
+    fn answer(version: &str, warnings: &[&str]) -> Result<Answer, String> {
+        Ok(Answer {
+            version: version.to_owned(),
+            warnings: warnings.iter().map(ToString::to_string).collect(),
+        })
+    }
+
+    #[test]
+    fn warnings_are_gathered_and_are_no_problems() {
+        let mut seen = cluster(4, 8);
+        assert_eq!(
+            seen.text(Format::Short),
+            "stores: 4 of 4 up, version 0.2.0\nshards: 8\n\
+             disks:  8.00 MiB of data; the fullest, of store 1, has 101.00 GiB free\nall is well\n"
+        );
+        seen.answers.extend([
+            (
+                1,
+                answer("0.3.0", &["a:7001 serves anybody", "a:7201 serves anybody"]),
+            ),
+            (
+                2,
+                answer(
+                    "0.2.0",
+                    &["[::]:7001 serves anybody", "the node's certificate expires"],
+                ),
+            ),
+            (4, Err("no route".to_owned())),
+        ]);
+        assert!(seen.problems().is_empty());
+        assert_eq!(
+            seen.warnings(),
+            [
+                "mixed versions, 0.2.0 on stores 2, 3, 0.3.0 on store 1; finish the upgrade",
+                "stores 1, 2: each of ports 7001, 7201 serves anybody",
+                "store 2: the node's certificate expires",
+                "store 4 cannot be asked from here: no route",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_large_cluster_in_ruins_takes_ten_lines() {
+        let mut seen = cluster(100, 1000);
+        seen.down = (1..=40).collect();
+        seen.moving = 16;
+        seen.shortage = Some("420 shards lack replicas".to_owned());
+        seen.shards.pop();
+        for store in &mut seen.stores[30..60] {
+            store.extend(row(json!({"full": 1, "slow": 1})));
+        }
+        seen.answers
+            .insert(99, answer("0.3.0", &["a:7001 serves anybody"]));
+        let text = seen.text(Format::Short);
+        assert_eq!(
+            text.lines().count(),
+            9,
+            "the verdict is on standard error: {text}"
+        );
+        for part in [
+            "stores: 60 of 100 up\n",
+            "shards: 999, 399 without a leader, 16 moving\n",
+            "problem: stores 1, 2, 3, 4, 5 and 35 more are down;",
+            "problem: no leader has reported for 17 slots;",
+            "problem: stores 41, 42, 43, 44, 45 and 15 more have full disks;",
+            "and 3 more;",
+        ] {
+            assert!(text.contains(part), "{part} in {text}");
+        }
+        assert!(text.lines().all(|line| line.len() <= 110), "{text}");
+        assert_eq!(seen.text(Format::Wide).lines().count(), 11);
     }
 }

@@ -1,5 +1,6 @@
 //! `debug`: inspects the data directory of a node that is not running.
 
+mod control;
 mod recover;
 mod text;
 
@@ -11,6 +12,7 @@ use quorate_store::inspect::{self, LoggedEntry, ShardReport};
 use serde_json::{Value, json};
 
 use crate::cli::Failure;
+use crate::ctl::table::named;
 
 /// `debug`
 #[derive(Args, Debug)]
@@ -129,7 +131,7 @@ fn shards(look: &Look) -> Result<(), Failure> {
             "store {} of cluster {}",
             identity.store, identity.cluster
         )];
-        lines.extend(text::table(&shards));
+        lines.extend(text::table(&shards).lines().map(str::to_owned));
         lines
     });
     Ok(())
@@ -140,10 +142,10 @@ fn find(shards: &[ShardReport], shard: u64) -> Result<&ShardReport, Failure> {
         .iter()
         .find(|report| report.shard.0 == shard)
         .ok_or_else(|| {
-            let known: Vec<String> = shards.iter().map(|report| report.shard.to_string()).collect();
+            let known = shards.iter().map(|report| report.shard.0).collect();
             Failure::new(format!(
                 "no shard {shard} here; this store has {}",
-                known.join(", ")
+                named("shard", &known)
             ))
         })
 }

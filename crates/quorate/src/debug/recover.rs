@@ -1,16 +1,18 @@
 //! `debug recover`: lets shards go on with the replicas of stores that are not running.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
 use quorate_server::offline::{Offline, ShardId};
 use quorate_store::inspect::ShardReport;
 use quorate_store::recovery_offline::{Standing, best, without_majority};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::failure;
+use super::{failure, text};
 use crate::cli::Failure;
+use crate::ctl::losses::{Fate, Loss, Report};
+use crate::ctl::table::{Format, counted, list, named};
 
 #[derive(Args, Debug)]
 #[command(
@@ -33,6 +35,9 @@ pub(super) struct Recover {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    /// List all shards, with the positions of their logs
+    #[arg(long)]
+    wide: bool,
 }
 
 /// For each shard, the stores that hold a replica: the position in the list of stores, and the report.
@@ -72,7 +77,8 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
             "shard {unknown} has no replica in these directories, or none on other stores"
         )));
     }
-    let mut rows = Vec::new();
+    let (mut rows, mut losses) = (Vec::new(), Vec::new());
+    let mut members = BTreeSet::new();
     let mut others: BTreeMap<ShardId, Vec<Standing>> = BTreeMap::new();
     let mut chosen: Vec<Vec<ShardId>> = vec![Vec::new(); stores.len()];
     for (shard, replicas) in &held {
@@ -83,26 +89,48 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
         let standings: Vec<Standing> = sound.iter().map(|(_, standing)| standing.clone()).collect();
         let goes_on = best(&standings).map(|nth| sound[nth].clone());
         let commit = standings.iter().map(|of| of.commit).max();
-        let row = match (&goes_on, commit) {
+        let (row, fate) = match (&goes_on, commit) {
             (Some((at, standing)), Some(commit)) => {
                 chosen[*at].push(*shard);
-                json!({
+                let store = stores[*at].0.identity().store.0;
+                let fate = Fate::GoesOn {
+                    store,
+                    committed: commit.0,
+                    last: standing.last.0.0,
+                    lacks: 0,
+                    has_missed_changes: false,
+                };
+                let row = json!({
                     "shard": shard.0,
-                    "store": stores[*at].0.identity().store.0,
+                    "store": store,
                     "committed": commit.0,
                     "applied": standing.applied.0,
                     "last-index": standing.last.0.0,
                     "last-term": standing.last.1.0,
                     "voters": standing.voters.iter().map(|(_, store)| store.0).collect::<Vec<_>>(),
-                })
+                });
+                (row, fate)
             }
             _ => {
                 let why = replicas
                     .iter()
                     .filter_map(|(_, report)| Standing::of(report).err());
-                json!({"shard": shard.0, "store": null, "why": why.collect::<Vec<_>>()})
+                let why: Vec<&str> = why.collect();
+                let fate = Fate::Stuck(why.join("; "));
+                (json!({"shard": shard.0, "store": null, "why": why}), fate)
             }
         };
+        let states = replicas.iter().filter_map(|(_, report)| report.state.as_ref());
+        let newest = states.max_by_key(|state| state.applied.index);
+        let voters = newest.map(|state| text::stores(state, &state.descriptor.conf_state.voters));
+        let voters = voters.unwrap_or_default();
+        losses.push(Loss {
+            shard: shard.0,
+            slots: newest.and_then(text::slots),
+            fate,
+            more: ("was on", list(&voters)),
+        });
+        members.extend(voters);
         rows.push(row);
         others.insert(*shard, standings);
     }
@@ -117,32 +145,44 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
         println!("{:#}", json!({ "shards": rows, "done": args.yes }));
         return Ok(());
     }
-    rows.iter().for_each(|row| println!("{}", text(row)));
-    if rows.is_empty() {
-        println!("there is nothing to recover: no shard has replicas on other stores");
-    } else if args.yes {
-        println!(
-            "done; start the nodes, then remove the lost stores with: quorate ctl recover --lost IDS --yes"
-        );
-    } else {
-        println!("nothing was changed; to recover, repeat the command with --yes");
-    }
+    let given = stores
+        .iter()
+        .map(|(offline, _)| offline.identity().store.0)
+        .collect();
+    print_text(args, losses, &given, &(&members - &given));
     Ok(())
 }
 
-fn text(row: &Value) -> String {
-    if row["store"].is_null() {
-        return format!("shard {}: cannot be recovered: {}", row["shard"], row["why"]);
+/// `absent`: the stores that hold replicas of these shards, and whose directories were not given.
+fn print_text(args: &Recover, losses: Vec<Loss>, given: &BTreeSet<u64>, absent: &BTreeSet<u64>) {
+    if losses.is_empty() {
+        println!("There is nothing to recover: no shard has replicas on other stores.");
+        return;
     }
-    let number = |name: &str| row[name].as_u64().unwrap_or_default();
-    let (commit, last) = (number("committed"), number("last-index"));
-    format!(
-        "shard {}: continues with the replica on store {} alone, of stores {}; all entries up to index {commit} are certain, {} \
-         more up to index {last} of term {} are kept, acknowledged or not; other acknowledged writes are lost",
-        row["shard"],
-        row["store"],
-        row["voters"],
-        last - commit,
-        row["last-term"],
-    )
+    let shards = counted(losses.len(), "shard", "shards");
+    if absent.is_empty() {
+        println!(
+            "NO REPLICA IS MISSING of {shards}: starting {} may be enough.",
+            named("store", given)
+        );
+    } else {
+        println!(
+            "{shards} of {} had replicas on {}.",
+            named("store", given),
+            named("store", absent)
+        );
+    }
+    let format = if args.wide { Format::Wide } else { Format::Short };
+    print!("{}", Report(losses).text(format, !args.yes));
+    if !args.yes {
+        println!("Nothing was changed. With --yes, the other replicas are given up for good.");
+    } else if absent.is_empty() {
+        println!("Done. Start the nodes.");
+    } else {
+        println!(
+            "Done. Start the nodes that are left. Then remove the stores that are lost; if all those above are:\n  \
+             quorate ctl recover --lost {} --yes",
+            list(absent)
+        );
+    }
 }

@@ -1,10 +1,17 @@
 //! Formats what `debug` prints.
 
-use quorate_proto::{Command, Expiry, Op, Run, SessionWrite, SetCondition, SetExpiry};
+use std::collections::BTreeSet;
+
+use quorate_proto::{
+    Command, ControlCommand, ExpireCondition, Expiry, Op, Run, SessionWrite, SetCondition, SetExpiry,
+};
 use quorate_raft::ReplicaId;
-use quorate_store::inspect::{Content, LoggedEntry, ShardReport};
+use quorate_store::inspect::{Content, LoggedEntry, ShardReport, StateReport};
 use quorate_store::kv::Stored;
 use serde_json::{Value, json};
+
+use super::control;
+use crate::ctl::table::{self, Format, Line, cell, list, named};
 
 /// The most bytes of a key or value that are shown.
 const SHOWN_BYTES: usize = 64;
@@ -37,52 +44,69 @@ fn remarks(report: &ShardReport) -> Vec<String> {
     remarks
 }
 
-fn list(ids: &[ReplicaId]) -> String {
-    let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-    ids.join(",")
+/// The stores of these replicas. Operators know stores by their ids, and replicas hardly at all.
+pub(super) fn stores(state: &StateReport, replicas: &[ReplicaId]) -> BTreeSet<u64> {
+    let stores = replicas.iter().filter_map(|id| state.descriptor.store_of(*id));
+    stores.map(|store| store.0).collect()
+}
+
+/// The first and the last slot. The controller's shard has none.
+pub(super) fn slots(state: &StateReport) -> Option<(u64, u64)> {
+    let (start, end) = (state.descriptor.start_slot, state.descriptor.end_slot);
+    (start < end).then(|| (start.into(), u64::from(end) - 1))
 }
 
 /// A table of the shards.
-pub(super) fn table(shards: &[ShardReport]) -> Vec<String> {
-    let heading = [
-        "shard", "replica", "slots", "epoch", "voters", "applied", "log", "term", "remarks",
-    ];
-    let mut rows = vec![heading.map(str::to_owned)];
-    for report in shards {
-        let mut row = [const { String::new() }; 9];
-        row[0] = report.shard.to_string();
-        if let Some(state) = &report.state {
-            let descriptor = &state.descriptor;
-            row[1] = descriptor.replica.to_string();
-            row[2] = format!("[{}, {})", descriptor.start_slot, descriptor.end_slot);
-            row[3] = format!("{}.{}", descriptor.epoch.conf_ver, descriptor.epoch.version);
-            row[4] = list(&descriptor.conf_state.voters);
-            row[5] = state.applied.index.to_string();
+pub(super) fn table(shards: &[ShardReport]) -> String {
+    // Remarks are what one looks for here, so none is cut.
+    table::text(&Vec::from_iter(shards.iter().map(line)), Format::Wide)
+}
+
+fn line(report: &ShardReport) -> Line {
+    let (state, log) = (report.state.as_ref(), report.log.as_ref());
+    let of_state = |of: &dyn Fn(&StateReport) -> String| cell(state.map(of));
+    let range = |state: &StateReport| match slots(state) {
+        Some((first, last)) => format!("{first}-{last}"),
+        None if report.shard.0 == 0 => "controller".to_owned(),
+        None => "-".to_owned(),
+    };
+    let entries = log.map(|log| match log.entries.first().zip(log.entries.last()) {
+        Some((first, last)) => format!("{}-{}", first.index, last.index),
+        None => "empty".to_owned(),
+    });
+    let mut remarks = remarks(report);
+    if let Some(state) = state {
+        let conf = &state.descriptor.conf_state;
+        for (what, replicas) in [
+            ("learners", &conf.learners),
+            ("outgoing voters", &conf.voters_outgoing),
+        ] {
+            if !replicas.is_empty() {
+                remarks.push(format!("{what} on {}", named("store", &stores(state, replicas))));
+            }
         }
-        if let Some(log) = &report.log {
-            let last = log.entries.last().map_or(log.base.0, |entry| entry.index);
-            row[6] = format!("({}, {last}]", log.base.0);
-            row[7] = log.hard_state.term.to_string();
-        }
-        row[8] = remarks(report).join("; ");
-        rows.push(row);
     }
-    let mut widths = [0; 9];
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.len());
-        }
-    }
-    rows.iter()
-        .map(|row| {
-            let cells: Vec<String> = row
-                .iter()
-                .zip(widths)
-                .map(|(cell, width)| format!("{cell:<width$}"))
-                .collect();
-            cells.join("  ").trim_end().to_owned()
-        })
-        .collect()
+    vec![
+        ("shard", report.shard.to_string()),
+        ("slots", of_state(&range)),
+        (
+            "voters",
+            of_state(&|state| list(&stores(state, &state.descriptor.conf_state.voters))),
+        ),
+        ("applied", of_state(&|state| state.applied.index.to_string())),
+        ("log", cell(entries)),
+        ("term", cell(log.map(|log| log.hard_state.term))),
+        (
+            "version",
+            of_state(&|state| state.descriptor.epoch.version.to_string()),
+        ),
+        (
+            "conf-ver",
+            of_state(&|state| state.descriptor.epoch.conf_ver.to_string()),
+        ),
+        ("replica", of_state(&|state| state.descriptor.replica.to_string())),
+        ("remarks", remarks.join("; ")),
+    ]
 }
 
 pub(super) fn shard_json(report: &ShardReport) -> Value {
@@ -126,8 +150,28 @@ fn content(entry: &LoggedEntry) -> String {
     match &entry.content {
         Content::Empty => "(a leader's first entry)".to_owned(),
         Content::Unreadable(why) => format!("(unreadable: {why})"),
-        Content::ConfChange(change) => format!("(membership change: {change:?})"),
+        Content::ConfChange(change) => format!("(membership change: {})", control::conf_change(change)),
         Content::Command(command) => op(&command.op),
+    }
+}
+
+/// The field `content`, which for some entries has a form that programs may rely on.
+fn content_json(entry: &LoggedEntry) -> String {
+    match (&entry.content, stamp(entry).map(|command| &command.op)) {
+        (Content::ConfChange(change), _) => format!("(membership change: {change:?})"),
+        (
+            _,
+            Some(Op::Expire {
+                key,
+                expiry: at,
+                condition,
+            }),
+        ) => format!("EXPIRE {} {} {condition:?}", shown(key), expiry(at)),
+        // Users have hashes of passwords.
+        (_, Some(Op::Control(command))) if !matches!(**command, ControlCommand::SetUsers { .. }) => {
+            format!("(controller: {command:?})")
+        }
+        _ => content(entry),
     }
 }
 
@@ -170,7 +214,8 @@ pub(super) fn entry_json(entry: &LoggedEntry, applied: u64) -> Value {
                 "seq": session.seq,
                 "position": session.position,
             })),
-        "content": content(entry),
+        "content": content_json(entry),
+        "text": content(entry),
     })
 }
 
@@ -260,7 +305,20 @@ fn op(of: &Op) -> String {
             key,
             expiry: at,
             condition,
-        } => format!("EXPIRE {} {} {condition:?}", shown(key), expiry(at)),
+        } => {
+            let condition = match condition {
+                ExpireCondition::Always => "",
+                ExpireCondition::IfNone => " NX",
+                ExpireCondition::IfSome => " XX",
+                ExpireCondition::IfLater => " GT",
+                ExpireCondition::IfEarlier => " LT",
+                ExpireCondition::IfSomeEarlier => " XX LT",
+            };
+            match at {
+                Expiry::In(ms) => format!("PEXPIRE {} {ms}{condition}", shown(key)),
+                Expiry::At(ms) => format!("PEXPIREAT {} {ms}{condition}", shown(key)),
+            }
+        }
         Op::Persist { key } => format!("PERSIST {}", shown(key)),
         Op::SetAllIfAbsent { pairs } => {
             let pairs: Vec<String> = pairs
@@ -317,7 +375,7 @@ fn op(of: &Op) -> String {
             )
         }
         Op::Noop => "(time goes on)".to_owned(),
-        Op::Control(command) => format!("(controller: {command:?})"),
+        Op::Control(command) => format!("(controller: {})", control::command(command)),
     }
 }
 

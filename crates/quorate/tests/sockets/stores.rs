@@ -163,7 +163,7 @@ fn change(net: &Net, words: &str, stores: &[u64]) {
         }
         let (code, _, err) = ctl(&net.cluster, 0, &format!("{words} --wait 15"));
         let may_pass = [
-            "BUSY",
+            "busy: ",
             "not connected",
             "lags behind",
             "is not complete after",

@@ -21,7 +21,11 @@ const UNKNOWN: Option<i32> = Some(3);
 /// Whether `ctl` failed because a leader was missing, changing or busy. It prints its own words for `NOTAPPLIED`,
 /// `UNKNOWN` and `CLUSTERDOWN`.
 pub fn is_passing(code: Option<i32>, err: &str) -> bool {
-    let reasons = ["quorate: not applied: ", "quorate: no answer: ", "BUSY"];
+    let reasons = [
+        "quorate: not applied: ",
+        "quorate: no answer: ",
+        "quorate: busy: ",
+    ];
     code == UNKNOWN || reasons.iter().any(|why| err.contains(why))
 }
 
@@ -53,7 +57,7 @@ pub fn accepted(cluster: &Cluster, via: usize, words: &str) -> Option<String> {
             return Some(out);
         }
         let says = |reasons: &[&str]| reasons.iter().any(|why| err.contains(why));
-        // While the change is under way, the answer is `BUSY`.
+        // While the change is under way, the answer is "busy".
         if may_have_run && says(&["of the shard already", "holds no voter", "cannot be split there"]) {
             return None;
         }
@@ -72,8 +76,8 @@ pub fn accepted(cluster: &Cluster, via: usize, words: &str) -> Option<String> {
 /// As [`accepted`], for a change whose end `ctl` waits for.
 pub fn done(cluster: &Cluster, via: usize, words: &str) {
     if let Some(out) = accepted(cluster, via, words) {
-        let ends = ["done\n", "hands over\n", "split\n"];
-        assert!(ends.iter().any(|end| out.ends_with(end)), "{words}: {out}");
+        let ends = ["done\n", "hands over\n", "split; "];
+        assert!(ends.iter().any(|end| out.contains(end)), "{words}: {out}");
     }
 }
 

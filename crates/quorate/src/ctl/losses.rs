@@ -1,0 +1,205 @@
+//! Tells somebody whose data is at stake what a recovery does, for `ctl recover` and `debug recover`.
+//!
+//! What the survivors know is a lower bound of the loss (docs/adr/0006). So no sentence here says that nothing is lost, or
+//! how much at most.
+
+use std::collections::BTreeSet;
+
+use super::table::{self, Format, Line, cell, counted, named};
+
+/// The most shards in the short table.
+const ROWS_MAX: usize = 20;
+
+/// A shard without a majority.
+pub(crate) struct Loss {
+    pub(crate) shard: u64,
+    /// The first and the last one. The controller's shard has none.
+    pub(crate) slots: Option<(u64, u64)>,
+    pub(crate) fate: Fate,
+    /// A further cell.
+    pub(crate) more: (&'static str, String),
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Fate {
+    /// No replica can go on, for this reason.
+    Stuck(String),
+    /// No replica is left. With a store, the shard begins again there.
+    Gone(Option<u64>),
+    GoesOn {
+        store: u64,
+        /// Up to this index its log is known to be the shard's.
+        committed: u64,
+        last: u64,
+        /// Entries that a leader has spoken of and the replica does not have.
+        lacks: u64,
+        /// The members changed while it was away.
+        has_missed_changes: bool,
+    },
+    /// The operator has chosen other shards.
+    LeftOut,
+}
+
+/// What is said of shards, from the worst to the best. Each but the last has a line in the summary.
+const GRADES: [&str; 7] = [
+    "CANNOT BE RECOVERED",
+    "ALL DATA IS LOST; only --create-empty lets these serve again",
+    "ALL DATA IS LOST; these begin again, empty",
+    "The survivor missed a change of the members, and ALL WRITES SINCE",
+    "The survivor lacks entries that a leader had",
+    "Left out by --shard, and still without a leader",
+    "",
+];
+
+impl Loss {
+    /// Its place in [`GRADES`].
+    fn grade(&self) -> usize {
+        match self.fate {
+            Fate::Stuck(_) => 0,
+            Fate::Gone(None) => 1,
+            Fate::Gone(Some(_)) => 2,
+            Fate::GoesOn {
+                has_missed_changes: true,
+                ..
+            } => 3,
+            Fate::GoesOn { lacks: 1.., .. } => 4,
+            Fate::LeftOut => 5,
+            Fate::GoesOn { .. } => 6,
+        }
+    }
+
+    fn line(&self, format: Format) -> Line {
+        let (store, log, remark) = match &self.fate {
+            Fate::Stuck(why) => (None, None, why.clone()),
+            Fate::Gone(store) => (*store, None, "no replica is left".to_owned()),
+            Fate::LeftOut => (None, None, "left out".to_owned()),
+            Fate::GoesOn {
+                store,
+                committed,
+                last,
+                lacks,
+                has_missed_changes,
+            } => {
+                let entries = |count: u64| counted(count as usize, "entry", "entries");
+                let (_, remark) = table::remarks([
+                    has_missed_changes.then(|| "missed a change of the members".to_owned()),
+                    (*lacks > 0).then(|| format!("lacks {} or more", entries(*lacks))),
+                    (last > committed)
+                        .then(|| format!("keeps {} of unknown outcome", entries(last - committed))),
+                ]);
+                (Some(*store), Some((committed, last)), remark)
+            }
+        };
+        let slots = self.slots.map(|(first, last)| format!("{first}-{last}"));
+        let mut line = vec![
+            ("shard", self.shard.to_string()),
+            ("slots", slots.unwrap_or_else(|| "controller".to_owned())),
+            ("survivor", cell(store.map(|store| format!("store {store}")))),
+            self.more.clone(),
+        ];
+        if format == Format::Wide {
+            line.push(("committed", cell(log.map(|(committed, _)| committed))));
+            line.push(("last index", cell(log.map(|(_, last)| last))));
+        }
+        line.push(("remarks", remark));
+        line
+    }
+}
+
+pub(crate) struct Report(pub(crate) Vec<Loss>);
+
+impl Report {
+    /// Sentences on all shards and, if wanted, a table of them with the worst first.
+    pub(crate) fn text(mut self, format: Format, with_table: bool) -> String {
+        self.0.sort_by_key(|loss| (loss.grade(), loss.shard));
+        let mut text = String::new();
+        let going_on = self
+            .0
+            .iter()
+            .filter(|loss| matches!(loss.fate, Fate::GoesOn { .. }))
+            .count();
+        if going_on > 0 {
+            text += &format!(
+                "{} on with one replica. Acknowledged writes that it lacks are lost, and cannot be listed:\n\
+                 the last ones before the failure, or many more if the survivor was behind or cut off.\n",
+                counted(going_on, "shard goes", "shards go")
+            );
+        }
+        for losses in self.0.chunk_by(|one, other| one.grade() == other.grade()) {
+            let shards: BTreeSet<u64> = losses.iter().map(|loss| loss.shard).collect();
+            match GRADES[losses[0].grade()] {
+                "" => {}
+                grade => text += &format!("{grade}: {}.\n", named("shard", &shards)),
+            }
+        }
+        if with_table {
+            let shown = if format == Format::Wide {
+                self.0.len()
+            } else {
+                ROWS_MAX
+            };
+            let lines = Vec::from_iter(self.0.iter().take(shown).map(|loss| loss.line(format)));
+            text += &format!("\n{}", table::text(&lines, format));
+            if self.0.len() > shown {
+                text += &format!(
+                    "and {} more, none of them known to be worse; --wide lists all\n",
+                    self.0.len() - shown
+                );
+            }
+            text += "\n";
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_a_thousand_shards_the_worst_are_shown() {
+        let goes_on = |lacks, has_missed_changes| Fate::GoesOn {
+            store: 2,
+            committed: 7,
+            last: 7 + lacks,
+            lacks,
+            has_missed_changes,
+        };
+        let loss = |shard| Loss {
+            shard,
+            slots: Some((shard, shard)),
+            fate: match shard {
+                600 => goes_on(3, false),
+                700 => goes_on(0, true),
+                800 => Fate::Gone(None),
+                900 => Fate::Stuck("its log was damaged".to_owned()),
+                _ => goes_on(0, false),
+            },
+            more: ("more", String::new()),
+        };
+        let report = || Report((1..=1000).map(loss).collect());
+        let text = report().text(Format::Short, true);
+        let wanted = "\
+998 shards go on with one replica. Acknowledged writes that it lacks are lost, and cannot be listed:
+the last ones before the failure, or many more if the survivor was behind or cut off.
+CANNOT BE RECOVERED: shard 900.
+ALL DATA IS LOST; only --create-empty lets these serve again: shard 800.
+The survivor missed a change of the members, and ALL WRITES SINCE: shard 700.
+The survivor lacks entries that a leader had: shard 600.
+
+shard  slots    survivor  remarks
+900    900-900  -         its log was damaged
+800    800-800  -         no replica is left
+700    700-700  store 2   missed a change of the members
+600    600-600  store 2   lacks 3 entries or more; keeps 3 entries of unknown outcome
+1      1-1      store 2
+";
+        assert!(text.starts_with(wanted), "{text}");
+        assert!(
+            text.lines().count() == 30 && text.contains("and 980 more"),
+            "{text}"
+        );
+        assert_eq!(report().text(Format::Wide, true).lines().count(), 1009);
+        assert_eq!(report().text(Format::Short, false).lines().count(), 6);
+    }
+}

@@ -1,0 +1,118 @@
+//! `ctl moves`, and waiting until shards have moved.
+
+use clap::Args;
+
+use super::rows::{Fields as _, Row, print_json, rows, shard_map, unknown_slots};
+use super::shortage;
+use super::table::{self, Format, Line, cell, counted, list, size};
+use super::wait::{Waiting, is_watched};
+use crate::cli::Failure;
+use crate::kv::Target;
+
+/// The length of the bar of a shard, in characters.
+const BAR: usize = 20;
+/// Seconds for which moves are followed at a terminal.
+const WATCHED_S: u64 = 60;
+
+/// Whether a command waits for the moves that it has caused.
+#[derive(Args, Clone, Copy, Default, Debug)]
+pub(super) struct Follow {
+    /// Seconds to wait until no shard is moving, and fail if one still is [default: at a terminal, show progress for a minute]
+    #[arg(long, value_name = "S")]
+    wait: Option<u64>,
+}
+
+impl Follow {
+    pub(super) const NEVER: Self = Self { wait: Some(0) };
+
+    pub(super) fn run(self, target: &Target, format: Format) -> Result<(), Failure> {
+        let is_watched = is_watched() && format != Format::Json;
+        let seconds = self.wait.unwrap_or(if is_watched { WATCHED_S } else { 0 });
+        if seconds == 0 {
+            return Ok(());
+        }
+        let mut waiting = Waiting::up_to(seconds);
+        let left = loop {
+            let left = rows(target, &["MOVES"]).ok().map(|moves| moves.len());
+            // A controller that was just elected knows of no moves.
+            if left == Some(0) && unknown_slots(&shard_map(target)) == 0 {
+                return Ok(());
+            }
+            waiting.tell(
+                "moving shards (Ctrl-C only stops the waiting)",
+                left.map(|left| left as u64),
+            );
+            if !waiting.goes_on() {
+                break left.filter(|left| *left > 0);
+            }
+        };
+        drop(waiting);
+        let left = left.map_or("shards may be".to_owned(), |left| {
+            counted(left, "shard is", "shards are")
+        });
+        let message = format!(
+            "the config is changed, and {left} still moving after {seconds} s: see `quorate ctl moves`"
+        );
+        if self.wait.is_some() {
+            return Err(Failure::new(message));
+        }
+        println!("{message}");
+        Ok(())
+    }
+}
+
+pub(super) fn print(target: &Target, format: Format) -> Result<(), Failure> {
+    let moves = rows(target, &["MOVES"])?;
+    if format == Format::Json {
+        print_json(moves);
+        return Ok(());
+    }
+    print!("{}", table::text(&Vec::from_iter(moves.iter().map(line)), format));
+    match (moves.is_empty(), shortage::current(target)) {
+        (true, None) => println!("every shard is where it is to be"),
+        (true, Some(lacking)) => println!("no shard is moving, but {lacking}"),
+        (false, Some(lacking)) => println!("{lacking}"),
+        (false, None) => {}
+    }
+    Ok(())
+}
+
+fn line(row: &Row) -> Line {
+    let stores = |name: &'static str| {
+        (
+            name,
+            cell(Some(list(&row.numbers(name))).filter(|ids| !ids.is_empty())),
+        )
+    };
+    vec![
+        ("shard", cell(row.number("shard"))),
+        ("group", cell(row.number("group"))),
+        stores("from"),
+        stores("to"),
+        ("to copy", cell(row.number("bytes-total").map(size))),
+        (
+            "progress",
+            bar(row.numbers("ready").len(), row.numbers("to").len()),
+        ),
+    ]
+}
+
+/// How many of the new stores have all of the data.
+fn bar(ready: usize, all: usize) -> String {
+    match (BAR * ready).checked_div(all) {
+        Some(done) => format!("[{:.<BAR$}] {ready}/{all}", "#".repeat(done)),
+        None => "waiting".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bar_shows_the_share_of_stores_that_are_ready() {
+        assert_eq!(bar(0, 0), "waiting");
+        assert_eq!(bar(1, 2), "[##########..........] 1/2");
+        assert_eq!(bar(1, 1), "[####################] 1/1");
+    }
+}

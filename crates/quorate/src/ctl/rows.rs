@@ -1,0 +1,167 @@
+//! Asks a node for lists and for changes, and reads the rows of its answers.
+
+use std::collections::BTreeSet;
+
+use quorate_request::SLOTS;
+use quorate_server::json;
+use serde_json::{Map, Value};
+
+use crate::cli::Failure;
+use crate::client::Reply;
+use crate::kv::{Effect, Target, ask, unexpected};
+
+pub(super) type Row = Map<String, Value>;
+
+/// Reads fields that may be missing: older nodes list fewer, and so does a node in the controller's place.
+pub(super) trait Fields {
+    fn number(&self, name: &str) -> Option<u64>;
+    fn numbers(&self, name: &str) -> BTreeSet<u64>;
+    fn text(&self, name: &str) -> &str;
+    fn texts(&self, name: &str) -> Vec<&str>;
+    fn rows(&self, name: &str) -> Vec<&Row>;
+}
+
+impl Fields for Row {
+    fn number(&self, name: &str) -> Option<u64> {
+        self.get(name)?.as_u64()
+    }
+
+    fn numbers(&self, name: &str) -> BTreeSet<u64> {
+        items(self, name).filter_map(Value::as_u64).collect()
+    }
+
+    fn text(&self, name: &str) -> &str {
+        self.get(name).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    fn texts(&self, name: &str) -> Vec<&str> {
+        items(self, name).filter_map(Value::as_str).collect()
+    }
+
+    fn rows(&self, name: &str) -> Vec<&Row> {
+        items(self, name).filter_map(Value::as_object).collect()
+    }
+}
+
+fn items<'a>(row: &'a Row, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    row.get(name).and_then(Value::as_array).into_iter().flatten()
+}
+
+/// The ids, in the field `name`, of the rows that match.
+pub(super) fn ids(rows: &[Row], name: &str, which: impl Fn(&Row) -> bool) -> BTreeSet<u64> {
+    let rows = rows.iter().filter(|row| which(row));
+    rows.filter_map(|row| row.number(name)).collect()
+}
+
+pub(super) fn row_of(rows: &[Row], shard: u64) -> Option<&Row> {
+    rows.iter().find(|row| row.number("shard") == Some(shard))
+}
+
+/// The first and the last slot. The controller's shard has none.
+pub(super) fn slots(shard: &Row) -> Option<(u64, u64)> {
+    shard.number("first-slot").zip(shard.number("last-slot"))
+}
+
+/// How many slots are in none of these shards.
+pub(super) fn unknown_slots(shards: &[Row]) -> u64 {
+    let known = shards.iter().filter_map(slots);
+    u64::from(SLOTS).saturating_sub(known.map(|(first, last)| last + 1 - first).sum())
+}
+
+/// The stores that are down and were not removed.
+pub(super) fn down(stores: &[Row]) -> BTreeSet<u64> {
+    ids(stores, "store", |row| {
+        row.text("state") == "down" && row.text("service") != "removed"
+    })
+}
+
+/// Sends `QUORATE` with these words.
+pub(super) fn send(target: &Target, effect: Effect, words: &[impl AsRef<str>]) -> Result<Reply, Failure> {
+    let mut command: Vec<&[u8]> = vec![b"QUORATE"];
+    command.extend(words.iter().map(|word| word.as_ref().as_bytes()));
+    ask(target, effect, &command)
+}
+
+pub(super) fn request(target: &Target, words: &[impl AsRef<str>]) -> Result<(), Failure> {
+    match send(target, Effect::Write, words)? {
+        Reply::Simple(_) => Ok(()),
+        other => Err(unexpected(&other)),
+    }
+}
+
+pub(super) fn rows(target: &Target, words: &[impl AsRef<str>]) -> Result<Vec<Row>, Failure> {
+    let reply = send(target, Effect::Read, words)?;
+    json::rows(&reply).ok_or_else(|| unexpected(&reply))
+}
+
+/// The config with this number, or the newest.
+pub(super) fn config(target: &Target, num: Option<u64>) -> Result<Row, Failure> {
+    let mut words = vec!["CONFIG".to_owned()];
+    words.extend(num.map(|num| num.to_string()));
+    let reply = send(target, Effect::Read, &words)?;
+    json::row(&reply).ok_or_else(|| unexpected(&reply))
+}
+
+/// The controller's map of shards. Empty if the controller does not answer.
+pub(super) fn shard_map(target: &Target) -> Vec<Row> {
+    rows(target, &["MAP"]).unwrap_or_default()
+}
+
+/// A list of the controller or, if that does not answer, of the node itself.
+pub(super) struct Listing {
+    pub(super) rows: Vec<Row>,
+    /// Why the list is not the controller's.
+    pub(super) no_controller: Option<Failure>,
+}
+
+impl Listing {
+    pub(super) fn stores(target: &Target) -> Result<Self, Failure> {
+        Self::ask(target, "REGISTRY", "STORES")
+    }
+
+    pub(super) fn shards(target: &Target) -> Result<Self, Failure> {
+        Self::ask(target, "MAP", "SHARDS")
+    }
+
+    fn ask(target: &Target, of_controller: &str, of_node: &str) -> Result<Self, Failure> {
+        let (rows, no_controller) = match rows(target, &[of_controller]) {
+            Ok(rows) => (rows, None),
+            Err(failure) => match rows(target, &[of_node]) {
+                Ok(rows) => (rows, Some(failure)),
+                Err(_) => return Err(failure),
+            },
+        };
+        Ok(Self { rows, no_controller })
+    }
+
+    /// The rows, with a note on standard error if they are not the controller's.
+    pub(super) fn noted(self) -> Vec<Row> {
+        if let Some(failure) = self.no_controller {
+            eprintln!(
+                "quorate: the controller does not answer, so the list shows what the node itself knows: {}",
+                failure.message
+            );
+        }
+        self.rows
+    }
+}
+
+/// Gives a store that a node has listed the fields `client` and `state`, as the controller has them.
+pub(super) fn as_registered(mut store: Row) -> Row {
+    if let Some(up) = store.number("up") {
+        let port = store.number("port").filter(|port| *port > 0);
+        let client = port.map(|port| format!("{}:{port}", store.text("host")));
+        store.insert("client".into(), client.unwrap_or_default().into());
+        store.insert("state".into(), if up == 1 { "up" } else { "down" }.into());
+    }
+    store
+}
+
+pub(super) fn print_json(rows: Vec<Row>) {
+    println!("{:#}", Value::from_iter(rows));
+}
+
+#[cfg(test)]
+pub(super) fn row(fields: Value) -> Row {
+    fields.as_object().cloned().unwrap_or_default()
+}

@@ -1,0 +1,160 @@
+//! `ctl stores`: the stores, and how they are.
+
+use super::rows::{self, Fields as _, Listing, Row, as_registered, print_json, rows};
+use super::shortage;
+use super::table::{self, Format, Line, cell, remarks, size, time};
+use crate::cli::Failure;
+use crate::kv::Target;
+
+/// Heartbeats come every second, so a shorter silence is not worth a remark.
+const SILENCE_MS: u64 = 3000;
+
+pub(super) fn print_all(target: &Target, format: Format) -> Result<(), Failure> {
+    let listing = Listing::stores(target)?;
+    let is_of_controller = listing.no_controller.is_none();
+    let stores = listing.noted();
+    if format == Format::Json {
+        print_json(stores);
+        return Ok(());
+    }
+    let config = is_of_controller
+        .then(|| rows::config(target, None).ok())
+        .flatten();
+    print!("{}", text(stores, &config.unwrap_or_default(), format));
+    if is_of_controller && let Some(lacking) = shortage::current(target) {
+        eprintln!("quorate: {lacking}");
+    }
+    Ok(())
+}
+
+/// Prints all that is known of one store, a field a line.
+pub(super) fn print_one(target: &Target, store: u64, format: Format) -> Result<(), Failure> {
+    let store = find(target, store)?;
+    if format == Format::Json {
+        print_json(vec![store]);
+        return Ok(());
+    }
+    let fields = line(&store, &rows::config(target, None)?, Format::Wide);
+    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        println!("{name:<13}{value}");
+    }
+    Ok(())
+}
+
+pub(super) fn find(target: &Target, store: u64) -> Result<Row, Failure> {
+    let found = rows(target, &["REGISTRY", &store.to_string()])?.pop();
+    found.ok_or_else(|| Failure::new(format!("no store {store} belongs to this cluster")))
+}
+
+fn text(stores: Vec<Row>, config: &Row, format: Format) -> String {
+    let stores = stores.into_iter().map(as_registered);
+    let shown = stores.filter(|row| format == Format::Wide || row.text("service") != "removed");
+    table::text(
+        &Vec::from_iter(shown.map(|row| line(&row, config, format))),
+        format,
+    )
+}
+
+fn line(store: &Row, config: &Row, format: Format) -> Line {
+    let number = |name: &str| cell(store.number(name));
+    let (service, labels, roles) = (store.text("service"), store.texts("labels"), store.texts("roles"));
+    let is_there = service != "removed";
+    let state = match store.text("state") {
+        _ if !is_there => "removed",
+        "down" => "DOWN",
+        other => other,
+    };
+    let groups = config.rows("groups");
+    let is_member = |group: &&&Row| {
+        store
+            .number("store")
+            .is_some_and(|id| group.numbers("stores").contains(&id))
+    };
+    let group = groups.iter().find(is_member).and_then(|row| row.number("group"));
+    let zone = labels.iter().find_map(|label| label.strip_prefix("zone="));
+    let mut line = vec![
+        ("store", number("store")),
+        ("state", state.to_owned()),
+        ("address", store.text("client").to_owned()),
+        ("zone", zone.unwrap_or_default().to_owned()),
+        (
+            "group",
+            if groups.len() > 1 {
+                cell(group)
+            } else {
+                String::new()
+            },
+        ),
+        ("shards", number("shards")),
+        ("leads", number("leads")),
+        ("data", cell(store.number("bytes").map(size))),
+        ("free", cell(store.number("free-bytes").map(size))),
+    ];
+    if format == Format::Wide {
+        line.extend(["peer", "http", "incarnation"].map(|name| (name, store.text(name).to_owned())));
+        line.extend([("roles", roles.join(",")), ("labels", labels.join(","))]);
+    }
+    let some = |name: &str| store.number(name).filter(|count| *count > 0);
+    let silence = store.number("silent-ms").filter(|ms| *ms >= SILENCE_MS);
+    let all = [
+        silence.map(|ms| format!("silent for {}", time(ms))),
+        some("full").map(|_| "disk FULL".to_owned()),
+        some("slow").map(|_| "disk slow".to_owned()),
+        (service == "draining").then(|| "draining".to_owned()),
+        some("learners").map(|count| format!("{count} changing")),
+        some("pending")
+            .filter(|_| state == "up")
+            .map(|count| format!("{count} behind")),
+        (roles == ["controller"]).then(|| "controller only".to_owned()),
+        (roles.contains(&"store") && group.is_none() && !groups.is_empty()).then(|| "in no group".to_owned()),
+    ];
+    line.push(remarks(all.into_iter().filter(|_| is_there)));
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::rows::row;
+    use super::*;
+
+    fn stores() -> Vec<Row> {
+        let store = |id: u64, more| {
+            let mut store = row(json!({
+                "store": id, "state": "up", "service": "active", "client": format!("s{id}:7001"), "shards": 9, "leads": 3,
+                "bytes": 1536, "free-bytes": 60_u64 << 30, "full": 0, "slow": 0, "silent-ms": 20, "roles": ["store"],
+            }));
+            store.extend(row(more));
+            store
+        };
+        vec![
+            store(1, json!({"labels": ["disk=ssd", "zone=a"], "full": 1})),
+            store(2, json!({"state": "down", "silent-ms": 180_000, "pending": 9})),
+            store(3, json!({"state": "down", "service": "removed"})),
+            store(4, json!({})),
+        ]
+    }
+
+    #[test]
+    fn the_table_has_remarks_and_no_removed_stores() {
+        let config = row(json!({"groups": [{"group": 1, "stores": [1, 2]}]}));
+        assert_eq!(
+            text(stores(), &config, Format::Short),
+            "store  state  address  zone  shards  leads  data      free       remarks\n\
+             1      up     s1:7001  a     9       3      1.50 KiB  60.00 GiB  disk FULL\n\
+             2      DOWN   s2:7001        9       3      1.50 KiB  60.00 GiB  silent for 3 min\n\
+             4      up     s4:7001        9       3      1.50 KiB  60.00 GiB  in no group\n"
+        );
+        assert!(text(stores(), &config, Format::Wide).contains("\n3      removed"));
+    }
+
+    #[test]
+    fn a_node_s_own_list_has_the_same_columns() {
+        let own = row(json!({"store": 2, "host": "s2", "port": 7001, "up": 0, "shards": 8, "leads": 0}));
+        assert_eq!(
+            text(vec![own], &Row::new(), Format::Short),
+            "store  state  address  shards  leads  data  free\n2      DOWN   s2:7001  8       0      -     -\n"
+        );
+    }
+}

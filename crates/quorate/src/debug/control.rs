@@ -1,0 +1,102 @@
+//! Log entries that change members or the controller's state, in words.
+
+use quorate_proto::{ControlCommand, PlacementCommand, Service, StoreRecord, decode_membership};
+use quorate_raft::{ConfChange, ConfChangeKind};
+use quorate_server::offline::StoreId;
+
+use crate::ctl::table::{counted, list};
+
+/// The steps name replicas. Only the entry that asks for a change says on which stores they are.
+pub(super) fn conf_change(change: &ConfChange) -> String {
+    if change.changes.is_empty() {
+        return "the joint configuration ends".to_owned();
+    }
+    let steps = change.changes.iter().map(|step| match step.kind {
+        ConfChangeKind::AddVoter => format!("replica {} becomes a voter", step.replica),
+        ConfChangeKind::AddLearner => format!("replica {} becomes a learner", step.replica),
+        ConfChangeKind::Remove => format!("replica {} is removed", step.replica),
+        ConfChangeKind::Update => match decode_membership(&change.context) {
+            Ok(membership) => {
+                let wanted = membership.wanted.iter();
+                let wanted = wanted.map(|(replica, store)| format!("replica {replica} on store {store}"));
+                format!("the voters are to be {}", Vec::from_iter(wanted).join(", "))
+            }
+            Err(error) => format!("unreadable: {error}"),
+        },
+    });
+    Vec::from_iter(steps).join(", ")
+}
+
+pub(super) fn command(of: &ControlCommand) -> String {
+    match of {
+        ControlCommand::Bootstrap(first) => format!(
+            "the cluster begins on stores {}, with {} of {}",
+            stores(&first.stores),
+            counted(first.shards.into(), "shard", "shards"),
+            counted(first.replicas.into(), "replica", "replicas")
+        ),
+        ControlCommand::AllocateIds { count } => format!("{count} ids are given out"),
+        ControlCommand::NameSplit { shard, count, .. } => {
+            format!("{count} ids are given out for a split of shard {shard}")
+        }
+        ControlCommand::Register(record) => {
+            format!("store {} registers at {}", record.store, address(record))
+        }
+        ControlCommand::Admit(record) => format!("a new store at {} asks for an id", address(record)),
+        ControlCommand::SetStore { store, service } => match service {
+            Service::Active => format!("undrain {store}"),
+            Service::Draining => format!("drain {store}"),
+            Service::Removed => format!("remove {store}"),
+        },
+        ControlCommand::ReserveTimestamps { above, .. } => format!("timestamps above {above} are reserved"),
+        ControlCommand::Recover { lost, shards } => {
+            format!(
+                "recover --lost {}, for {}",
+                stores(lost),
+                counted(shards.len(), "shard", "shards")
+            )
+        }
+        ControlCommand::Switch { version } => format!("the cluster switches to version {version}"),
+        ControlCommand::Place(command) => placement(command),
+        ControlCommand::SetUsers { change, .. } => format!("change {change} of the users"),
+    }
+}
+
+/// As `ctl` is told to do it.
+fn placement(of: &PlacementCommand) -> String {
+    match of {
+        PlacementCommand::Join(groups) => {
+            let groups = groups
+                .iter()
+                .map(|(group, of)| format!(" {}={}", group.0, stores(of)));
+            format!("join{}", String::from_iter(groups))
+        }
+        PlacementCommand::Leave(groups) => {
+            format!(
+                "leave{}",
+                String::from_iter(groups.iter().map(|group| format!(" {}", group.0)))
+            )
+        }
+        PlacementCommand::Move { shard, group } => format!("move {shard} {}", group.0),
+        PlacementCommand::Regroup { group, add, remove } => {
+            let parts = [("add", add), ("remove", remove)]
+                .into_iter()
+                .filter(|(_, of)| !of.is_empty());
+            let parts =
+                parts.map(|(verb, of)| format!("group {verb} {} {}", group.0, stores(of).replace(',', " ")));
+            Vec::from_iter(parts).join("; ")
+        }
+        PlacementCommand::Rebalance => "rebalance".to_owned(),
+        PlacementCommand::Split { parent, child, slot } => {
+            format!("the slots of shard {parent} from {slot} on have become shard {child}")
+        }
+    }
+}
+
+fn stores<'a>(ids: impl IntoIterator<Item = &'a StoreId>) -> String {
+    list(&ids.into_iter().map(|store| store.0).collect())
+}
+
+fn address(record: &StoreRecord) -> String {
+    record.client.escape_ascii().to_string()
+}
