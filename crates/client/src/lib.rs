@@ -1,4 +1,4 @@
-//! A client for [Quorate](https://github.com/quorate/quorate), a replicated key-value store.
+//! A client for Quorate, a replicated key-value store.
 //!
 //! - **Every write runs once.** The client opens sessions by itself and sends every write under one. So it can send a
 //!   write again after a broken connection or a change of leader, and `increment` and `append` are as safe as `set`.
@@ -10,7 +10,7 @@
 //! - **There is one connection to each node**, on which many commands can be under way.
 //!
 //! [`Client`] has the commands. It needs a [tokio](https://docs.rs/tokio) runtime with I/O and time drivers.
-//! [`blocking::Client`] has a runtime of its own.
+//! [`blocking::Client`] has the same commands for programs without one.
 //!
 //! ```no_run
 //! use quorate_client::{Client, Error, Outcome};

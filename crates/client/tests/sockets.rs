@@ -345,4 +345,30 @@ fn the_blocking_client_needs_no_runtime() {
     let node = runtime.block_on(FakeNode::start(|_| say(":4\r\n")));
     let client = quorate_client::blocking::Client::connect([node.addr.clone()], Options::default()).unwrap();
     assert_eq!(client.run(async |client| client.increment("n", 4).await), Ok(4));
+    assert_eq!(client.increment("n", 4), Ok(4));
+    assert_eq!(once(&node.commands().pop().unwrap()).3, ["INCRBY", "n", "4"]);
+    // Handles share the runtime, also between threads, and each keeps it alive.
+    let other = client.within(Duration::from_secs(60));
+    drop(client);
+    let length = std::thread::spawn(move || other.append("k", "more").unwrap());
+    assert_eq!(length.join().unwrap(), 4);
+}
+
+#[test]
+fn a_blocking_scan_skips_empty_pages_and_ends_after_an_error() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let node = runtime.block_on(FakeNode::start(|words| match (&*words[1], &*words[5]) {
+        ("0", _) => say("*2\r\n$1\r\n7\r\n*2\r\n$1\r\na\r\n$1\r\nb\r\n"),
+        ("7", _) => say("*2\r\n$1\r\n9\r\n*0\r\n"),
+        (_, "good*") => say("*2\r\n$1\r\n0\r\n*1\r\n$1\r\nc\r\n"),
+        _ => say("-ERR no\r\n"),
+    }));
+    let client = quorate_client::blocking::Client::connect([node.addr.clone()], Options::default()).unwrap();
+    let keys: Result<Vec<_>, _> = client.scan().matching("good*").collect();
+    assert_eq!(keys.unwrap(), ["a", "b", "c"]);
+    let keys: Vec<_> = client.scan().matching("bad*").take(9).collect();
+    assert!(
+        matches!(keys[..], [Ok(_), Ok(_), Err(Error::Refused(_))]),
+        "{keys:?}"
+    );
 }
