@@ -49,7 +49,7 @@ impl Failure {
 #[derive(Parser, Debug)]
 #[command(
     name = "quorate",
-    version,
+    version = env!("VERSION_AND_COMMIT"),
     propagate_version = true,
     after_help = "To try it: `quorate dev`, then `redis-cli -p 7001`.
 

@@ -89,3 +89,14 @@ fn a_full_disk_is_reported() {
     );
     assert_eq!(status.code(), Some(1));
 }
+
+#[test]
+fn the_version_names_the_commit() {
+    let head = Command::new("git").args(["rev-parse", "HEAD"]).output();
+    let head = String::from_utf8(head.map(|head| head.stdout).unwrap_or_default()).unwrap();
+    let commit = option_env!("QUORATE_COMMIT").or(head.get(..9));
+    let version = env!("CARGO_PKG_VERSION");
+    let expected = format!("quorate {version} ({})\n", commit.unwrap_or("unknown commit"));
+    let said = with(&["--version"]).output().unwrap().stdout;
+    assert_eq!(String::from_utf8(said).unwrap(), expected);
+}

@@ -1,0 +1,51 @@
+//! Finds the commit that `--version` names. Changes that are not committed do not show: to notice them, this would have to
+//! run at every build.
+
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
+
+fn main() {
+    let commit = given().or_else(of_package).or_else(of_checkout);
+    let commit = commit.as_deref().unwrap_or("unknown commit");
+    let version = env!("CARGO_PKG_VERSION");
+    // `cargo run` passes this on to the node, which would take a name with `QUORATE_` for a misspelt setting.
+    println!("cargo::rustc-env=VERSION_AND_COMMIT={version} ({commit})");
+}
+
+/// For sources without their repository, as in a container.
+fn given() -> Option<String> {
+    println!("cargo::rerun-if-env-changed=QUORATE_COMMIT");
+    env::var("QUORATE_COMMIT")
+        .ok()
+        .filter(|commit| !commit.is_empty())
+}
+
+/// `cargo package` leaves this file in what it sends to a registry.
+fn of_package() -> Option<String> {
+    let info = fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    short(info.split('"').skip_while(|text| *text != "sha1").nth(2)?)
+}
+
+fn of_checkout() -> Option<String> {
+    // A copy of the sources may lie in somebody else's repository.
+    git(&["rev-parse", "--show-prefix"]).filter(|prefix| prefix == "crates/quorate/")?;
+    for name in ["HEAD", "refs/heads", "reftable"] {
+        let path = git(&["rev-parse", "--git-path", name])?;
+        // To cargo a missing file has always changed.
+        if Path::new(&path).exists() {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    short(&git(&["rev-parse", "HEAD"])?)
+}
+
+fn short(commit: &str) -> Option<String> {
+    commit.get(..9).map(str::to_owned)
+}
+
+fn git(args: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(args).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.trim().to_owned())
+}
