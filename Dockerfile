@@ -1,8 +1,9 @@
-# Two ways to the same image:
+# Two ways to the same image. `scripts/package` takes the second, with a static binary.
 #
-#   docker build -t quorate .                                                    from the sources, with crates.io
-#   docker build -t quorate --target prebuilt --build-arg BINARY=target/release/quorate .
-#                                                                                from a binary for this Debian
+#   from the sources:  docker build -t quorate --build-arg QUORATE_COMMIT=$(git rev-parse --short=9 HEAD) .
+#   from a binary:     docker build -t quorate --target prebuilt --build-arg BINARY=target/release/quorate .
+#
+# A binary that is not static must be built for this Debian.
 FROM debian:bookworm-slim AS runtime
 RUN useradd --system --uid 10001 --user-group --no-create-home --home-dir /data quorate \
     && install -d -o quorate -g quorate /data
@@ -28,6 +29,8 @@ COPY ${BINARY} /usr/local/bin/quorate
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
+# For `--version`: the repository is not copied.
+ARG QUORATE_COMMIT
 RUN cargo build --release --locked -p quorate
 
 FROM runtime
