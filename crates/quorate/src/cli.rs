@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::{bench, cert, check, credentials, ctl, debug, dev, kv, serve, sim};
+use crate::{bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, serve, sim};
 
 /// The command succeeded.
 pub const OK: u8 = 0;
@@ -93,12 +93,24 @@ enum Command {
     Debug(debug::DebugArgs),
     /// Simulate clusters with random faults, and check that all guarantees hold
     Sim(Box<sim::SimArgs>),
+    /// Print the script with which a shell completes commands and flags
+    Completions(manuals::CompletionsArgs),
+    /// Write the man pages into a directory
+    Man(manuals::ManArgs),
+}
+
+/// All commands and flags.
+pub(crate) fn definition() -> clap::Command {
+    Cli::command().args(flags::shared())
 }
 
 /// Parses the process's arguments and runs the command.
 pub fn run() -> ExitCode {
-    let cli = Cli::parse();
+    let words = std::env::args_os().collect();
     credentials::hide_arguments();
+    let mut definition = definition();
+    let matches = flags::parse(&mut definition, words);
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut definition).exit());
     let result = match cli.command {
         Command::Cert(args) => cert::run(&args),
         Command::Serve(args) => serve::run(*args),
@@ -113,6 +125,8 @@ pub fn run() -> ExitCode {
         Command::Check(args) => return check::run(&args),
         Command::Debug(args) => debug::run(args),
         Command::Sim(args) => sim::run(*args),
+        Command::Completions(args) => manuals::completions(&args),
+        Command::Man(args) => manuals::man(&args),
     };
     match result {
         Ok(()) => ExitCode::from(OK),
@@ -126,10 +140,9 @@ pub fn run() -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        definition().debug_assert();
     }
 }

@@ -9,37 +9,12 @@ use quorate_client::resp::Reply;
 use quorate_client::{Command, Error, Options, Reason, SessionId, Status, WriteId};
 
 use crate::cli::{FAILED, Failure, NO_ANSWER, UNKNOWN};
-use crate::credentials::{CredentialArgs, with_advice};
+use crate::credentials::with_advice;
 use crate::output;
 
-/// The nodes to ask.
-#[derive(Args, Clone, Debug)]
-pub struct Target {
-    /// Client addresses of one or more nodes, HOST:PORT or redis[s]://… URLs, separated by commas; one that answers is enough
-    #[arg(
-        long,
-        global = true,
-        display_order = 100,
-        env = "QUORATE_ENDPOINTS",
-        hide_env_values = true,
-        value_delimiter = ',',
-        default_value = "127.0.0.1:7001",
-        value_name = "ADDRS"
-    )]
-    pub endpoints: Vec<String>,
-    /// Time limit for a request, in milliseconds; it fails sooner if the shard has lost its majority
-    #[arg(
-        long,
-        global = true,
-        display_order = 101,
-        default_value_t = 6000,
-        value_name = "MS"
-    )]
-    pub timeout_ms: u64,
-    /// What a locked cluster asks for.
-    #[command(flatten)]
-    pub credentials: CredentialArgs,
-}
+mod target;
+
+pub use target::Target;
 
 impl Target {
     /// A connection to one node of the cluster.

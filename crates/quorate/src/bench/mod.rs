@@ -14,7 +14,8 @@ use quorate_client::Endpoint;
 use crate::cli::Failure;
 use crate::client::Client;
 use crate::client::slots::SlotMap;
-use crate::credentials::{CredentialArgs, with_advice};
+use crate::credentials::with_advice;
+use crate::kv::Target;
 use plan::{Limit, Phase, Plan, Work};
 use stats::Stats;
 use types::Type;
@@ -34,19 +35,15 @@ mod worker;
     after_help = "Each client sends a batch of --pipeline commands, and waits for all replies before it sends the next. \
                   The latency of a command is the time from sending its batch to receiving its reply.\n\nKeys are named \
                   key-000000000000 and so on, and are chosen with equal probability. Values are random bytes. The keys are \
-                  not deleted afterwards."
+                  not deleted afterwards, and keys of these names are overwritten.",
+    mut_arg("endpoints", |arg| arg.help("Addresses of the servers, HOST:PORT or URLs, separated by commas; the clients are spread over them")),
+    mut_arg("timeout_ms", |arg| {
+        arg.help("Milliseconds to wait for an answer; after them, the operation counts as failed")
+            .default_value("10000")
+            .value_parser(clap::value_parser!(u64).range(1..))
+    })
 )]
 pub struct BenchArgs {
-    /// Addresses of the servers, HOST:PORT, separated by commas; the clients are spread over them
-    #[arg(
-        long,
-        env = "QUORATE_ENDPOINTS",
-        hide_env_values = true,
-        value_delimiter = ',',
-        default_value = "127.0.0.1:7001",
-        value_name = "ADDRS"
-    )]
-    endpoints: Vec<String>,
     /// Send each command to the node that leads the key's slot, as clients of Redis Cluster do
     #[arg(long)]
     cluster: bool,
@@ -89,9 +86,6 @@ pub struct BenchArgs {
     /// Number of threads of the load generator
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     threads: u32,
-    /// Milliseconds to wait for an answer; after them, the operation counts as failed
-    #[arg(long, default_value_t = 10_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
-    timeout_ms: u64,
     /// Seed for the random keys and values
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u64,
@@ -103,7 +97,7 @@ pub struct BenchArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    credentials: CredentialArgs,
+    target: Target,
 }
 
 /// Runs the load and prints the report. Fails if no operation succeeded.
@@ -113,7 +107,7 @@ pub fn run(mut args: BenchArgs) -> Result<(), Failure> {
         return Err(Failure::usage(message));
     }
     let common;
-    (args.endpoints, common) = args.credentials.with(&args.endpoints, 0)?;
+    (args.target.endpoints, common) = args.target.credentials.with(&args.target.endpoints, 0)?;
     let map = discover(&args, &common)?;
     let plan = Arc::new(plan(&args, common));
     let workers = (0..plan.threads)
@@ -152,7 +146,12 @@ pub fn run(mut args: BenchArgs) -> Result<(), Failure> {
         let count = history::save(histories, path)
             .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
         let path = path.display();
-        eprintln!("recorded {count} operations in {path}; check them with: quorate check {path}");
+        let warmup = if args.warmup > 0.0 {
+            " (with those of the warm-up)"
+        } else {
+            ""
+        };
+        eprintln!("recorded {count} operations in {path}{warmup}; check them with: quorate check {path}");
     }
     if total.ops() == 0 {
         return Err(Failure::new("no operation succeeded"));
@@ -163,13 +162,13 @@ pub fn run(mut args: BenchArgs) -> Result<(), Failure> {
 /// Connects to every endpoint, so that a wrong address is one error now instead of many later. With `--cluster`, also
 /// reads the map of slots.
 fn discover(args: &BenchArgs, common: &Endpoint) -> Result<SlotMap, Failure> {
-    let timeout = Duration::from_millis(args.timeout_ms.min(5000));
+    let timeout = Duration::from_millis(args.target.timeout_ms.min(5000));
     let mut map = SlotMap::default();
-    for endpoint in &args.endpoints {
+    for endpoint in &args.target.endpoints {
         map.intern(endpoint);
     }
     let mut routed = false;
-    for endpoint in &args.endpoints {
+    for endpoint in &args.target.endpoints {
         let mut client = Client::open(&common.at(endpoint), timeout)
             .map_err(|error| Failure::new(with_advice(&error.to_string())))?;
         if args.cluster && !routed {
@@ -215,7 +214,7 @@ fn plan(args: &BenchArgs, common: Endpoint) -> Plan {
         true,
     ));
     Plan {
-        endpoints: args.endpoints.clone(),
+        endpoints: args.target.endpoints.clone(),
         common,
         threads,
         clients,
@@ -225,7 +224,7 @@ fn plan(args: &BenchArgs, common: Endpoint) -> Plan {
         key_type: args.key_type,
         keys,
         places,
-        timeout: Duration::from_millis(args.timeout_ms),
+        timeout: Duration::from_millis(args.target.timeout_ms),
         seed: args.seed,
         once: args.once,
         history: records.then(tag),
