@@ -154,3 +154,18 @@ fn x_15_a_cluster_of_three_goes_on_with_one_directory() {
     let lacks = "9 shards have 1 of 3 replicas: there are too few stores";
     until(lacks, || ctl(&cluster, 0, "moves").1.contains(lacks));
 }
+
+#[test]
+fn replicas_on_a_store_that_never_started_or_was_removed_do_not_count() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.nodes[..2].iter_mut().for_each(support::Node::start);
+    let says = |problem: &str| {
+        until(problem, || {
+            let (code, out, _) = ctl(&cluster, 0, "status");
+            code == Some(1) && out.contains(problem)
+        });
+    };
+    says("problem: 9 shards have 2 of 3 replicas: store 3 is down\n");
+    retry(&cluster, 0, "recover --lost 3 --yes --json");
+    says("problem: 9 shards have 2 of 3 replicas: there are too few stores");
+}

@@ -39,7 +39,7 @@ impl Follow {
                 return Ok(());
             }
             waiting.tell(
-                "moving shards (Ctrl-C only stops the waiting)",
+                "moving shards (Ctrl-C stops waiting)",
                 left.map(|left| left as u64),
             );
             if !waiting.goes_on() {

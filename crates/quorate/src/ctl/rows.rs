@@ -75,6 +75,18 @@ pub(super) fn down(stores: &[Row]) -> BTreeSet<u64> {
     })
 }
 
+/// The stores whose replicas do not count. A lost store that was removed keeps its own until others take their place.
+pub(super) fn absent(stores: &[Row]) -> BTreeSet<u64> {
+    ids(stores, "store", |row| {
+        row.text("state") == "down" || row.text("service") == "removed"
+    })
+}
+
+/// The stores that lack entries, without learners, which always do at first.
+pub(super) fn behind(shard: &Row, absent: &BTreeSet<u64>) -> BTreeSet<u64> {
+    &(&shard.numbers("pending") - &shard.numbers("learners")) - absent
+}
+
 /// Sends `QUORATE` with these words.
 pub(super) fn send(target: &Target, effect: Effect, words: &[impl AsRef<str>]) -> Result<Reply, Failure> {
     let mut command: Vec<&[u8]> = vec![b"QUORATE"];
@@ -155,6 +167,28 @@ pub(super) fn as_registered(mut store: Row) -> Row {
         store.insert("state".into(), if up == 1 { "up" } else { "down" }.into());
     }
     store
+}
+
+/// The stores as the node itself knows them.
+pub(super) fn stores_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
+    Ok(rows(target, &["STORES"])?
+        .into_iter()
+        .map(as_registered)
+        .collect())
+}
+
+/// Adds the first members that have never started: shards count on them, but the controller does not list them.
+pub(super) fn with_unregistered(target: &Target, mut registered: Vec<Row>) -> Vec<Row> {
+    let known = ids(&registered, "store", |_| true);
+    let is_unknown = |row: &Row| row.number("store").is_some_and(|id| !known.contains(&id));
+    registered.extend(
+        stores_of_node(target)
+            .unwrap_or_default()
+            .into_iter()
+            .filter(is_unknown),
+    );
+    registered.sort_by_key(|row| row.number("store"));
+    registered
 }
 
 pub(super) fn print_json(rows: Vec<Row>) {

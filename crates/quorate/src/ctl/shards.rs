@@ -67,9 +67,11 @@ pub(super) fn run(target: &Target, which: &Shards, format: Format) -> Result<(),
     }
     // Only the controller lists terms. If it has not answered just now, it is not waited for again.
     let is_of_controller = shards.iter().all(|row| row.contains_key("term"));
-    let stores = rows(target, &[if is_of_controller { "REGISTRY" } else { "STORES" }]).unwrap_or_default();
-    let down = rows::down(&Vec::from_iter(stores.into_iter().map(rows::as_registered)));
-    let lines = Vec::from_iter(shards.iter().map(|row| line(row, &down, format)));
+    let registered = is_of_controller
+        .then(|| rows(target, &["REGISTRY"]).ok())
+        .flatten();
+    let absent = rows::absent(&rows::with_unregistered(target, registered.unwrap_or_default()));
+    let lines = Vec::from_iter(shards.iter().map(|row| line(row, &absent, format)));
     print!("{}", table::text(&lines, format));
     Ok(())
 }
@@ -93,9 +95,9 @@ pub(super) fn slots_cell(shard: &Row) -> (&'static str, String) {
     ("slots", range.unwrap_or_else(|| "controller".to_owned()))
 }
 
-fn line(shard: &Row, down: &BTreeSet<u64>, format: Format) -> Line {
+fn line(shard: &Row, absent: &BTreeSet<u64>, format: Format) -> Line {
     let number = |name: &str| cell(shard.number(name));
-    let is_led = has_leader(shard, down);
+    let is_led = has_leader(shard, absent);
     let mut line = vec![
         ("shard", number("shard")),
         slots_cell(shard),
@@ -113,12 +115,12 @@ fn line(shard: &Row, down: &BTreeSet<u64>, format: Format) -> Line {
     };
     line.push(remarks([
         (!is_led).then(|| "NO LEADER".to_owned()),
-        lack(shard, down).map(|(has, wanted)| format!("{has} of {wanted} replicas")),
+        lack(shard, absent).map(|(has, wanted)| format!("{has} of {wanted} replicas")),
         of(
             &shard.numbers("learners") | &shard.numbers("joint"),
             "changing on",
         ),
-        of(&shard.numbers("pending") - down, "behind on"),
+        of(rows::behind(shard, absent), "behind on"),
     ]));
     line
 }
@@ -144,8 +146,9 @@ mod tests {
         assert_eq!(
             text(&moving, &[3]),
             "shard  slots  leader  stores   data      ops/s  remarks\n\
-             7      0-99   1       1,2,3,4  3.00 MiB  12     2 of 3 replicas; changing on store 4; behind on sto…\n"
+             7      0-99   1       1,2,3,4  3.00 MiB  12     2 of 3 replicas; changing on store 4\n"
         );
+        assert!(text(&moving, &[]).ends_with("  changing on store 4; behind on store 3\n"));
         assert_eq!(
             text(&rows::row(of_node), &[2, 3]),
             "shard  slots  leader  stores  data  ops/s  remarks\n\

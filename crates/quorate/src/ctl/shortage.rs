@@ -224,36 +224,36 @@ impl Capacity {
     }
 }
 
-/// The stores of a shard that vote and are down.
-fn silent_voters(shard: &Row, down: &BTreeSet<u64>) -> usize {
+/// The stores of a shard that vote and are absent.
+fn silent_voters(shard: &Row, absent: &BTreeSet<u64>) -> usize {
     (&shard.numbers("stores") - &shard.numbers("learners"))
-        .intersection(down)
+        .intersection(absent)
         .count()
 }
 
 /// Whether a shard can have the leader that was last reported. Nobody reports the end of a leader.
-pub(super) fn has_leader(shard: &Row, down: &BTreeSet<u64>) -> bool {
+pub(super) fn has_leader(shard: &Row, absent: &BTreeSet<u64>) -> bool {
     let voters = shard
         .numbers("stores")
         .difference(&shard.numbers("learners"))
         .count();
     let is_up = shard
         .number("leader")
-        .is_some_and(|leader| !down.contains(&leader));
-    is_up && 2 * silent_voters(shard, down) < voters
+        .is_some_and(|leader| !absent.contains(&leader));
+    is_up && 2 * silent_voters(shard, absent) < voters
 }
 
-/// How many replicas a shard has and how many are wanted, if it has too few. Those on stores that are down do not count.
-pub(super) fn lack(shard: &Row, down: &BTreeSet<u64>) -> Option<(u64, u64)> {
+/// How many replicas a shard has and how many are wanted, if it has too few. Those on absent stores do not count.
+pub(super) fn lack(shard: &Row, absent: &BTreeSet<u64>) -> Option<(u64, u64)> {
     let (has, wanted) = shard.number("replicas").zip(shard.number("replicas-wanted"))?;
-    let has = has.saturating_sub(silent_voters(shard, down) as u64);
+    let has = has.saturating_sub(silent_voters(shard, absent) as u64);
     (has < wanted).then_some((has, wanted))
 }
 
 /// Counts the shards with too few replicas, in words: `8 shards have 2 of 3 replicas`.
-fn lacking(shards: &[Row], down: &BTreeSet<u64>) -> Option<String> {
+fn lacking(shards: &[Row], absent: &BTreeSet<u64>) -> Option<String> {
     let mut lacking: BTreeMap<(u64, u64), usize> = BTreeMap::new();
-    for lack in shards.iter().filter_map(|shard| lack(shard, down)) {
+    for lack in shards.iter().filter_map(|shard| lack(shard, absent)) {
         *lacking.entry(lack).or_default() += 1;
     }
     let ((fewest, _), _) = lacking.first_key_value()?;
@@ -272,13 +272,14 @@ fn lacking(shards: &[Row], down: &BTreeSet<u64>) -> Option<String> {
 
 /// The current shortage of the cluster, with the reason if it is known.
 pub(super) fn current(target: &Target) -> Option<String> {
-    let down = down(&rows(target, &["REGISTRY"]).ok()?);
-    explained(target, &rows(target, &["MAP"]).ok()?, &down)
+    let stores = rows::with_unregistered(target, rows(target, &["REGISTRY"]).ok()?);
+    explained(target, &rows(target, &["MAP"]).ok()?, &stores)
 }
 
 /// The shortage of these shards, with the reason if it is known.
-pub(super) fn explained(target: &Target, shards: &[Row], down: &BTreeSet<u64>) -> Option<String> {
-    let lacking = lacking(shards, down)?;
+pub(super) fn explained(target: &Target, shards: &[Row], stores: &[Row]) -> Option<String> {
+    let lacking = lacking(shards, &rows::absent(stores))?;
+    let down = &down(stores);
     Some(if !down.is_empty() {
         format!("{lacking}: {} down", are(down))
     } else if Capacity::ask(target).is_some_and(|capacity| capacity.are_too_few()) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-use super::rows::{self, Fields as _, Listing, Row, as_registered, ids, rows, unknown_slots};
+use super::rows::{self, Fields as _, Row, ids, rows, unknown_slots};
 use super::shortage::{self, has_leader};
 use super::table::{Format, named, size, subject};
 use crate::cli::Failure;
@@ -19,12 +19,14 @@ const ASKED_AT_ONCE: usize = 64;
 /// What is known of the cluster.
 #[derive(Default)]
 struct Seen {
-    /// Why stores and shards are as one node knows them.
-    no_controller: Option<String>,
+    /// Stores and shards are as one node knows them, because the controller does not answer.
+    is_one_view: bool,
     /// Without those that were removed.
     stores: Vec<Row>,
     shards: Vec<Row>,
     down: BTreeSet<u64>,
+    /// Stores that are down or were removed.
+    absent: BTreeSet<u64>,
     moving: usize,
     shortage: Option<String>,
     /// What each store that is not down says of itself, or why it does not.
@@ -45,10 +47,10 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
             "stores": seen.stores.len(),
             "stores-up": seen.stores.len() - seen.down.len(),
             "stores-down": seen.down,
-            "controller-answers": seen.no_controller.is_none(),
+            "controller-answers": !seen.is_one_view,
             "shards": seen.data_shards(),
             "shards-without-leader": seen.leaderless(),
-            "shards-under-replicated": ids(&seen.shards, "shard", |row| shortage::lack(row, &seen.down).is_some()),
+            "shards-under-replicated": ids(&seen.shards, "shard", |row| shortage::lack(row, &seen.absent).is_some()),
             "shards-moving": seen.moving,
             "disks-full": seen.stores_with("full"),
             "disks-slow": seen.stores_with("slow"),
@@ -69,43 +71,39 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
 
 impl Seen {
     fn ask(target: &Target) -> Result<Self, Failure> {
-        let Listing {
-            rows: stores,
-            no_controller,
-        } = Listing::stores(target)?;
-        let mut stores = Vec::from_iter(stores.into_iter().map(as_registered));
-        stores.retain(|row| row.text("service") != "removed");
-        let mut seen = Self {
-            no_controller: no_controller.map(|failure| failure.message),
-            down: rows::down(&stores),
-            ..Self::default()
+        let of_node = rows::stores_of_node(target)?;
+        let of_controller = |what: &str| rows(target, &[what]).ok();
+        let listed = of_controller("REGISTRY")
+            .and_then(|stores| Some((stores, of_controller("MAP")?, of_controller("MOVES")?.len())));
+        let is_one_view = listed.is_none();
+        let (stores, shards, moving) = match listed {
+            Some(listed) => listed,
+            None => (Vec::new(), rows(target, &["SHARDS"])?, 0),
         };
-        for some in stores.chunks(ASKED_AT_ONCE) {
-            std::thread::scope(|scope| {
-                let asked = some.iter().filter_map(|row| {
-                    let id = row.number("store").filter(|id| !seen.down.contains(id))?;
-                    Some((id, scope.spawn(|| Answer::ask(target, row.text("client")))))
-                });
-                let answers = Vec::from_iter(asked).into_iter();
-                seen.answers
-                    .extend(answers.filter_map(|(id, thread)| Some((id, thread.join().ok()?))));
-            });
-        }
-        seen.stores = stores;
-        if seen.no_controller.is_some() {
-            seen.shards = rows(target, &["SHARDS"])?;
-            return Ok(seen);
-        }
+        let mut stores = rows::with_unregistered(target, stores);
+        let answers = Answer::ask_all(target, &stores);
         // The controller notices a death only after ten seconds. Two who cannot reach a store are as good.
-        let cut_off = ids(&rows(target, &["STORES"])?, "store", |row| {
-            row.number("up") == Some(0)
-        });
-        let is_silent = |id: &u64| seen.answers.get(id).is_some_and(Result::is_err);
-        seen.down.extend(cut_off.into_iter().filter(is_silent));
-        seen.shards = rows(target, &["MAP"])?;
-        seen.moving = rows(target, &["MOVES"])?.len();
-        seen.shortage = shortage::explained(target, &seen.shards, &seen.down);
-        Ok(seen)
+        let cut_off = rows::down(&of_node);
+        let is_dead = |id: u64| cut_off.contains(&id) && answers.get(&id).is_some_and(Result::is_err);
+        for row in stores
+            .iter_mut()
+            .filter(|row| row.number("store").is_some_and(is_dead))
+        {
+            row.insert("state".into(), "down".into());
+        }
+        Ok(Self {
+            is_one_view,
+            down: rows::down(&stores),
+            absent: rows::absent(&stores),
+            shortage: shortage::explained(target, &shards, &stores),
+            stores: stores
+                .into_iter()
+                .filter(|row| row.text("service") != "removed")
+                .collect(),
+            shards,
+            moving,
+            answers,
+        })
     }
 
     fn data_shards(&self) -> usize {
@@ -113,7 +111,7 @@ impl Seen {
     }
 
     fn leaderless(&self) -> BTreeSet<u64> {
-        ids(&self.shards, "shard", |row| !has_leader(row, &self.down))
+        ids(&self.shards, "shard", |row| !has_leader(row, &self.absent))
     }
 
     /// The stores that are not down, and have this flag.
@@ -138,7 +136,7 @@ impl Seen {
         };
         let unknown = unknown_slots(&self.shards);
         let all = [
-            self.no_controller.as_ref().map(|_| {
+            self.is_one_view.then(|| {
                 "the controller does not answer, so this is one node's view; see docs/repair.md".to_owned()
             }),
             of(
@@ -248,7 +246,7 @@ impl Seen {
             stores += &format!(", version {version}");
         }
         let mut shards = format!("shards: {}", self.data_shards());
-        let is_behind = |row: &Row| !row.numbers("pending").is_subset(&self.down);
+        let is_behind = |row: &Row| !rows::behind(row, &self.absent).is_empty();
         for (count, what) in [
             (self.leaderless().len(), "without a leader"),
             (self.moving, "moving"),
@@ -283,6 +281,23 @@ fn without_address(warning: &str) -> (Option<u64>, &str) {
 }
 
 impl Answer {
+    /// Asks the stores that are not known to be absent, side by side, since each may take until the time limit.
+    fn ask_all(target: &Target, stores: &[Row]) -> BTreeMap<u64, Result<Self, String>> {
+        let absent = rows::absent(stores);
+        let mut answers = BTreeMap::new();
+        for some in stores.chunks(ASKED_AT_ONCE) {
+            std::thread::scope(|scope| {
+                let asked = some.iter().filter_map(|row| {
+                    let id = row.number("store").filter(|id| !absent.contains(id))?;
+                    Some((id, scope.spawn(|| Self::ask(target, row.text("client")))))
+                });
+                let asked = Vec::from_iter(asked).into_iter();
+                answers.extend(asked.filter_map(|(id, thread)| Some((id, thread.join().ok()?))));
+            });
+        }
+        answers
+    }
+
     fn ask(target: &Target, address: &str) -> Result<Self, String> {
         let mut client = target.node(address).map_err(|failure| failure.message)?;
         let mut ask = |words: &[&[u8]]| client.command(words).map_err(|error| error.to_string());
@@ -373,6 +388,7 @@ mod tests {
     fn a_large_cluster_in_ruins_takes_ten_lines() {
         let mut seen = cluster(100, 1000);
         seen.down = (1..=40).collect();
+        seen.absent = seen.down.clone();
         seen.moving = 16;
         seen.shortage = Some("420 shards lack replicas".to_owned());
         seen.shards.pop();

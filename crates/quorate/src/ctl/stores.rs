@@ -20,6 +20,7 @@ pub(super) fn print_all(target: &Target, format: Format) -> Result<(), Failure> 
     let config = is_of_controller
         .then(|| rows::config(target, None).ok())
         .flatten();
+    let stores = rows::with_unregistered(target, stores);
     print!("{}", text(stores, &config.unwrap_or_default(), format));
     if is_of_controller && let Some(lacking) = shortage::current(target) {
         eprintln!("quorate: {lacking}");
@@ -96,15 +97,16 @@ fn line(store: &Row, config: &Row, format: Format) -> Line {
     }
     let some = |name: &str| store.number(name).filter(|count| *count > 0);
     let silence = store.number("silent-ms").filter(|ms| *ms >= SILENCE_MS);
+    let behind = some("pending")
+        .unwrap_or(0)
+        .saturating_sub(some("learners").unwrap_or(0));
     let all = [
         silence.map(|ms| format!("silent for {}", time(ms))),
         some("full").map(|_| "disk FULL".to_owned()),
         some("slow").map(|_| "disk slow".to_owned()),
         (service == "draining").then(|| "draining".to_owned()),
         some("learners").map(|count| format!("{count} changing")),
-        some("pending")
-            .filter(|_| state == "up")
-            .map(|count| format!("{count} behind")),
+        (behind > 0 && state == "up").then(|| format!("{behind} behind")),
         (roles == ["controller"]).then(|| "controller only".to_owned()),
         (roles.contains(&"store") && group.is_none() && !groups.is_empty()).then(|| "in no group".to_owned()),
     ];

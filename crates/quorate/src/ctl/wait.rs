@@ -53,7 +53,7 @@ impl Waiting {
                 let all = self.bar.length().unwrap_or_default().max(left);
                 self.bar.set_length(all);
                 self.bar.set_position(all - left);
-                "{msg} [{bar:30}] {pos}/{len}, {elapsed}"
+                "{msg} [{bar:24}] {pos}/{len}, {elapsed}"
             }
             None => "{msg}, {elapsed}",
         };

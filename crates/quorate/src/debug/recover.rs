@@ -180,8 +180,8 @@ fn print_text(args: &Recover, losses: Vec<Loss>, given: &BTreeSet<u64>, absent: 
         println!("Done. Start the nodes.");
     } else {
         println!(
-            "Done. Start the nodes that are left. Then remove the stores that are lost; if all those above are:\n  \
-             quorate ctl recover --lost {} --yes",
+            "Done. Start the nodes that are left. Then, if these are the stores that are lost for good:\n  \
+             quorate ctl recover --lost {}",
             list(absent)
         );
     }
