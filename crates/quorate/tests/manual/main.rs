@@ -53,6 +53,8 @@ macro_rules! pages {
 }
 
 pages! {
+    placement: "docs/placement.md";
+    repair: "docs/repair.md";
     security: "docs/security.md" needs "redis-cli --version && curl --version && python3 -c 'import redis'";
 }
 
