@@ -85,5 +85,5 @@ fn keys_of_any_slot_change_together_in_database_0() {
     assert_eq!(row(0), json!(["sharded", 1, [0, 15]]));
     assert_eq!(row(1), json!(["colocated", 2, [1, 0]]));
     let warning = String::from_utf8(listed.stderr).unwrap();
-    assert!(warning.contains("stores [2] do not"), "{warning}");
+    assert!(warning.contains("on stores 1, 3 and not on store 2"), "{warning}");
 }

@@ -181,12 +181,27 @@ pub(super) fn stores_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
 pub(super) fn with_unregistered(target: &Target, mut registered: Vec<Row>) -> Vec<Row> {
     let known = ids(&registered, "store", |_| true);
     let is_unknown = |row: &Row| row.number("store").is_some_and(|id| !known.contains(&id));
-    registered.extend(
-        stores_of_node(target)
-            .unwrap_or_default()
-            .into_iter()
-            .filter(is_unknown),
-    );
+    let others = stores_of_node(target).unwrap_or_default().into_iter();
+    let mut others = Vec::from_iter(others.filter(is_unknown));
+    // Nor does it list their removal. That shows only in the config, where they begin in a group.
+    if !known.is_empty()
+        && !others.is_empty()
+        && let Ok(config) = config(target, None)
+    {
+        let grouped: BTreeSet<u64> = config
+            .rows("groups")
+            .iter()
+            .flat_map(|group| group.numbers("stores"))
+            .collect();
+        let gone = &down(&others) - &grouped;
+        for row in others
+            .iter_mut()
+            .filter(|row| row.number("store").is_some_and(|id| gone.contains(&id)))
+        {
+            row.insert("service".into(), "removed".into());
+        }
+    }
+    registered.extend(others);
     registered.sort_by_key(|row| row.number("store"));
     registered
 }
