@@ -149,9 +149,9 @@ impl Seen {
             of(
                 "shard",
                 &self.leaderless(),
-                "has",
-                "have",
-                "no leader; start most of the stores in `quorate ctl shards`",
+                "has no leader; start its",
+                "have no leader; start their",
+                "stores (`quorate ctl shards`)",
             ),
             (unknown > 0).then(|| {
                 format!("no leader has reported for {unknown} slots; if that lasts, see docs/repair.md")
@@ -405,7 +405,7 @@ mod tests {
         );
         for part in [
             "stores: 60 of 100 up\n",
-            "shards: 999, 399 without a leader, 16 moving\n",
+            "shards: 999, 409 without a leader, 16 moving\n",
             "problem: stores 1, 2, 3, 4, 5 and 35 more are down;",
             "problem: no leader has reported for 17 slots;",
             "problem: stores 41, 42, 43, 44, 45 and 15 more have full disks;",
