@@ -43,7 +43,7 @@ fn shortages(cluster: &Cluster) -> Vec<Option<u64>> {
     let counted = nodes.map(|node| {
         let counted = http(node, "GET", "/status", "").1["node"]["shards_under_replicated"].as_u64();
         let (_, metrics) = send(node, "GET", "/metrics", "", "");
-        let line = format!("\nquorate_cluster_shards_under_replicated_count {}\n", counted?);
+        let line = format!("\nquorate_cluster_shards_under_replicated {}\n", counted?);
         metrics.contains(&line).then_some(counted?)
     });
     counted.collect()

@@ -1,4 +1,4 @@
-//! The HTTP endpoint: `/metrics`, `/healthz`, `/readyz`, `/status`, and the controller below `/v1`.
+//! The HTTP endpoint: a page for people, health, status, metrics, and the controller below `/v1` (`docs/http.md`).
 //!
 //! It runs on its own thread with a single-threaded runtime. It reads the node's status from [`Shared`], and for all
 //! else it is a client of the node ([`Node`]). So a slow or hostile HTTP client cannot delay the reactor.
@@ -8,21 +8,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use axum::Router;
-use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use tokio::sync::oneshot;
 
 mod api;
+mod changes;
 mod door;
+mod node;
+mod page;
+mod reports;
+mod routes;
 
-pub use api::Node;
 pub(crate) use door::Door;
+pub use node::Node;
 
 use crate::descriptors;
-use crate::metrics::prometheus;
 use crate::status::Shared;
 
 /// Connections at a time. Under a low limit of open files they take at most an eighth of it.
@@ -67,7 +66,7 @@ pub fn spawn(addr: SocketAddr, shared: Arc<Shared>, node: Node) -> io::Result<Ht
         .spawn(move || {
             let served = runtime.block_on(async {
                 let listener = tokio::net::TcpListener::from_std(listener)?;
-                let router = router(Arc::clone(&shared)).merge(api::router());
+                let router = routes::router(Arc::clone(&shared));
                 let most = descriptors::share(CONNECTIONS_MAX, 8);
                 tokio::spawn(door::serve(listener, most, router, node, shared));
                 // No graceful shutdown, because it would wait for clients that keep their connections open.
@@ -85,46 +84,6 @@ pub fn spawn(addr: SocketAddr, shared: Arc<Shared>, node: Node) -> io::Result<Ht
         stop: Some(stop),
         thread: Some(thread),
     })
-}
-
-fn router(shared: Arc<Shared>) -> Router {
-    Router::new()
-        .route("/metrics", get(metrics))
-        .route("/healthz", get(async || "ok\n"))
-        .route("/readyz", get(readyz))
-        .route("/status", get(status))
-        .with_state(shared)
-}
-
-async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
-    (
-        [(header::CONTENT_TYPE, "text/plain; version=0.0.4")],
-        prometheus(&shared),
-    )
-        .into_response()
-}
-
-async fn readyz(State(shared): State<Arc<Shared>>) -> Response {
-    match shared.ready() {
-        Ok(()) => "ready\n".into_response(),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")).into_response(),
-    }
-}
-
-async fn status(State(shared): State<Arc<Shared>>) -> Response {
-    let ready = shared.ready();
-    let body = serde_json::json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "uptime_s": shared.uptime_s(),
-        "ready": ready.is_ok(),
-        "not_ready_because": ready.err(),
-        "node": shared.status().as_deref(),
-    });
-    (
-        [(header::CONTENT_TYPE, "application/json")],
-        format!("{body:#}\n"),
-    )
-        .into_response()
 }
 
 #[cfg(test)]

@@ -24,6 +24,8 @@
 //! | `node_command` | `QUORATE` commands about the node itself |
 //! | `view` | what sessions know of the node: routes, stores, counters |
 //! | `publish`, [`status`], [`metrics`], [`http`] | the node's status, as JSON and as metrics, and the endpoint that serves it |
+//! | `histogram`, `latency`, `rates` | how long commands and syncs take, since the start and lately |
+//! | `process` | the memory, processor time and open files of the process |
 //! | [`explain`] | names what does not fit the cluster when a change of the placement is refused |
 //! | [`json`] | converts lists in RESP replies to JSON |
 //! | `users` | checks passwords on a thread, and brings changes of users to the store |
@@ -51,11 +53,15 @@ mod descriptors;
 mod engine_worker;
 mod exposure;
 mod held_store;
+mod histogram;
+mod latency;
 mod log_writer;
 mod memory;
 mod new_store;
 mod node_command;
+mod process;
 mod publish;
+mod rates;
 mod reactor;
 mod run;
 mod users;

@@ -20,6 +20,7 @@ use quorate_storage::log::{LogBatch, LogError, LogOp, RaftLog};
 use quorate_store::LogToken;
 
 use crate::config::LogSync;
+use crate::histogram::{BUCKETS, Histogram};
 use queue::Queue;
 
 /// If a write takes longer than `SLOW_US` on average, the thread takes over; below `QUICK_US` the reactor writes again.
@@ -76,6 +77,8 @@ pub(crate) struct LogWriter {
     overtaken: Vec<(LogToken, Vec<ShardId>)>,
     /// Bytes to be written until the next round of housekeeping.
     until_maintain: u64,
+    /// How long the reactor's last own write took; 0 if it had no sync.
+    pub(crate) inline_us: u64,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -84,7 +87,8 @@ struct Shared {
     log: Mutex<RaftLog<RealDisk>>,
     /// Moving average of the time that a write with its sync takes.
     average_us: AtomicU64,
-    syncs: AtomicU64,
+    /// By duration, as in a [`Histogram`].
+    syncs: [AtomicU64; BUCKETS],
     sync_us: AtomicU64,
     sync_us_max: AtomicU64,
     written_bytes: AtomicU64,
@@ -100,7 +104,7 @@ impl LogWriter {
         let shared = Arc::new(Shared {
             log: Mutex::new(log),
             average_us: AtomicU64::new(0),
-            syncs: AtomicU64::new(0),
+            syncs: Default::default(),
             sync_us: AtomicU64::new(0),
             sync_us_max: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
@@ -121,6 +125,7 @@ impl LogWriter {
             reported: LogToken(0),
             overtaken: Vec::new(),
             until_maintain: 0,
+            inline_us: 0,
             thread: Some(thread),
         })
     }
@@ -151,9 +156,7 @@ impl LogWriter {
             for (_, batch) in batches.drain(..) {
                 sync |= shared.write(&mut log, &batch)?;
             }
-            if sync {
-                shared.sync(&mut log, started)?;
-            }
+            self.inline_us = if sync { shared.sync(&mut log, started)? } else { 0 };
             drop(log);
             self.maintain_after(bytes);
             return Ok(Some(newest));
@@ -208,10 +211,21 @@ impl LogWriter {
 
     pub(crate) fn stats(&self) -> LogStats {
         LogStats {
-            syncs: self.shared.syncs.load(Ordering::Relaxed),
+            syncs: self.sync_times().count(),
             sync_us: self.shared.sync_us.load(Ordering::Relaxed),
             sync_us_max: self.shared.sync_us_max.load(Ordering::Relaxed),
             written_bytes: self.shared.written_bytes.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(crate) fn sync_times(&self) -> Histogram {
+        Histogram {
+            counts: self
+                .shared
+                .syncs
+                .each_ref()
+                .map(|count| count.load(Ordering::Relaxed)),
+            sum_us: self.shared.sync_us.load(Ordering::Relaxed),
         }
     }
 
@@ -272,19 +286,20 @@ impl Shared {
             .fetch_add(batch_bytes(batch), Ordering::Relaxed);
     }
 
-    /// `started`: when the write began that this sync completes.
-    fn sync(&self, log: &mut RaftLog<RealDisk>, started: Instant) -> Result<(), LogError> {
+    /// `started`: when the write began that this sync completes. Returns the microseconds since then.
+    fn sync(&self, log: &mut RaftLog<RealDisk>, started: Instant) -> Result<u64, LogError> {
         let syncing = Instant::now();
         log.sync()?;
         let sync_us = syncing.elapsed().as_micros() as u64;
-        self.syncs.fetch_add(1, Ordering::Relaxed);
+        self.syncs[Histogram::bucket(sync_us)].fetch_add(1, Ordering::Relaxed);
         self.sync_us.fetch_add(sync_us, Ordering::Relaxed);
         self.sync_us_max.fetch_max(sync_us, Ordering::Relaxed);
         // Each measurement counts for an eighth.
-        let us = (started.elapsed().as_micros() as u64).min(OUTLIER_US);
+        let us = started.elapsed().as_micros() as u64;
         let old = self.average_us.load(Ordering::Relaxed);
-        self.average_us.store((old * 7 + us) / 8, Ordering::Relaxed);
-        Ok(())
+        self.average_us
+            .store((old * 7 + us.min(OUTLIER_US)) / 8, Ordering::Relaxed);
+        Ok(us)
     }
 }
 

@@ -1,12 +1,25 @@
 //! A node's account of itself in Prometheus's text format.
 
 use std::fmt::Write as _;
+use std::time::UNIX_EPOCH;
 
 use quorate_store::Counter;
 
+use crate::histogram::{BOUNDS_US, Histogram};
+use crate::process::Usage;
 use crate::status::{NodeStatus, ShardRole, ShardRow, Shared};
 
-/// The account in Prometheus's text format. Names are `quorate_<component>_<what>_<unit>`.
+/// These gauges were released with `_count` at the end, which Prometheus keeps for histograms and summaries. Those names
+/// are served too, without a type: queries find them as before, and no tool takes them for part of a histogram.
+const ALSO_WITH_COUNT: [&str; 4] = [
+    "quorate_client_connections_open",
+    "quorate_peer_connected",
+    "quorate_store_sessions",
+    "quorate_store_session_answers",
+];
+
+/// The account in Prometheus's text format. Names are `quorate_<component>_<what>_<unit>`, but for
+/// Prometheus's own `process_…`.
 #[must_use]
 pub fn prometheus(shared: &Shared) -> String {
     let mut out = Exposition::default();
@@ -25,7 +38,14 @@ pub fn prometheus(shared: &Shared) -> String {
         "1 while /readyz says ready.",
         f64::from(shared.ready().is_ok()),
     );
+    out.process(shared);
     if let Some(status) = shared.status() {
+        out.value(
+            "quorate_node_store_id",
+            "The id of this node's store.",
+            status.store as f64,
+        );
+        out.durations(&status);
         for counter in status.counters.all() {
             out.counter(&counter);
         }
@@ -53,10 +73,93 @@ impl Exposition {
         } else {
             "gauge"
         };
+        self.head(name, help, kind);
+        for (labels, value) in rows {
+            self.line(name, labels.as_ref(), value);
+        }
+    }
+
+    fn head(&mut self, name: &str, help: &str, kind: &str) {
         // Writing to a String cannot fail.
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        for (labels, value) in rows {
-            let _ = writeln!(self.text, "{name}{} {value}", labels.as_ref());
+    }
+
+    fn line(&mut self, name: &str, labels: &str, value: f64) {
+        let _ = writeln!(self.text, "{name}{labels} {value}");
+    }
+
+    /// What is not known has no line.
+    fn if_known(&mut self, name: &str, help: &str, value: Option<u64>) {
+        self.family(name, help, value.map(|value| ("", value as f64)));
+    }
+
+    /// Each of `labels` ends with a comma.
+    fn histogram(&mut self, name: &str, labels: &str, histogram: &Histogram) {
+        let bounds = BOUNDS_US.map(|us| (us as f64 / 1e6).to_string());
+        let bounds = bounds.iter().map(String::as_str).chain(["+Inf"]);
+        let mut total = 0;
+        for (bound, count) in bounds.zip(histogram.counts) {
+            total += count;
+            self.line(name, &format!("_bucket{{{labels}le=\"{bound}\"}}"), total as f64);
+        }
+        let labels = labels
+            .strip_suffix(',')
+            .map_or(String::new(), |labels| format!("{{{labels}}}"));
+        self.line(name, &format!("_sum{labels}"), histogram.sum_us as f64 / 1e6);
+        self.line(name, &format!("_count{labels}"), total as f64);
+    }
+
+    fn durations(&mut self, status: &NodeStatus) {
+        let name = "quorate_client_command_duration_seconds";
+        self.head(
+            name,
+            "From taking a command up until its reply is ready.",
+            "histogram",
+        );
+        for (family, access, histogram) in status.latencies.used() {
+            self.histogram(
+                name,
+                &format!("family=\"{family}\",access=\"{access}\","),
+                histogram,
+            );
+        }
+        let name = "quorate_log_sync_duration_seconds";
+        self.head(name, "How long syncs of the Raft log take.", "histogram");
+        self.histogram(name, "", &status.sync_times);
+    }
+
+    fn process(&mut self, shared: &Shared) {
+        let usage = Usage::read();
+        self.value(
+            "process_cpu_seconds_total",
+            "Processor time, user and system.",
+            usage.cpu_s,
+        );
+        let started = shared.started_wall.duration_since(UNIX_EPOCH).ok();
+        for (name, help, value) in [
+            (
+                "process_resident_memory_bytes",
+                "Resident memory.",
+                Some(usage.resident_bytes),
+            ),
+            (
+                "process_virtual_memory_bytes",
+                "Virtual memory.",
+                Some(usage.virtual_bytes),
+            ),
+            ("process_open_fds", "Open files and sockets.", usage.open_files),
+            (
+                "process_max_fds",
+                "The limit of open files and sockets.",
+                usage.open_files_max,
+            ),
+            (
+                "process_start_time_seconds",
+                "When the node started, since the Unix epoch.",
+                started.map(|since| since.as_secs()),
+            ),
+        ] {
+            self.if_known(name, help, value);
         }
     }
 
@@ -64,6 +167,11 @@ impl Exposition {
         let is_time = counter.metric.contains("_seconds");
         let unit = if is_time { 1e6 } else { 1.0 };
         self.value(counter.metric, counter.help, counter.value as f64 / unit);
+        if ALSO_WITH_COUNT.contains(&counter.metric) {
+            let name = format!("{}_count", counter.metric);
+            self.head(&name, &format!("Another name of {}.", counter.metric), "untyped");
+            self.line(&name, "", counter.value as f64);
+        }
     }
 
     fn disk(&mut self, status: &NodeStatus) {
@@ -71,6 +179,11 @@ impl Exposition {
             "quorate_disk_available_bytes",
             "Left on the log's disk; -1 when unknown.",
             status.disk_available_bytes.map_or(-1.0, |bytes| bytes as f64),
+        );
+        self.value(
+            "quorate_disk_low_space_bytes",
+            "The setting low_space_bytes.",
+            status.disk_low_space_bytes as f64,
         );
         self.value(
             "quorate_disk_full_bool",
@@ -89,13 +202,22 @@ impl Exposition {
         );
     }
 
-    /// What this node knows of the whole cluster. What it does not know has no line.
+    /// What this node knows of other nodes' replicas.
     fn cluster(&mut self, status: &NodeStatus) {
-        let known = status.shards_under_replicated.into_iter();
-        self.family(
-            "quorate_cluster_shards_under_replicated_count",
+        self.if_known(
+            "quorate_cluster_shards_under_replicated",
             "Shards with fewer replicas than they are to have on nodes that are connected here.",
-            known.map(|count| ("", count as f64)),
+            status.shards_under_replicated,
+        );
+        self.value(
+            "quorate_cluster_shards_without_leader",
+            "Shards for which no leader is known on nodes that are connected here.",
+            status.shards_without_leader as f64,
+        );
+        self.value(
+            "quorate_store_shards_behind",
+            "Shards led here in which a connected voter lacks what was committed a second ago.",
+            status.shards_behind as f64,
         );
     }
 
@@ -148,10 +270,11 @@ mod tests {
         let (name, help) = help.split_once(' ').unwrap();
         let (kind, values) = rest.split_once('\n').unwrap();
         let kind = kind.rsplit(' ').next().unwrap();
-        let label = values
-            .split_once('{')
-            .and_then(|(_, labels)| labels.split_once('='));
-        let label = label.map_or(String::new(), |(label, _)| format!("{{{label}}}"));
+        let first = values.lines().next().unwrap_or_default();
+        let labels = first.split_once('{').map_or("", |(_, labels)| labels).split(',');
+        let labels = labels.filter_map(|label| Some(label.split_once('=')?.0));
+        let labels: Vec<&str> = labels.filter(|label| *label != "le").collect();
+        let label = format!("{{{}}}", labels.join(",")).replace("{}", "");
         format!("| `{name}{label}` | {kind} | {help}")
     }
 
@@ -189,7 +312,10 @@ mod tests {
     #[test]
     fn exposition_has_one_type_line_for_each_family_and_only_our_names() {
         let shared = Shared::new();
+        let mut sync_times = Histogram::default();
+        sync_times.record(1000, 3);
         shared.publish(NodeStatus {
+            sync_times,
             shards: vec![row(1, Some(2)), row(2, None)],
             shards_under_replicated: Some(2),
             engine_stalled_s: Some(40),
@@ -202,13 +328,23 @@ mod tests {
                 let name = rest.split(' ').next().unwrap();
                 assert!(families.insert(name.to_owned()), "{name} twice");
             } else if !line.starts_with('#') {
-                assert!(line.starts_with("quorate_"), "{line}");
+                assert!(
+                    line.starts_with("quorate_") || line.starts_with("process_"),
+                    "{line}"
+                );
                 line.rsplit(' ').next().unwrap().parse::<f64>().unwrap();
             }
         }
         for line in [
             "quorate_shard_leader_store_id{shard=\"1\"} 2",
-            "quorate_cluster_shards_under_replicated_count 2",
+            "quorate_cluster_shards_under_replicated 2",
+            "quorate_log_sync_duration_seconds_bucket{le=\"0.0005\"} 0",
+            "quorate_log_sync_duration_seconds_bucket{le=\"0.001\"} 3",
+            "quorate_log_sync_duration_seconds_bucket{le=\"+Inf\"} 3",
+            "quorate_log_sync_duration_seconds_sum 0.003",
+            "quorate_log_sync_duration_seconds_count 3",
+            "quorate_peer_connected 0",
+            "quorate_peer_connected_count 0",
             "quorate_engine_stalled_seconds 40",
         ] {
             assert!(text.contains(&format!("\n{line}\n")), "{line} in {text}");

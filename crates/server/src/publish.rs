@@ -1,11 +1,17 @@
 //! The node's account of itself, gathered for [`crate::status`].
 
+use std::collections::BTreeMap;
+
 use quorate_proto::CLUSTER_VERSION_MAX;
-use quorate_raft::Role;
+use quorate_raft::{Index, Role};
+use quorate_storage::ShardId;
+use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReplicaStatus, Standing};
 
+use crate::client::NodeView;
+use crate::config::HostPort;
 use crate::reactor::Reactor;
-use crate::status::{NodeStatus, ShardRole, ShardRow};
+use crate::status::{Addresses, NodeStatus, PeerRow, ShardRole, ShardRow};
 
 /// Microseconds between two accounts, and what each replica adds to that: gathering takes about 100 ns for a
 /// replica, so it never takes more than a thousandth of a core.
@@ -13,6 +19,17 @@ const EVERY_US: u64 = 250_000;
 const EVERY_US_PER_REPLICA: u64 = 100;
 /// A cluster that has had leaders for so long and has not switched its version waits for a store that is older or away.
 const VERSION_PATIENCE_US: u64 = 5_000_000;
+/// A follower is behind if it lacks what was committed so long ago.
+const BEHIND_US: u64 = 1_000_000;
+
+/// What it takes to count the shards with a follower that is behind.
+#[derive(Default)]
+pub(crate) struct Lag {
+    /// What was committed at `at_us`, in the shards that were led here.
+    committed: BTreeMap<ShardId, Index>,
+    at_us: u64,
+    shards_behind: u64,
+}
 
 /// Publishes an account if it is time for one.
 pub(crate) fn status(reactor: &mut Reactor) {
@@ -26,21 +43,75 @@ pub(crate) fn status(reactor: &mut Reactor) {
     take_over(reactor, &replicas);
     let health = reactor.store.health();
     let awaits_version = awaits_version(reactor);
+    measure_lag(reactor, &replicas);
+    let (view, config) = (reactor.view.view(), &reactor.config);
     reactor.shared.publish(NodeStatus {
+        addresses: Addresses {
+            client: config.advertise_listen.to_string(),
+            peer: config.advertise_peer.to_string(),
+            http: config.advertise_http.to_string(),
+        },
+        peers: peers(view),
+        warnings: view.access.warnings.clone(),
         awaits_version,
-        awaits_users: reactor.view.view().access.standing != Standing::Current,
+        awaits_users: view.access.standing != Standing::Current,
         cluster: reactor.store.cluster().to_string(),
         store: reactor.store.id().0,
         disk_full: health.is_full,
         disk_slow: health.is_slow,
         disk_available_bytes: health.available_bytes,
+        disk_low_space_bytes: config.low_space_bytes,
         replicas_wanted: reactor.store.replicas(),
         shards_under_replicated: reactor.store.under_replicated(),
+        shards_without_leader: without_leader(view, &replicas),
+        shards_behind: reactor.lag.shards_behind,
         engine_stalled_s: reactor.store.engine_stalled_us().map(|us| us / 1_000_000),
         slots_without_leader: reactor.view.slots_without_leader(),
         shards: rows,
         counters: reactor.counters,
+        latencies: reactor.latencies.clone(),
+        sync_times: reactor.log.sync_times(),
+        routes: view.routes.clone(),
     });
+}
+
+fn peers(view: &NodeView) -> Vec<PeerRow> {
+    let others = view.stores.iter().filter(|info| info.id != view.store);
+    let rows = others.map(|info| {
+        let (host, port) = (info.client_host.clone(), info.client_port);
+        PeerRow {
+            store: info.id.0,
+            client: (port != 0).then(|| HostPort { host, port }.to_string()),
+            connected: info.up,
+        }
+    });
+    rows.collect()
+}
+
+/// The controller's shard counts where it has a replica.
+fn without_leader(view: &NodeView, replicas: &[ReplicaStatus]) -> u64 {
+    let controller = replicas.iter().filter(|row| row.shard == CONTROLLER);
+    let leaders = view.routes.iter().map(|route| route.leader);
+    let leaders = leaders.chain(controller.map(|row| row.leader));
+    // If all replicas of a shard are gone, nobody is left to say that it has lost its leader.
+    let is_connected = |leader| view.store_info(leader).is_some_and(|info| info.up);
+    leaders.filter(|leader| !leader.is_some_and(is_connected)).count() as u64
+}
+
+fn measure_lag(reactor: &mut Reactor, replicas: &[ReplicaStatus]) {
+    let at_us = reactor.times.mono_us;
+    if at_us < reactor.lag.at_us + BEHIND_US {
+        return;
+    }
+    let before = &reactor.lag.committed;
+    let is_behind =
+        |(shard, matched): &(ShardId, Index)| before.get(shard).is_some_and(|commit| matched < commit);
+    let led = replicas.iter().filter(|row| row.role == Role::Leader);
+    reactor.lag = Lag {
+        shards_behind: reactor.store.matched_by_voters().filter(is_behind).count() as u64,
+        committed: led.map(|row| (row.shard, row.commit)).collect(),
+        at_us,
+    };
 }
 
 /// A new store begins with the oldest version, which has strings only. Applications that start as soon as it is ready must

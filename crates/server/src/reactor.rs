@@ -32,6 +32,7 @@ use crate::client::{Errand, NodeCommand};
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::{CONNECTIONS_MAX, Connections};
 use crate::engine_worker::EngineWorker;
+use crate::latency::{Answered, Latencies};
 use crate::log_writer::LogWriter;
 use crate::run::RunError;
 use crate::status::{Counters, Shared};
@@ -82,7 +83,7 @@ pub(crate) struct Parts {
 }
 
 pub(crate) struct Reactor {
-    config: ServerConfig,
+    pub(crate) config: ServerConfig,
     poll: Poll,
     /// Empty once a stopping node has closed its ports.
     listeners: Vec<TcpListener>,
@@ -106,6 +107,10 @@ pub(crate) struct Reactor {
     pub(crate) view: ViewKeeper,
     book: AddressBook,
     pub(crate) counters: Counters,
+    /// Commands that end at the next reading of the clock.
+    answered: Answered,
+    pub(crate) latencies: Latencies,
+    pub(crate) lag: publish::Lag,
     pub(crate) times: Times,
     /// The cluster's version. Peers that do not know it are refused.
     version: u16,
@@ -181,6 +186,9 @@ impl Reactor {
             view,
             book,
             counters: Counters::default(),
+            answered: Answered::default(),
+            latencies: Latencies::default(),
+            lag: publish::Lag::default(),
             times,
             version: CLUSTER_VERSION_MIN,
             awaits_version_since_us: is_new.then_some(times.mono_us),
@@ -265,6 +273,7 @@ impl Reactor {
         queued.retain(|&at| self.connections.read(at));
         // Read after the last input, because leases and vote refusals rely on that (L1, L2).
         self.times = clock::now();
+        self.end_answered(self.times.mono_us);
         if let Some(token) = self.log.completed()? {
             self.store.handle(self.times, Input::LogWritten { token })?;
         }
@@ -353,6 +362,10 @@ impl Reactor {
         Ok(())
     }
 
+    fn end_answered(&mut self, now_us: u64) {
+        self.answered.end(now_us, &mut self.latencies);
+    }
+
     /// Refuses peers that do not know the version to which the cluster has switched.
     fn adopt_version(&mut self) {
         let version = self.store.version();
@@ -369,6 +382,7 @@ impl Reactor {
     /// Does what is due by the clock. Returns whether the node has stopped.
     fn tick(&mut self) -> Result<bool, RunError> {
         self.times = clock::now();
+        self.end_answered(self.times.mono_us);
         if self.times.mono_us < self.next_tick_us {
             return Ok(false);
         }
@@ -384,6 +398,8 @@ impl Reactor {
         self.look_at_locks();
         self.accept();
         self.turn()?;
+        // The next reading comes only after the wait for input.
+        self.end_answered(clock::now().mono_us);
         self.adopt_version();
         self.view.refresh(&self.connections, &self.counters);
         publish::status(self);

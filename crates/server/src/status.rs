@@ -6,11 +6,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use quorate_access::Table;
-use quorate_store::{Counter, counters};
+use quorate_store::{Counter, ShardRoute, counters};
 use serde::{Serialize, Serializer};
+
+pub use crate::histogram::Histogram;
+pub use crate::latency::Latencies;
+use crate::rates::History;
 
 /// A reactor that has published nothing for this long is stuck: the node is not ready, whatever it said last.
 const STALE_AFTER: Duration = Duration::from_secs(5);
@@ -80,18 +84,18 @@ counters! {
         "quorate_" {
             client_read_bytes: "Read from clients.",
             client_written_bytes: "Written to clients.",
-            connections_open as "quorate_client_connections_open_count": "Client connections open now.",
+            connections_open as "quorate_client_connections_open": "Client connections open now.",
             peer_read_bytes: "Read from other nodes.",
             peer_written_bytes: "Written to other nodes.",
-            peers_connected as "quorate_peer_connected_count": "Other nodes connected now.",
+            peers_connected as "quorate_peer_connected": "Other nodes connected now.",
             certificate_expires_us as "quorate_certificate_expiry_timestamp_seconds": "When the node's certificate expires; 0 without one.",
             log_syncs: "Syncs of the Raft log.",
             log_sync_us as "quorate_log_sync_seconds_total": "Spent in syncs of the Raft log.",
             log_sync_us_max as "quorate_log_sync_max_seconds": "The longest sync of the Raft log.",
             log_written_bytes: "Written to the Raft log.",
             log_disk_bytes as "quorate_log_disk_bytes": "The Raft log's segments on disk.",
-            sessions as "quorate_store_sessions_count": "Sessions that the local replicas remember, added up.",
-            session_answers as "quorate_store_session_answers_count": "Answers kept for sessions.",
+            sessions as "quorate_store_sessions": "Sessions that the local replicas remember, added up.",
+            session_answers as "quorate_store_session_answers": "Answers kept for sessions.",
             session_bytes as "quorate_store_session_bytes": "Rows of the session tables, keys and values.",
         }
         "quorate_reactor_" {
@@ -115,6 +119,28 @@ impl Serialize for Counters {
     }
 }
 
+/// The addresses that a node reports to others.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+pub struct Addresses {
+    /// For Redis clients.
+    pub client: String,
+    /// For other nodes.
+    pub peer: String,
+    /// For HTTP.
+    pub http: String,
+}
+
+/// Another node of the cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct PeerRow {
+    /// Its store's id.
+    pub store: u64,
+    /// Its address for Redis clients, if that is known.
+    pub client: Option<String>,
+    /// Whether this node is connected to it.
+    pub connected: bool,
+}
+
 /// A node's account of itself at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct NodeStatus {
@@ -122,12 +148,20 @@ pub struct NodeStatus {
     pub cluster: String,
     /// This store's id.
     pub store: u64,
+    /// Where it is reached.
+    pub addresses: Addresses,
+    /// The other nodes, sorted by id.
+    pub peers: Vec<PeerRow>,
+    /// What lies open, and certificates that expire.
+    pub warnings: Vec<String>,
     /// The disk of the Raft log has less space left than `low_space_bytes` (H1).
     pub disk_full: bool,
     /// A log write has been pending for longer than an election timeout (H2).
     pub disk_slow: bool,
     /// Bytes left on the disk of the Raft log, if known.
     pub disk_available_bytes: Option<u64>,
+    /// The setting `low_space_bytes`.
+    pub disk_low_space_bytes: u64,
     /// Slots whose shard is not known here, or whose leader is not: 0 when this node can serve every key.
     pub slots_without_leader: u32,
     /// Whether the store is new, and waits until its cluster takes all commands.
@@ -138,18 +172,33 @@ pub struct NodeStatus {
     pub replicas_wanted: Option<u8>,
     /// Shards of the cluster that have fewer on this node and those that are connected to it, as far as is known here.
     pub shards_under_replicated: Option<u64>,
+    /// Shards of the cluster for which no leader is known on this node or one that is connected to it.
+    pub shards_without_leader: u64,
+    /// Shards led here in which a connected voter lacks what was committed a second ago.
+    pub shards_behind: u64,
     /// Seconds for which the state engine has stood still, if that is long: what is written there does not become durable.
     pub engine_stalled_s: Option<u64>,
     /// One row for each local replica, sorted by shard.
     pub shards: Vec<ShardRow>,
     /// Totals.
     pub counters: Counters,
+    /// How long commands took.
+    #[serde(skip)]
+    pub latencies: Latencies,
+    /// How long syncs of the log took.
+    #[serde(skip)]
+    pub sync_times: Histogram,
+    /// All shards with keys, as far as they are known here.
+    #[serde(skip)]
+    pub routes: Vec<ShardRoute>,
 }
 
 /// Where the reactor leaves its account and the HTTP thread finds it.
 #[derive(Debug)]
 pub struct Shared {
     started: Instant,
+    pub(crate) started_wall: SystemTime,
+    history: Mutex<History>,
     stopping: AtomicBool,
     users: Mutex<Option<Arc<Table>>>,
     newest: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
@@ -159,6 +208,8 @@ impl Default for Shared {
     fn default() -> Self {
         Self {
             started: Instant::now(),
+            started_wall: SystemTime::now(),
+            history: Mutex::default(),
             stopping: AtomicBool::new(false),
             users: Mutex::default(),
             newest: Mutex::new(None),
@@ -174,7 +225,9 @@ impl Shared {
 
     /// Replaces the node's account. For the reactor, once per tick.
     pub fn publish(&self, status: NodeStatus) {
-        let newest = Some((Instant::now(), Arc::new(status)));
+        let now = Instant::now();
+        self.history().note(now, &status.latencies, &status.sync_times);
+        let newest = Some((now, Arc::new(status)));
         // The old account is freed after the lock is released.
         let _old = std::mem::replace(&mut *self.lock(), newest);
     }
@@ -187,6 +240,10 @@ impl Shared {
     /// The users, once the reactor has read them.
     pub(crate) fn users(&self) -> MutexGuard<'_, Option<Arc<Table>>> {
         self.users.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The newest account, if any.

@@ -20,7 +20,7 @@ pub struct Counter {
 ///     pub struct Counters {
 ///         "quorate_store_" {
 ///             splits: "Splits of shards applied here.",
-///             sessions as "quorate_store_sessions_count": "Sessions that are remembered now.",
+///             sessions as "quorate_store_sessions": "Sessions that are remembered now.",
 ///         }
 ///         /// Snapshots that a follower was asked to send.
 ///         pub snapshots_asked: u64,

@@ -53,6 +53,8 @@ macro_rules! pages {
 }
 
 pages! {
+    http: "docs/http.md" needs "curl --version";
+    monitoring: "docs/monitoring.md" needs "curl --version";
     placement: "docs/placement.md";
     repair: "docs/repair.md";
     security: "docs/security.md" needs "redis-cli --version && curl --version && python3 -c 'import redis'";

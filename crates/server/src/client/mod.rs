@@ -59,6 +59,7 @@ use quorate_proto::{Answer, Feature, Session};
 use quorate_storage::StoreId;
 use quorate_store::{ClientOutcome, RequestId, RouteMode};
 
+use crate::latency::{Answered, Begun, Class};
 use crate::resp::{Args, Parser, Protocol, RespValue, Writer};
 use failure::{Failure, Text};
 use flow::{Ahead, REPLY_BYTES_INITIAL};
@@ -136,6 +137,10 @@ pub struct ClientSession {
     limits: ClientLimits,
     /// Commands since [`ClientSession::take_commands`].
     commands: u64,
+    /// The driver's monotonic clock, at which commands begin.
+    pub(crate) now_us: u64,
+    /// The class of the command that is being executed. That of ONCE is the class of its write.
+    class: Option<Class>,
     /// The identity of the command that is being executed, if it came with ONCE.
     once: Option<Session>,
     /// How many sessions ONCE OPEN has opened.
@@ -180,6 +185,8 @@ impl ClientSession {
             is_reply_size_known: false,
             limits: ClientLimits::default(),
             commands: 0,
+            now_us: 0,
+            class: None,
             once: None,
             opened: 0,
         }
@@ -376,6 +383,11 @@ impl ClientSession {
         std::mem::take(&mut self.commands)
     }
 
+    /// The commands whose replies have become ready, for the node's latencies.
+    pub(crate) fn answered(&mut self) -> &mut Answered {
+        &mut self.ring.answered
+    }
+
     fn execute(&mut self, args: &Args, ctx: &mut ClientContext<'_>) {
         let spec = table::resolve(args).map_err(|text| self.malformed(args, text));
         if let Ok(spec) = spec
@@ -410,10 +422,15 @@ impl ClientSession {
         if let Err(text) = outcome {
             self.reply(|writer| writer.error(&text));
         }
+        if let Some(class) = self.class.take() {
+            let at_us = self.now_us;
+            self.ring.time(place, Begun { class, at_us });
+        }
     }
 
     /// Runs a command. In a database from 1 on, the keyspace runs it as it was sent.
     fn dispatch(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+        self.class = spec.class();
         // These are asked of no shard, or in another way.
         let is_own = matches!(spec.name, "echo" | "ping" | "unwatch" | "watch");
         if self.database > 0 && !ctx.node.knows(Feature::Databases) && !spec.has_flag("loading") {

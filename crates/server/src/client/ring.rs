@@ -11,6 +11,7 @@ use quorate_proto::Answer;
 use super::gather::Group;
 use super::long_reply::LongReply;
 use super::reply::Shape;
+use crate::latency::{Answered, Begun};
 use crate::resp::Protocol;
 
 /// One place in the ring.
@@ -62,6 +63,8 @@ pub(super) struct Ring {
     entries: VecDeque<Place>,
     /// The sum of the places' bytes.
     bytes: usize,
+    /// Commands that have left the ring, or never needed it, until the driver takes them.
+    pub(super) answered: Answered,
 }
 
 #[derive(Debug)]
@@ -69,6 +72,8 @@ struct Place {
     entry: Entry,
     /// The memory that its command and its answers take, approximately.
     bytes: usize,
+    /// Set in the first place of a command.
+    begun: Option<Begun>,
 }
 
 impl Ring {
@@ -93,7 +98,11 @@ impl Ring {
     /// Adds the newest place; returns its number.
     pub(super) fn push(&mut self, entry: Entry) -> u32 {
         let number = self.next();
-        self.entries.push_back(Place { entry, bytes: 0 });
+        self.entries.push_back(Place {
+            entry,
+            bytes: 0,
+            begun: None,
+        });
         number
     }
 
@@ -102,6 +111,14 @@ impl Ring {
         if let Some(place) = self.entries.get_mut(number.wrapping_sub(self.head) as usize) {
             place.bytes += bytes;
             self.bytes += bytes;
+        }
+    }
+
+    /// Times a command until its first place is gone. That place is not there if the command was answered at once.
+    pub(super) fn time(&mut self, number: u32, begun: Begun) {
+        match self.entries.get_mut(number.wrapping_sub(self.head) as usize) {
+            Some(place) => place.begun = Some(begun),
+            None => self.answered.push(begun),
         }
     }
 
@@ -132,6 +149,9 @@ impl Ring {
         let place = self.entries.pop_front()?;
         self.head = self.head.wrapping_add(1);
         self.bytes -= place.bytes;
+        if let Some(begun) = place.begun {
+            self.answered.push(begun);
+        }
         Some(place.entry)
     }
 }

@@ -1,7 +1,6 @@
 //! INFO, TIME, WAIT and DEBUG.
 
 mod keyspace;
-mod process;
 
 use std::fmt::{Display, Write as _};
 
@@ -11,8 +10,8 @@ use super::failure::Failure;
 use super::numbers::integer;
 use super::table;
 use super::{ClientContext, ClientSession, Handled, REDIS_VERSION};
+use crate::process::{CpuTimes, kernel_bytes};
 use crate::resp::{Args, parse_i64};
-use process::{CpuTimes, kernel_bytes};
 
 pub(super) use keyspace::Keyspace;
 

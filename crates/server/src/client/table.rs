@@ -5,7 +5,7 @@
 //! command by them.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,6 +13,7 @@ use super::command_list::COMMANDS;
 use super::data::{COMMANDS as DATA, SPECIAL};
 use super::failure::{self, Failure, Text};
 use super::{ClientContext, ClientSession, Handled, Handler};
+use crate::latency::{Access, Class};
 use crate::resp::{Args, parse_i64};
 
 /// A counter that one thread increments and others read.
@@ -60,6 +61,7 @@ pub(super) struct CommandSpec {
     /// How often it was called in this process, and how often with a wrong number of arguments.
     pub(super) calls: Counter,
     pub(super) rejected: Counter,
+    class: OnceLock<Option<Class>>,
 }
 
 impl CommandSpec {
@@ -83,7 +85,23 @@ impl CommandSpec {
             is_audited: false,
             calls: Counter(AtomicU64::new(0)),
             rejected: Counter(AtomicU64::new(0)),
+            class: OnceLock::new(),
         }
+    }
+
+    /// Where its latency is counted.
+    #[inline]
+    pub(super) fn class(&self) -> Option<Class> {
+        *self.class.get_or_init(|| {
+            let access = if self.has_flag("write") || self.name == "exec" {
+                Access::Write
+            } else if self.has_flag("readonly") {
+                Access::Read
+            } else {
+                Access::Other
+            };
+            Class::of(self.group, access)
+        })
     }
 
     /// Whether Redis gives the command this flag.
@@ -402,6 +420,11 @@ mod tests {
         for spec in all() {
             assert!(sorted(spec.subcommands), "{}", spec.name);
             assert!(!spec.summary.is_empty() && !spec.acl.is_empty(), "{}", spec.name);
+            assert!(
+                spec.class().is_some(),
+                "{}: a new family for latencies",
+                spec.name
+            );
             for subcommand in spec.subcommands {
                 assert!(
                     subcommand.name.starts_with(&format!("{}|", spec.name)),

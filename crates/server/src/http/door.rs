@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use super::api::{ApiError, Node};
+use super::node::{ApiError, Node};
 use crate::certificates::Certificates;
 use crate::status::Shared;
 
@@ -133,7 +133,7 @@ async fn guard(State(caller): State<Caller>, mut request: Request, next: Next) -
     } = caller;
     let path = request.uri().path();
     let open_metrics = node.door.as_ref().is_some_and(|door| door.open_metrics);
-    if matches!(path, "/healthz" | "/readyz") || path == "/metrics" && open_metrics {
+    if matches!(path, "/healthz" | "/readyz" | "/health" | "/ready") || path == "/metrics" && open_metrics {
         return Ok(next.run(request).await);
     }
     if lacks_tls {
@@ -150,7 +150,11 @@ async fn guard(State(caller): State<Caller>, mut request: Request, next: Next) -
         node.login = login(request.headers());
     }
     if !path.starts_with("/v1/") && (!is_open || node.login.is_some()) {
-        node.ask(vec!["INFO".into(), "server".into()]).await?;
+        match node.ask(vec!["INFO".into(), "server".into()]).await {
+            // A node that is cut off knows no users. The page holds no data, and can tell a person what is wrong.
+            Err(error) if path == "/" && error.status.is_server_error() => {}
+            asked => drop(asked?),
+        }
     }
     request.extensions_mut().insert(node);
     Ok(next.run(request).await)

@@ -142,7 +142,9 @@ impl Reactor {
             requests: &mut self.requests,
             node_commands: &mut self.node_commands,
         };
+        connection.session.now_us = self.times.mono_us;
         work(&mut connection.session, &mut context);
+        self.answered.take(connection.session.answered());
         self.counters.commands += connection.session.take_commands();
         if !connection.session.errands().is_empty() {
             self.errands.append(connection.session.errands());

@@ -20,6 +20,8 @@ impl Reactor {
             return Ok(false);
         };
         self.times = clock::now();
+        // These replies were sent before the write.
+        self.end_answered(self.times.mono_us.saturating_sub(self.log.inline_us));
         self.store.handle(self.times, Input::LogWritten { token })?;
         Ok(true)
     }

@@ -1,7 +1,7 @@
-//! Counts shards that have fewer replicas than they should, for operators.
+//! Counts shards that have fewer replicas than they should, or replicas that lag, for operators.
 
 use quorate_proto::ShardInfo;
-use quorate_raft::ReplicaId;
+use quorate_raft::{Index, ReplicaId};
 use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
@@ -74,5 +74,16 @@ impl<E: Engine> Store<E> {
             .filter_map(|shard| Some((shard, reported_voters(self.shards.reported(shard)?, is_there))));
         let lacks = |(shard, held): &(ShardId, usize)| *held < usize::from(replicas_wanted(*shard, replicas));
         Some(here.chain(told).filter(lacks).count() as u64)
+    }
+
+    /// For each shard that is led here, the newest index that all its voters on connected stores have.
+    pub fn matched_by_voters(&self) -> impl Iterator<Item = (ShardId, Index)> {
+        self.shards.iter().filter_map(|replica| {
+            let members = replica.descriptor.membership.members.iter();
+            let connected = members.filter(|(_, store)| *store != self.id() && self.host.peers.is_up(*store));
+            let followers = connected.filter_map(|(id, _)| replica.raft.progress(*id));
+            let matched = followers.filter(|of| !of.is_learner).map(|of| of.matched).min()?;
+            Some((replica.descriptor.shard, matched))
+        })
     }
 }

@@ -1,22 +1,56 @@
 //! What the system reports of this process. It is read when a client asks for it.
 
+use rustix::process::{Resource, getrlimit};
+use serde::Serialize;
+
+/// What the process uses. `None` where the system does not say, or sets no limit.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Usage {
+    pub(crate) cpu_s: f64,
+    pub(crate) resident_bytes: u64,
+    pub(crate) virtual_bytes: u64,
+    pub(crate) open_files: Option<u64>,
+    pub(crate) open_files_max: Option<u64>,
+}
+
+impl Usage {
+    pub(crate) fn read() -> Self {
+        let cpu = CpuTimes::of_process();
+        Self {
+            cpu_s: ((cpu.user + cpu.system) * 1000.0).round() / 1000.0,
+            resident_bytes: kernel_bytes("/proc/self/status", "VmRSS"),
+            virtual_bytes: kernel_bytes("/proc/self/status", "VmSize"),
+            open_files: open_files(),
+            open_files_max: getrlimit(Resource::Nofile).current,
+        }
+    }
+}
+
+fn open_files() -> Option<u64> {
+    // From Linux 6.2 on the size is their number, which saves listing thousands of clients.
+    match std::fs::metadata("/proc/self/fd").ok()?.len() {
+        0 => Some(std::fs::read_dir("/proc/self/fd").ok()?.count() as u64),
+        count => Some(count),
+    }
+}
+
 /// CPU time in seconds.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct CpuTimes {
-    pub(super) user: f64,
-    pub(super) system: f64,
+pub(crate) struct CpuTimes {
+    pub(crate) user: f64,
+    pub(crate) system: f64,
     /// Of children that have ended and were waited for.
-    pub(super) user_children: f64,
-    pub(super) system_children: f64,
+    pub(crate) user_children: f64,
+    pub(crate) system_children: f64,
 }
 
 impl CpuTimes {
-    pub(super) fn of_process() -> Self {
+    pub(crate) fn of_process() -> Self {
         Self::read("/proc/self/stat")
     }
 
     /// Of the calling thread, which serves all clients.
-    pub(super) fn of_thread() -> Self {
+    pub(crate) fn of_thread() -> Self {
         Self::read("/proc/thread-self/stat")
     }
 
@@ -42,7 +76,7 @@ impl CpuTimes {
 }
 
 /// A size in bytes, from a file with lines such as `MemTotal: 1024 kB`. 0 if it is not there.
-pub(super) fn kernel_bytes(path: &str, field: &str) -> u64 {
+pub(crate) fn kernel_bytes(path: &str, field: &str) -> u64 {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let line = text
         .lines()

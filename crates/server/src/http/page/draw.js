@@ -1,0 +1,182 @@
+// Draws the verdict, the cluster and this node.
+
+const ROLES = { leader: "leads", follower: "follows", warn: "catches up", bad: "out of reach" };
+const MOVES_SHOWN = 8;
+
+function drawVerdict({ level, headline, summary, found = [] }) {
+  $("verdict").dataset.level = level;
+  fill($("headline"), headline);
+  fill($("summary"), summary);
+  fill($("findings"), found.map(({ level, fact, advice, about }) =>
+    el(`li.${level}`, null, el("b", null, `${fact}. `), el("span", null, `${advice} `),
+      about && el("a", { href: `#about-${about}`, "aria-label": `Explain: ${fact}` }, "Explain"))));
+  document.title = `${headline} · Quorate`;
+  const colour = { good: "1a7a48", warn: "e09b1a", bad: "d0342a" }[level];
+  const icon = `data:image/svg+xml,<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 2 2"><circle cx="1" cy="1" r=".8" fill="%23${colour}"/></svg>`;
+  if ($("icon").getAttribute("href") !== icon) $("icon").href = icon;
+}
+
+/** `columns` are [heading, classes, cell of a row]; `parts` are [heading or null, rows]. The first cell heads its row. */
+function drawTable(table, columns, parts) {
+  const line = (row) => el("tr", null, columns.map(([, classes, cell], at) => el(`${at ? "td" : "th"}.${classes}`, at ? null : { scope: "row" }, cell(row))));
+  fill(table,
+    el("thead", null, el("tr", null, columns.map(([heading, classes]) => el(`th.${classes}`, { scope: "col" }, heading)))),
+    parts.map(([heading, rows]) =>
+      el("tbody", null, heading && el("tr", null, el("th", { scope: "rowgroup", colspan: columns.length }, heading)), rows.map(line))));
+}
+
+const stateOf = (row) => el(`span.state.${row.level}`, null, row.state);
+const pair = (name, ...value) => el("div", null, el("dt", null, name), el("dd", null, value));
+
+function drawTotals({ nodes, shards, told }) {
+  const part = (rows, holds, level) => {
+    const n = rows.filter(holds).length;
+    return [el(`span.${n < rows.length ? level : ""}`, null, count(n)), el("small", null, ` of ${count(rows.length)}`)];
+  };
+  const lacking = shards.filter((shard) => shard.lacks).length;
+  fill($("source"), told ? "as the controller and this node know it" : "only as this node knows it");
+  fill($("totals"),
+    pair(term("node", "Nodes up"), part(nodes, (node) => node.isUp, "bad")),
+    pair(term("shard", "Shards led"), part(shards, (shard) => shard.isLed, "bad")),
+    pair(term("replica", "Too few replicas"), el(`span.${lacking ? "warn" : ""}`, null, count(lacking)), lacking > 0 && el("small", null, lacking === 1 ? " shard" : " shards")),
+    pair(term("group", "Moving"), count(told?.moves.length)),
+    pair(term("data", "Data"), told && shards.some((shard) => shard.bytes == null) && el("small", { title: "Not all shards are counted yet" }, "≥ "),
+      bytes(told && sum(shards, (shard) => shard.bytes))),
+    pair(term("data", "Load"), count(told && sum(shards, (shard) => shard.load)), told && el("small", null, " /s")));
+}
+
+/** The nodes by group; those in none come first. */
+function grouped({ nodes }) {
+  const ids = [...new Set(nodes.map((node) => node.group))].sort((a, b) => a - b);
+  if (ids.includes(undefined)) ids.unshift(ids.pop());
+  return ids.map((id) => [id, nodes.filter((node) => node.group === id)]);
+}
+
+function drawNodes(cluster) {
+  const { here, told, nodes, controller } = cluster;
+  const name = (node) => {
+    if (node.id === here.store) return [String(node.id), el("small", null, " this one")];
+    // A node may register any text as its address.
+    if (!/^[\w.:[\]-]+$/.test(node.http ?? "")) return String(node.id);
+    return el("a", { href: `${location.protocol}//${node.http}/`, "aria-label": `The page of node ${node.id}` }, String(node.id));
+  };
+  const control = (node) => controller.stores.includes(node.id) && (node.isUp ? ROLES[controller.roleOn(node.id)] : NONE);
+  const labels = (node) => el("span", { title: node.labels?.join(" ") ?? "" }, node.labels?.join(" "));
+  const columns = [
+    [term("node", "Node"), "", name],
+    ["State", "", (node) => [stateOf(node), node.state === "down" && el("small", null, ` ${span(node["silent-ms"] / 1000)}`)]],
+    ["Address", "wide", (node) => node.client ?? NONE],
+    nodes.some((node) => node.labels?.length) && ["Labels", "wide.labels", labels],
+    controller && [term("source", "Controller"), "wide.quiet", control],
+    [term("replica", "Shards"), "number", (node) => count(node.holds.length)],
+    [term("shard", "Leads"), "number", (node) => count(node.isUp ? node.leads.length : null)],
+    [term("data", "Load /s"), "number.wide", (node) => count(told && node.isUp ? sum(node.leads, (shard) => shard.load) : null)],
+    [term("data", "Data"), "number.wide", (node) => bytes(node.bytes)],
+    [term("disk", "Disk free"), "number", (node) => bytes(node.isUp ? node["free-bytes"] : null)],
+  ].filter(Boolean);
+  const heading = (id) => {
+    const group = told?.config.groups.find((group) => group.group === id);
+    return told && (group ? [term("group", `Group ${id}`), ` · ${some(group.shards, "shard")}`] : term("group", "In no group"));
+  };
+  drawTable($("nodes"), columns, grouped(cluster).map(([id, members]) => [heading(id), members]));
+}
+
+const shardLink = (id) => el("a", { href: `v1/shards?shard=${id}`, "aria-label": `Shard ${id} as JSON` }, String(id));
+
+function drawMoves({ told }) {
+  const moves = (told?.moves ?? []).toSorted((a, b) => b.to.length - a.to.length);
+  $("moving").hidden = !moves.length;
+  const progress = (move) => !move.to.length ? "waits" :
+    [el("progress", { value: move.ready.length, max: move.to.length, "aria-hidden": true }), `${move.ready.length} of ${move.to.length} copied`];
+  const rest = moves.length - MOVES_SHOWN;
+  drawTable($("moves"), [
+    ["Shard", "", (move) => shardLink(move.shard)],
+    [term("group", "Group"), "wide", (move) => count(move.group)],
+    ["From nodes", "", (move) => move.from.join(", ") || NONE],
+    ["To nodes", "", (move) => move.to.join(", ") || NONE],
+    ["Progress", "", progress],
+    ["To copy", "number.wide", (move) => bytes(move.to.length ? move["bytes-total"] : null)],
+  ], [[null, moves.slice(0, MOVES_SHOWN)], [rest > 0 && `and ${count(rest)} more`, []]]);
+}
+
+function drawMap(cluster) {
+  const { shards } = cluster;
+  // Gaps between the columns only where there is room for them.
+  const width = shards.length > 128 ? 1 : 1 - shards.length / 450;
+  const strip = (node) => {
+    const paths = { follower: "", leader: "", warn: "", bad: "" };
+    shards.forEach((shard, at) => {
+      if (shard.stores.includes(node.id)) paths[shard.roleOn(node.id)] += `M${at} 0h${width}v1H${at}z`;
+    });
+    const drawn = Object.entries(paths).map(([role, d]) => el(`path.${role}`, { d }));
+    return el("svg", { viewBox: `0 0 ${shards.length - 1 + width} 1`, preserveAspectRatio: "none", "aria-hidden": true }, drawn);
+  };
+  const holders = grouped(cluster).flatMap(([, members]) => members).filter((node) => node.holds.length);
+  fill($("map"), holders.map((node) => [el("span", null, `Node ${node.id}`), strip(node)]),
+    el("div.axis", null, el("span", null, "slot 0"), el("span", null, "16383")));
+}
+
+function drawShards({ nodes, shards }, shown) {
+  const choices = [["all", "all shards"], ["unwell", "those that are not well"], ...nodes.flatMap(({ id }) => [[`on ${id}`, `those on node ${id}`], [`led ${id}`, `those that node ${id} leads`]])];
+  const chosen = $("which").value;
+  fill($("which"), choices.map(([value, text]) => el("option", { value }, text)));
+  $("which").value = choices.some(([value]) => value === chosen) ? chosen : "all";
+  const [how, node] = $("which").value.split(" ");
+  const fits = { all: () => true, unwell: (shard) => shard.level !== "good", on: (shard) => shard.stores.includes(+node), led: (shard) => shard.leader === +node }[how];
+  const wanted = $("wanted").value.trim();
+  const rank = (shard) => ["bad", "warn", "good"].indexOf(shard.level);
+  const rows = shards.filter(wanted ? (shard) => String(shard.id) === wanted : fits).sort((a, b) => rank(a) - rank(b));
+  const holders = (shard) => shard.stores.map((id) =>
+    el(`span.holder.${shard.roleOn(id)}`, { title: ROLES[shard.roleOn(id)] }, String(id), el("span.unseen", null, ` ${ROLES[shard.roleOn(id)]},`)));
+  drawTable($("shards"), [
+    [term("shard", "Shard"), "", (shard) => shardLink(shard.id)],
+    ["State", "", stateOf],
+    [term("shard", "Slots"), "wide", (shard) => `${shard.first}–${shard.last}`],
+    [term("replica", "On nodes"), "", holders],
+    [term("data", "Load /s"), "number.wide", (shard) => count(shard.isLed ? shard.load : null)],
+    [term("data", "Data"), "number", (shard) => bytes(shard.bytes)],
+  ], [[rows.length ? null : "No shard fits.", rows.slice(0, shown)]]);
+  fill($("listed"), rows.length > shown ? `${shown} of ${count(rows.length)}, the worst first` : some(rows.length, "shard"));
+  $("more").hidden = rows.length <= shown;
+}
+
+/** Two lines over the last minutes. Each of `history` is its age, and a pair of values for each chart. */
+function chart({ history, minutes }, column, title, names, format) {
+  const highest = Math.max(0, ...history.flatMap((period) => period[column]));
+  const power = 10 ** Math.floor(Math.log10(highest || 1));
+  const top = [1, 2, 5, 10].find((step) => step * power >= highest) * power;
+  const line = (which) => history.map((period, at) => {
+    const value = period[column][which];
+    if (value == null) return "";
+    const point = `${(300 * Math.max(0, 1 - period[0] / (minutes * 60_000))).toFixed(1)} ${(100 - 100 * value / top).toFixed(1)}`;
+    return history[at - 1]?.[column][which] == null ? `M${point}h0` : `L${point}`;
+  }).join("");
+  const now = names.map((name, which) => el("span", null, el("small", null, name), " ", el("b", null, format(history.at(-1)?.[column][which]))));
+  return el("figure", null, el("figcaption", null, title, now),
+    el("div.plot", { role: "img", "aria-label": highest ? `At most ${format(highest)} lately` : "None lately" },
+      el("span", null, highest ? format(top) : "none"),
+      el("svg", { viewBox: "0 0 300 100", preserveAspectRatio: "none", "aria-hidden": true }, highest > 0 && el("line", { x2: 300 }), [0, 1].map((which) => el("path", { d: line(which) })))));
+}
+
+/** `busy`: the share of a core that the process took lately. */
+function drawHere({ status, history }, busy) {
+  const { node, process } = status;
+  fill($("origin"), `Node ${node.store} of cluster ${node.cluster.slice(0, 8)} · version ${status.version} · up for ${span(status.uptime_s)}`);
+  fill($("here-title"), `Node ${node.store} only`);
+  // A node that has just started would fill only a corner of five minutes.
+  const lately = { history, minutes: Math.min(5, Math.ceil((history[0]?.[0] || 1) / 60_000)) };
+  fill($("period"), lately.minutes === 1 ? "last minute" : `last ${lately.minutes} minutes`);
+  fill($("charts"),
+    chart(lately, 1, term("here", "Commands a second"), ["reads", "writes"], rate),
+    chart(lately, 2, term("here", "Latency of reads"), ["median", "p99"], micros),
+    chart(lately, 3, term("here", "Latency of writes"), ["median", "p99"], micros),
+    chart(lately, 4, term("sync", "Log sync"), ["median", "p99"], micros));
+  fill($("usage"),
+    pair(term("ready", "Ready"), el(`span.${status.ready ? "" : "bad"}`, null, status.ready ? "yes" : "no")),
+    pair("Clients", count(node.counters.connections_open)),
+    pair("Processor", busy == null ? NONE : [`${Math.round(100 * busy)} %`, el("small", null, " of a core")]),
+    pair("Memory", bytes(process.resident_bytes)),
+    pair("Open files", count(process.open_files), process.open_files_max && el("small", null, ` of ${count(process.open_files_max)}`)),
+    pair(term("sync", "Raft log"), bytes(node.counters.log_disk_bytes)),
+    pair(term("disk", "Disk free"), bytes(node.disk_available_bytes)));
+}

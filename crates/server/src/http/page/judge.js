@@ -1,0 +1,136 @@
+// Joins what this node and the controller say, and judges it. A level is "good", "warn" or "bad".
+
+/** `told` is the controller's account, or null. Of connections and leaders this node's is newer. `registry` is the last
+ * list of stores that the controller gave: the way to other nodes' pages is needed most when it is away. */
+function survey(overview, told, registry) {
+  const here = overview.status.node;
+  const nodes = surveyNodes(here, told, registry);
+  const shards = surveyShards(overview, told, nodes);
+  for (const node of nodes.values()) {
+    node.holds = shards.filter((shard) => shard.id !== 0 && shard.stores.includes(node.id));
+    node.leads = node.holds.filter((shard) => shard.leader === node.id);
+  }
+  return {
+    here,
+    told,
+    nodes: [...nodes.values()].sort((a, b) => a.id - b.id),
+    shards: shards.filter((shard) => shard.id !== 0),
+    controller: shards.find((shard) => shard.id === 0),
+  };
+}
+
+function surveyNodes(here, told, registry) {
+  const own = { store: here.store, ...here.addresses, connected: true, "free-bytes": here.disk_available_bytes, full: here.disk_full, slow: here.disk_slow };
+  const rows = new Map();
+  for (const row of [...(told?.stores ?? registry.map(({ store, http, labels, service }) => ({ store, http, labels, service }))), ...here.peers, own]) {
+    const before = rows.get(row.store);
+    rows.set(row.store, { ...before, ...row, client: row.client ?? before?.client });
+  }
+  const nodes = new Map();
+  for (const [id, row] of rows) {
+    if (row.service === "removed") continue;
+    const isUp = Boolean(row.connected) && row.state !== "down";
+    const states = [
+      [row.state === "down", "bad", "down"],
+      [!isUp, "bad", "out of reach"],
+      [row.full, "warn", "disk full"],
+      [row.slow, "warn", "disk slow"],
+      [row.service === "draining", "good", "draining"],
+      [true, "good", "up"],
+    ];
+    const [, level, state] = states.find(([holds]) => holds);
+    const group = told?.config.groups.find((group) => group.stores.includes(id))?.group;
+    nodes.set(id, { ...row, id, isUp, level, state, group });
+  }
+  return nodes;
+}
+
+function surveyShards({ routes, status }, told, nodes) {
+  const reported = new Map((told?.shards ?? []).map((row) => [row.shard, row]));
+  const rows = routes.map(([id, first, last, leader, stores]) => ({ id, first, last, leader, stores }));
+  if (reported.has(0)) rows.push({ id: 0, leader: reported.get(0).leader });
+  const isUp = (id) => nodes.get(id)?.isUp;
+  const moving = new Set((told?.moves ?? []).map((move) => move.shard));
+  return rows.map((known) => {
+    const report = reported.get(known.id) ?? {};
+    const { learners = [], pending = [], joint = [], bytes, "operations-per-second": load, "replicas-wanted": stated } = report;
+    // A replica here that is just coming or going knows neither the other members nor the leader.
+    const row = { ...known, stores: report.stores ?? known.stores, leader: known.leader ?? (moving.has(known.id) ? report.leader : null) };
+    const voters = row.stores.filter((id) => !learners.includes(id));
+    const up = voters.filter(isUp).length;
+    const wanted = stated ?? status.node.replicas_wanted ?? voters.length;
+    const late = [...learners, ...pending];
+    // While the members change, a majority is not simply more than half of them.
+    const isSettled = !joint.length && voters.length <= wanted;
+    // Nobody reports that a leader has lost its majority. Nodes that only this one cannot reach may still be part of it.
+    const alive = voters.filter((id) => isUp(id) || (told && nodes.get(id)?.state === "out of reach")).length;
+    const isLed = Boolean(isUp(row.leader)) && !(isSettled && 2 * alive <= voters.length);
+    const states = [
+      [!isLed && 2 * up <= voters.length, "bad", "no majority"],
+      [!isLed, "bad", "no leader"],
+      [2 * voters.filter((id) => nodes.get(id)?.full).length > voters.length, "bad", "disks full"],
+      [up < wanted, "warn", `${up} of ${wanted} replicas`],
+      [moving.has(row.id) || !isSettled, "good", "moving"],
+      [late.length, "good", "catching up"],
+      [true, "good", "well"],
+    ];
+    const [, level, state] = states.find(([holds]) => holds);
+    const roleOn = (id) => (!isUp(id) ? "bad" : isLed && id === row.leader ? "leader" : late.includes(id) ? "warn" : "follower");
+    return { ...row, leader: isLed ? row.leader : null, isLed, lacks: up < wanted, up, wanted, level, state, roleOn, bytes, load };
+  });
+}
+
+/** What is wrong, worst first: level, fact, what to do, and the explanation's anchor. */
+function findings({ here, nodes, shards, controller }, status, controllerError) {
+  const found = [];
+  const add = (level, fact, advice, about) => found.push({ level, fact, advice, about });
+  const ofNodes = (state, level, one, many, advice, about) => {
+    const rows = nodes.filter((node) => node.state === state);
+    if (rows.length) add(level, named("Node", rows, one, many), advice, about);
+  };
+  const unled = shards.filter((shard) => !shard.isLed);
+  const unknown = 16384 - sum(shards, (shard) => shard.last - shard.first + 1);
+  if (unled.length) {
+    const advice = unled.some((shard) => shard.state === "no majority") ? "Bring the missing nodes back." : "An election takes about a second.";
+    add("bad", `${some(unled.length, "shard has", "shards have")} no leader`, advice, "majority");
+  }
+  if (unknown > 0) add("bad", `This node knows no shard for ${some(unknown, "slot")}`, "It learns of them from the controller.", "source");
+  const stuffed = shards.filter((shard) => shard.state === "disks full");
+  if (stuffed.length) add("bad", `${some(stuffed.length, "shard takes", "shards take")} no writes but deletes`, "Most of their disks are full.", "disk");
+  ofNodes("down", "warn", "is down", "are down", "Start the process again, or replace the machine.", "node");
+  ofNodes("out of reach", "warn", "is out of reach", "are out of reach", "Look at the process, and at the network from here.", "node");
+  const lacking = shards.filter((shard) => shard.isLed && shard.lacks);
+  if (lacking.length || controller?.lacks) {
+    const more = unled.length ? "more " : "";
+    const who = lacking.length ? some(lacking.length, `${more}shard has`, `${more}shards have`) : "The controller has";
+    const advice = nodes.every((node) => node.isUp) ? "If nothing is moving, add nodes with --join." : "One more failure may stop them.";
+    add("warn", `${who} too few replicas`, advice, "replica");
+  }
+  ofNodes("disk full", "warn", "has a full disk", "have full disks", "Add space, or delete keys.", "disk");
+  ofNodes("disk slow", "warn", "has a slow disk", "have slow disks", "Look at what else uses it.", "disk");
+  if (controllerError?.status === 403) add("warn", "This user may not ask the controller", controllerError.message, "source");
+  else if (controllerError) add("warn", "The controller does not answer", "Nothing is moved or replaced until most of its nodes are back.", "source");
+  if (here.shards_behind) add("warn", `A follower is behind in ${some(here.shards_behind, "shard")} that this node leads`, "If that lasts, look at its disk and network.", "replica");
+  if (!status.ready && !(unled.length && status.not_ready_because.startsWith("no leader"))) add("warn", "This node is not ready", sentence(status.not_ready_because), "ready");
+  for (const warning of here.warnings) add("warn", "This node warns", sentence(warning));
+  return found;
+}
+
+const sentence = (text) => text.replace(/^[a-z]/, (first) => first.toUpperCase()).replace(/\.?\s*$/, ".");
+
+function verdict(cluster, status, controllerError) {
+  const found = findings(cluster, status, controllerError);
+  const { nodes, shards } = cluster;
+  const [up, led] = [nodes.filter((node) => node.isUp).length, shards.filter((shard) => shard.isLed).length];
+  if (!found.length) {
+    const who = nodes.length === 1 ? "The only node is" : `All ${nodes.length} nodes are`;
+    const copies = some(shards[0].wanted, "replica");
+    return { level: "good", headline: "All is well", summary: `${who} up, and every shard has a leader and ${copies}.`, found };
+  }
+  const summary = `${up} of ${some(nodes.length, "node")} ${up === 1 ? "is" : "are"} up, and ${count(led)} of ${some(shards.length, "shard")} ${led === 1 ? "has" : "have"} a leader.`;
+  if (found[0].level === "warn") return { level: "warn", headline: "Serving, but it needs attention", summary, found };
+  // A node that is cut off cannot know whether the others serve.
+  const where = cluster.told ? "" : " here";
+  const headline = found[0].about === "disk" ? "Writes are refused" : (led ? "Some keys are not served" : "No key is served") + where;
+  return { level: "bad", headline, summary, found };
+}

@@ -1,0 +1,102 @@
+// Asks the node again and again, while the page can be seen.
+
+const EVERY_MS = 2000;
+/** The controller's list of shards costs more the longer it is, so it is asked for less often. */
+const EVERY_MS_PER_SHARD = 10;
+/** The node gives up on the controller after five seconds, by default, and says why. */
+const PATIENCE_MS = 8000;
+const SHARDS_SHOWN = 10;
+
+let overview, overviewError, heardAt, busy;
+let told = null, registry = [], controllerError, cluster;
+let isPaused = false, shown = SHARDS_SHOWN;
+
+// Relative, for proxies that serve the page below a path; without a password that the address may hold, which fetch refuses.
+const request = (path) => fetch(new URL(path, location.origin + location.pathname), { cache: "no-store", signal: AbortSignal.timeout(PATIENCE_MS) });
+
+async function get(path) {
+  const response = await request(path);
+  if (response.ok) return response.json();
+  // Without a reason it is not the node that answers, but a proxy.
+  const { error } = await response.json().catch(() => ({}));
+  throw Object.assign(new Error(error), { status: error && response.status });
+}
+
+async function askNode() {
+  try {
+    const [before, fresh, now] = [overview?.status, await get("overview"), new Date()];
+    const spent = fresh.status.process.cpu_s - before?.process.cpu_s;
+    busy = spent >= 0 ? (1000 * spent) / (now - heardAt) : null;
+    [overview, overviewError, heardAt] = [fresh, null, now];
+  } catch (error) {
+    overviewError = error;
+  }
+}
+
+async function askController() {
+  try {
+    // One after the other: without a majority each would wait, and the node takes only a few at a time.
+    told = { stores: await get("v1/stores"), config: await get("v1/config"), shards: await get("v1/shards"), moves: await get("v1/moves") };
+    [registry, controllerError] = [told.stores, null];
+  } catch (error) {
+    [told, controllerError] = [null, error];
+  }
+}
+
+function draw() {
+  const time = heardAt?.toLocaleTimeString("en-GB");
+  fill($("updated"), time && `${isPaused ? "Paused at" : overviewError ? "Last heard at" : "Live,"} ${time}`);
+  $("figures").classList.toggle("stale", Boolean(overviewError));
+  if (overviewError) {
+    const { status, message } = overviewError;
+    const headline = [401, 403].includes(status) ? "This login is refused" : status ? "This node serves nobody" : "This node does not answer";
+    const summary = status ? sentence(message) : "The cluster may be well: try another node’s page.";
+    const found = [{ level: "warn", fact: `The figures below are from ${time}`, advice: "The page keeps asking.", about: "ready" }];
+    return drawVerdict({ level: "bad", headline, summary, found: cluster && found });
+  }
+  if (!overview) return;
+  if (!overview.status.node) return drawVerdict({ level: "warn", headline: "This node is starting" });
+  cluster = survey(overview, told, registry);
+  const judged = verdict(cluster, overview.status, controllerError);
+  // That all is well cannot be said before the controller has.
+  if (told || judged.level !== "good") drawVerdict(judged);
+  $("figures").hidden = false;
+  drawTotals(cluster);
+  drawNodes(cluster);
+  drawMoves(cluster);
+  drawMap(cluster);
+  drawShards(cluster, shown);
+  drawHere(overview, busy);
+}
+
+async function repeat(ask, pause) {
+  const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
+  for (;;) {
+    while (isPaused || document.hidden) await sleep(250);
+    await ask();
+    if (!isPaused && !document.hidden) draw();
+    await sleep(pause());
+  }
+}
+
+$("pause").onclick = () => {
+  isPaused = !isPaused;
+  fill($("pause"), isPaused ? "Resume" : "Pause");
+  draw();
+};
+$("which").onchange = $("wanted").oninput = () => drawShards(cluster, (shown = SHARDS_SHOWN));
+$("more").onclick = () => drawShards(cluster, (shown *= 5));
+$("map").onclick = ({ target, clientX }) => {
+  const box = target.closest("svg")?.getBoundingClientRect();
+  const id = box && cluster.shards[Math.floor(((clientX - box.left) / box.width) * cluster.shards.length)]?.id;
+  $("wanted").value = $("wanted").value === String(id) ? "" : (id ?? "");
+  drawShards(cluster, shown);
+};
+// A tab in the background asks nothing, so it must not go on saying that all is well.
+document.onvisibilitychange = () => {
+  document.title = "Quorate";
+  $("icon").href = "data:,";
+};
+
+repeat(askNode, () => EVERY_MS);
+repeat(askController, () => Math.max(EVERY_MS, EVERY_MS_PER_SHARD * (told?.shards.length ?? 0)));
