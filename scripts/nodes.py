@@ -1,5 +1,27 @@
 """Nodes on loopback, for the scripts beside this file."""
-import json, pathlib, subprocess, sys, tempfile, time, urllib.request
+import json, pathlib, socket, subprocess, sys, tempfile, time, urllib.request
+
+
+def free_base(count):
+    """A base for `Nodes` whose ports are free now, and the base itself too."""
+    for base in range(27000, 27700, 20):
+        try:
+            for port in (base + offset + number for offset in (0, 100, 200) for number in range(count + 1)):
+                socket.create_server(("127.0.0.1", port)).close()
+            return base
+        except OSError:
+            pass
+    sys.exit("no free ports from 27000 on")
+
+
+def until(what, look, seconds=120):
+    """Waits until `look` returns something true, and returns that."""
+    deadline = time.time() + seconds
+    while not (found := look()):
+        if time.time() > deadline:
+            sys.exit(f"never: {what() if callable(what) else what}")
+        time.sleep(0.25)
+    return found
 
 
 class Nodes:

@@ -1,0 +1,174 @@
+# Alerts for Quorate. critical: clients are refused now. warning: look at it today.
+# Each cluster is a job whose name begins with "quorate". scripts/alerts-check causes every one of these.
+groups:
+  - name: quorate-cluster
+    rules:
+      - alert: QuorateShardsWithoutLeader
+        expr: max by (job) (quorate_cluster_shards_without_leader) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} shards of {{ $labels.job }} have no leader, for at least one node."
+          description: >-
+            Their keys are not served. The page at / of a node shows which nodes are missing: start them, or repair the
+            network. Only if they are lost for ever, see "When a majority is lost for ever" in docs/repair.md.
+
+      # Nodes with users refuse scrapes while they are cut off, and then the alert above has no figures.
+      - alert: QuorateMajorityDown
+        expr: avg by (job) (up{job=~"quorate.*"}) <= 0.5
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Only {{ $value | humanizePercentage }} of the nodes of {{ $labels.job }} can be scraped."
+          description: >-
+            Run `quorate ctl status`. If all is well there, Prometheus's list of targets says why it fails. Otherwise
+            start the missing nodes with their data directories.
+
+      - alert: QuorateCommandsFailing
+        expr: >-
+          sum by (job) (rate(quorate_client_outcomes_not_applied_total[5m]) + rate(quorate_client_outcomes_unknown_total[5m]))
+          / sum by (job) (rate(quorate_client_commands_total[5m])) > 0.01
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the commands of {{ $labels.job }} are not applied, or have an unknown outcome."
+          description: >-
+            The errors that clients get name the cause. The usual ones are shards without a leader, and full or slow
+            disks; `quorate ctl status` finds them.
+
+      - alert: QuorateShardsUnderReplicated
+        expr: max by (job) (quorate_cluster_shards_under_replicated) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} shards of {{ $labels.job }} have too few replicas."
+          description: >-
+            One more failure may stop them, so restart no other node. `quorate ctl status` says why. Start the node that
+            is down, or add one with --join; see "A lost store" in docs/repair.md.
+
+      - alert: QuorateReplicasBehind
+        expr: sum by (job) (quorate_store_shards_behind) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "In {{ $value }} shards of {{ $labels.job }} a follower does not keep up."
+          description: >-
+            If another replica fails, writes wait for it. Look for the node with slow log syncs or a busy processor. If
+            it was away for long, it gets snapshots: wait, or raise snapshot_bytes_per_second.
+
+      - alert: QuorateWritesSlow
+        expr: >-
+          histogram_quantile(0.99, sum by (job, le) (rate(quorate_client_command_duration_seconds_bucket{access="write"}[5m])))
+          > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "One write in a hundred to {{ $labels.job }} takes longer than {{ $value | humanizeDuration }}."
+          description: >-
+            If log syncs are slow too, it is the disks. If a node uses a whole core, split its busiest shard or add nodes.
+            If only one family of commands is slow, look for large values.
+
+  - name: quorate-node
+    rules:
+      - alert: QuorateNodeDown
+        expr: up{job=~"quorate.*"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+          description: >-
+            The end of its log says why it stopped. Start it again, unless a write to its disk has failed. If the machine
+            is gone, see "A lost store" in docs/repair.md.
+
+      - alert: QuorateNodeRestarting
+        expr: changes(process_start_time_seconds{job=~"quorate.*"}[30m]) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has started {{ $value }} times in half an hour."
+          description: >-
+            Its log says why it stops. If it says nothing, look whether the kernel kills it for lack of memory, and lower
+            cache_bytes or clients_bytes_max.
+
+      - alert: QuorateNodeNotReady
+        expr: quorate_node_ready_bool == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} runs, but is not ready."
+          description: >-
+            Its /readyz gives the reason: it is cut off from leaders, a replica is being rebuilt ("Quarantine" in
+            docs/repair.md), or its state engine stands still (look at the disk, then restart it).
+
+      - alert: QuorateDiskFull
+        expr: quorate_disk_full_bool == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full."
+          description: >-
+            The node hands over its leaderships. Shards with most replicas on full disks take only deletes. Add space or
+            delete keys; it goes on without a restart. Never remove files from its data directory.
+
+      - alert: QuorateDiskFillingUp
+        expr: >-
+          predict_linear(quorate_disk_available_bytes[1h], 4 * 3600) < quorate_disk_low_space_bytes
+          and quorate_disk_available_bytes >= 0 and quorate_disk_full_bool == 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "At this rate the disk of {{ $labels.instance }} is full within four hours."
+          description: Add space, delete keys, or add nodes so that shards move away.
+
+      - alert: QuorateLogSyncsSlow
+        expr: histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "One log sync in a hundred on {{ $labels.instance }} takes longer than {{ $value | humanizeDuration }}."
+          description: >-
+            Writes wait for these syncs. Look at what else uses the disk, and at its limits and its health. To take the
+            node out of service, use `quorate ctl drain`.
+
+      - alert: QuorateClientsRefused
+        expr: rate(quorate_client_connections_refused_total[5m]) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections, because it has too many."
+          description: >-
+            Look for an application that does not close its connections. Otherwise raise connections_max, and the limit
+            of open files if the node's log names it.
+
+      - alert: QuorateCertificateExpiring
+        expr: (quorate_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
+          description: >-
+            After that, new connections fail. Make another with `quorate cert node` and replace the files; the node reads
+            them without a restart.
+
+      - alert: QuorateLoginsFailing
+        expr: rate(quorate_client_logins_failed_total[5m]) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} refuses {{ $value | printf "%.1f" }} logins a second.'
+          description: >-
+            An application has an old password, or somebody is guessing. ACL LOG on this node names user and address.
