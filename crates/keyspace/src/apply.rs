@@ -59,6 +59,8 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::RunIn(_)
         | Op::FlushDatabases
         | Op::SweepDatabases { .. }
+        | Op::Load { .. }
+        | Op::ForgetSessions { .. }
         | Op::Split(_) => {}
     }
     op
@@ -74,9 +76,9 @@ pub(crate) fn absolute_ms(expiry: Expiry, now_ms: u64) -> i64 {
 /// Applies a write at the time of its entry. The result depends only on the state, the time and the write. If it finds
 /// an expired key, it removes it, so that a key that was reported as gone never comes back (T2).
 ///
-/// The caller handles [`Op::Flush`], [`Op::ExpireSessions`], [`Op::Control`] and [`Op::Split`], which concern more than
-/// the keys: a flush switches the shard to an empty space, and the others change the session table, the controller and
-/// two shards. Here they do nothing, and their answer is Ok.
+/// The caller handles [`Op::Flush`], [`Op::Load`], [`Op::ExpireSessions`], [`Op::ForgetSessions`], [`Op::Control`] and
+/// [`Op::Split`], which concern more than the keys: a flush switches the shard to an empty space, a load depends on its
+/// slots, and the others change the session table, the controller and two shards. Here they do nothing, and their answer is Ok.
 ///
 /// # Errors
 ///
@@ -182,7 +184,13 @@ pub(crate) fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, Engi
         }
         // The session table keeps this answer, so that the write never runs.
         Op::Settle { .. } => Ok(Answer::NeverRuns),
-        Op::Flush | Op::Noop | Op::ExpireSessions { .. } | Op::Control(_) | Op::Split(_) => Ok(Answer::Ok),
+        Op::Flush
+        | Op::Noop
+        | Op::ExpireSessions { .. }
+        | Op::Control(_)
+        | Op::Load { .. }
+        | Op::ForgetSessions { .. }
+        | Op::Split(_) => Ok(Answer::Ok),
     }
 }
 

@@ -86,6 +86,7 @@ pub fn longest_key(body: &ForwardBody) -> usize {
 pub fn slot_of_op(op: &Op) -> Option<u16> {
     match op {
         Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(DATABASES_SLOT),
+        Op::Load { slot, .. } | Op::ForgetSessions { slot } => Some(*slot),
         Op::Sweep { .. } | Op::SweepElements { .. } => None,
         op => op.keys().next().map(|key| slot_of(key)),
     }
@@ -109,6 +110,7 @@ pub fn slot_of_query(query: &Query) -> Option<u16> {
         Query::ScanIn(scan) if scan.database == 0 => Some(scan.from.slot),
         Query::RunIn(_) | Query::ScanIn(_) => Some(DATABASES_SLOT),
         Query::Rest(rest) => Some(rest.slot),
+        Query::Backup(backup) => Some(backup.slot),
         query => key_of_query(query).map(|key| slot_of(key)),
     }
 }
@@ -126,6 +128,7 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         Query::Scan { .. }
         | Query::ScanIn(_)
         | Query::Rest(_)
+        | Query::Backup(_)
         | Query::Control(_)
         | Query::Timestamps { .. }
         | Query::Barrier => None,

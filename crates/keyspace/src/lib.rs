@@ -39,6 +39,7 @@
 //! that it has overwritten. So the sweep checks the key's own deadline before it removes anything.
 
 mod apply;
+pub mod backup;
 mod collections;
 pub mod commands;
 mod databases;

@@ -83,8 +83,8 @@ pub fn query(
         Query::Control(_) | Query::Timestamps { .. } => {
             Ok(Read::Answer(Answer::Error(CommandError::NotController)))
         }
-        // The leader that has begun the reply answers this one.
-        Query::Rest(_) => Ok(Read::Answer(Answer::Nil)),
+        // The store that keeps the view answers these.
+        Query::Rest(_) | Query::Backup(_) => Ok(Read::Answer(Answer::Nil)),
         Query::Barrier => Ok(Read::Answer(Answer::Ok)),
     }
 }

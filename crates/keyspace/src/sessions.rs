@@ -24,7 +24,7 @@ use siphasher::sip::SipHasher13;
 
 use super::{
     layout::{Space, answer_key, client_of, session_key, session_range, slot_of_op, totals_key},
-    txn::Txn,
+    txn::{Order, Txn},
     value::malformed,
 };
 
@@ -34,6 +34,9 @@ pub const FUTURE_MS_MAX: u64 = 300_000;
 /// The most bytes of an answer in its session's row, and the most answers there.
 const HERE_BYTES_MAX: usize = 48;
 const HERE_MAX: usize = 64;
+
+/// Bytes of sessions' rows that [`forget_through`] removes at a time.
+const FORGOTTEN_BYTES_MAX: usize = 32 << 10;
 
 /// A hash of a write as the client sent it. Repeats have the same hash, because their deadlines are still relative.
 #[must_use]
@@ -244,6 +247,36 @@ pub fn expire(
         forgotten += 1;
     }
     Ok(forgotten)
+}
+
+/// Forgets the sessions that were opened up to `through_ms`, whether they have a row or not (B2). The work is bounded, so it
+/// returns whether rows of them are left for another call.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn forget_through(
+    txn: &mut Txn<'_>,
+    space: Space,
+    totals: &mut SessionTotals,
+    through_ms: u64,
+) -> Result<bool, EngineError> {
+    totals.expired_through_ms = totals.expired_through_ms.max(through_ms);
+    let (start, end) = session_range(space);
+    let (mut clients, mut bytes, mut are_left) = (Vec::new(), 0, false);
+    for pair in txn.range(&start, &end, Order::Ascending) {
+        let (key, row) = pair?;
+        let Some(client) = client_of(&key) else { continue };
+        let is_old = opened_ms(client) <= through_ms;
+        if !is_old || bytes >= FORGOTTEN_BYTES_MAX {
+            are_left = is_old;
+            break;
+        }
+        bytes += key.len() + row.len();
+        clients.push(client);
+    }
+    expire(txn, space, totals, &clients)?;
+    Ok(are_left)
 }
 
 /// Divides the table in `from` for a split at `slot` (S2, S5). Answers to writes on slots from there on move to a new

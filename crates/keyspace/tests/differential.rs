@@ -176,6 +176,8 @@ impl Model {
             | Op::Run(_)
             | Op::RunIn(_)
             | Op::FlushDatabases
+            | Op::Load { .. }
+            | Op::ForgetSessions { .. }
             | Op::SweepDatabases { .. } => unreachable!("not generated"),
         }
     }

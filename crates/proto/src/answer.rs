@@ -186,5 +186,11 @@ wire! {
         /// The result would be longer than a value may be.
         #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
         TooLong = 5,
+        /// The store keeps as many views for backups as it may.
+        #[error("BUSY the node serves too many backups; one that was cut off counts for a minute")]
+        TooManyViews = 8,
+        /// What a restore has sent is not a page of records.
+        #[error("ERR the records are malformed")]
+        BadRecords = 9,
     }
 }

@@ -43,15 +43,16 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_USERS;
+pub const COMMAND_VERSION: u8 = WITH_BACKUPS;
 
-/// The version without a wall clock, the one with it, that of commands on all data types, of databases, and of users.
-/// Which of them an entry has decides how it is applied.
+/// The version without a wall clock, the one with it, that of commands on all data types, of databases, of users, and
+/// of restores. Which of them an entry has decides how it is applied.
 const FIRST_VERSION: u8 = 1;
 const WITH_WALL_CLOCK: u8 = 2;
 const WITH_COMMANDS: u8 = 3;
 const WITH_DATABASES: u8 = 4;
 const WITH_USERS: u8 = 5;
+const WITH_BACKUPS: u8 = 6;
 
 /// Set in the flags byte when a session follows the time.
 const FLAG_SESSION: u8 = 1;
@@ -128,6 +129,7 @@ fn version_of(op: &Op) -> Option<u8> {
         Feature::DataTypes => WITH_COMMANDS,
         Feature::Databases => WITH_DATABASES,
         Feature::Users => WITH_USERS,
+        Feature::Backups => WITH_BACKUPS,
     })
 }
 
@@ -139,6 +141,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_COMMANDS) => Some(Feature::DataTypes),
         Some(&WITH_DATABASES) => Some(Feature::Databases),
         Some(&WITH_USERS) => Some(Feature::Users),
+        Some(&WITH_BACKUPS) => Some(Feature::Backups),
         _ => None,
     }
 }
@@ -196,6 +199,7 @@ fn op_len_hint(op: &Op) -> usize {
         Op::Append { value, .. } | Op::SetRange { value, .. } => value.len(),
         Op::CompareAndSet { expected, value, .. } => expected.len() + value.len(),
         Op::SetAllIfAbsent { pairs } => pairs.iter().map(|(_, value)| value.len() + 4).sum(),
+        Op::Load { records, .. } => records.len(),
         Op::Run(run) => arguments_len(run),
         Op::RunIn(run_in) => arguments_len(&run_in.run),
         _ => 0,

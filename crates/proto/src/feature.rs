@@ -6,7 +6,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest version of a cluster that this build supports. It is also the newest version of the peers' protocol
 /// that this build speaks, which tells other nodes that it supports it.
-pub const CLUSTER_VERSION_MAX: u16 = 5;
+pub const CLUSTER_VERSION_MAX: u16 = 6;
 
 /// A feature that needs a version of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,6 +19,8 @@ pub enum Feature {
     Databases,
     /// The cluster has users.
     Users,
+    /// Shards can be read for a backup, and written by a restore.
+    Backups,
 }
 
 impl Feature {
@@ -30,6 +32,7 @@ impl Feature {
             Feature::DataTypes => 3,
             Feature::Databases => 4,
             Feature::Users => 5,
+            Feature::Backups => 6,
         }
     }
 }

@@ -8,6 +8,7 @@
 //! input alive and should copy it instead.
 
 mod answer;
+mod backup;
 mod codec;
 mod command;
 mod control;
@@ -31,6 +32,7 @@ mod stored;
 mod users;
 
 pub use answer::{Answer, CommandError};
+pub use backup::{BackupQuery, BackupStep, Content, Moment, PAGE_ROWS_MAX, Record};
 pub use codec::{DecodeError, DecodeProblem};
 pub use command::{COMMAND_VERSION, Command, feature_of, is_split};
 pub use control::{
@@ -70,10 +72,11 @@ pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotal
 pub use set::{Expiry, SetCondition, SetExpiry};
 pub use stored::{
     META_VERSION, decode_admission, decode_conf_change, decode_conf_state, decode_config, decode_delta,
-    decode_entry, decode_epoch, decode_first_state, decode_membership, decode_payload, decode_recovery,
-    decode_service, decode_shard_info, decode_snapshot_meta, decode_store_record, decode_users,
-    encode_admission, encode_conf_change, encode_conf_state, encode_config, encode_delta, encode_entry,
-    encode_epoch, encode_first_state, encode_membership, encode_payload, encode_recovery, encode_service,
-    encode_shard_info, encode_snapshot_meta, encode_store_record, encode_users,
+    decode_entry, decode_epoch, decode_first_state, decode_membership, decode_moment, decode_payload,
+    decode_recovery, decode_service, decode_shard_info, decode_snapshot_meta, decode_store_record,
+    decode_users, encode_admission, encode_conf_change, encode_conf_state, encode_config, encode_delta,
+    encode_entry, encode_epoch, encode_first_state, encode_membership, encode_moment, encode_payload,
+    encode_recovery, encode_service, encode_shard_info, encode_snapshot_meta, encode_store_record,
+    encode_users,
 };
 pub use users::{Asked, Edition, Users, UsersMessage};

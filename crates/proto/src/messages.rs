@@ -7,14 +7,14 @@ use crate::{NodeMessage, PeerMessage};
 
 /// A buffer with values one behind the other.
 #[derive(Clone, Debug)]
-struct Row {
-    source: Bytes,
-    at: usize,
+pub(crate) struct Row {
+    pub(crate) source: Bytes,
+    pub(crate) at: usize,
 }
 
 impl Row {
     /// The next value; `None` at the end, and after an error.
-    fn next<T: Wire>(&mut self, what: &'static str) -> Option<Result<T, DecodeError>> {
+    pub(crate) fn next<T: Wire>(&mut self, what: &'static str) -> Option<Result<T, DecodeError>> {
         if self.at >= self.source.len() {
             return None;
         }

@@ -158,6 +158,20 @@ wire! {
             /// Generations that are gone.
             buried: Vec<u64>,
         } = TAG_SWEEP_DATABASES,
+        /// Writes keys of a backup: the first of these [`Record`](crate::Record)s, as far as they lie in the shard and from
+        /// `slot` on. Answers how many.
+        Load {
+            /// The slot of the first record.
+            slot: u16,
+            /// A page of records.
+            records: Bytes,
+        } = 24,
+        /// Forgets the sessions that were opened until now, also those that the shard has never seen (B2). Answers `slot` if
+        /// some are left for another such entry, and otherwise the slot behind the shard's last one.
+        ForgetSessions {
+            /// A slot of the shard.
+            slot: u16,
+        } = 25,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
         Split(Box<Split>) = TAG_SPLIT,
     }
@@ -225,6 +239,7 @@ impl Op {
         match self {
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
+            Op::Load { .. } | Op::ForgetSessions { .. } => Some(Feature::Backups),
             Op::Control(command) if matches!(**command, ControlCommand::SetUsers { .. }) => {
                 Some(Feature::Users)
             }
@@ -263,6 +278,8 @@ impl Op {
             | Op::FlushDatabases
             | Op::SweepDatabases { .. }
             | Op::SweepElements { .. }
+            | Op::Load { .. }
+            | Op::ForgetSessions { .. }
             | Op::Split(_) => (None, &[], &[]),
         };
         let pairs = pairs.iter().map(|(key, _)| key);

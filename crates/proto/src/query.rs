@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::codec::{Fixed, wire};
-use crate::{ControlQuery, Feature, Run, RunIn};
+use crate::{BackupQuery, ControlQuery, Feature, Run, RunIn};
 
 wire! {
     /// A read.
@@ -69,6 +69,8 @@ wire! {
         /// The next part of a long reply. Answers with it ([`Answer::Part`](crate::Answer::Part)), or with nil if the leader no
         /// longer has it.
         Rest(Rest) = 11,
+        /// A step of a backup.
+        Backup(BackupQuery) = 12,
         /// Reads nothing, but confirms that the shard answers, for barriers. Answers Ok.
         Barrier = 7,
     }
@@ -121,6 +123,7 @@ impl Query {
             Query::Run(_) => Some(Feature::DataTypes),
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),
             Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),
+            Query::Backup(_) => Some(Feature::Backups),
             _ => None,
         }
     }

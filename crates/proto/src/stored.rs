@@ -5,7 +5,8 @@ use quorate_raft::{ConfChange, ConfState, Entry, Payload, SnapshotMeta};
 
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
-    Admission, Config, Delta, Epoch, FirstState, Membership, Recovery, Service, ShardInfo, StoreRecord, Users,
+    Admission, Config, Delta, Epoch, FirstState, Membership, Moment, Recovery, Service, ShardInfo,
+    StoreRecord, Users,
 };
 
 /// The newest version of the stored forms in this module that this build reads, and the one it writes.
@@ -47,5 +48,6 @@ stored! {
     Users: "table of users", encode_users, decode_users;
     Recovery: "recovery", encode_recovery, decode_recovery;
     Membership: "membership", encode_membership, decode_membership;
+    Moment: "moment of a backup", encode_moment, decode_moment;
     ShardInfo: "shard description", encode_shard_info, decode_shard_info;
 }

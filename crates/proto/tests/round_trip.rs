@@ -299,6 +299,22 @@ fn ops_on_data_types() -> [Op; 2] {
 }
 
 #[test]
+fn commands_of_a_restore_have_a_version_of_their_own() {
+    let records = Bytes::from_static(b"r");
+    for (op, end) in [
+        (Op::Load { slot: 300, records }, &[24, 0xac, 2, 1, b'r'][..]),
+        (Op::ForgetSessions { slot: 7 }, &[25, 7]),
+    ] {
+        let mut command = Command::new(5, None, op);
+        command.behind_ms = Some(0);
+        let bytes = command.encode_to_bytes();
+        assert_eq!((bytes[0], &bytes[11..]), (6, end));
+        assert_eq!(feature_of(&bytes), Some(Feature::Backups));
+        assert_eq!(Command::decode(&bytes).unwrap(), command);
+    }
+}
+
+#[test]
 fn commands_on_data_types_survive() {
     for op in ops_on_data_types() {
         let mut command = Command::new(5, None, op);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::Wire;
 use crate::{
-    Admission, Config, Delta, FirstState, LossRow, MoveRow, NodeMessage, Op, PeerMessage, PlannedMove,
-    SessionWrite, ShardRow, StoreRow,
+    Admission, Config, Delta, FirstState, LossRow, Moment, MoveRow, NodeMessage, Op, PeerMessage,
+    PlannedMove, Record, SessionWrite, ShardRow, StoreRow,
 };
 
 /// What gives the name of a type, and draws its fields.
@@ -81,7 +81,11 @@ fn the_page_has_what_is_declared() {
     draw!(PeerMessage, NodeMessage, Op, SessionWrite);
     draw!(Admission, Config, Delta, FirstState);
     draw!(StoreRow, ShardRow, PlannedMove, MoveRow, LossRow);
-    let text = include_str!("../../../../docs/internals/formats-wire.md");
+    draw!(Moment, Record);
+    let text = concat!(
+        include_str!("../../../../docs/internals/formats-wire.md"),
+        include_str!("../../../../docs/internals/formats-backup.md")
+    );
     let missing: Vec<_> = page
         .0
         .into_values()

@@ -361,6 +361,10 @@ fn op(of: &Op) -> String {
         Op::SweepDatabases { until_ms, .. } => {
             format!("(databases 1 to 15: what has expired by {until_ms} or is gone is removed)")
         }
+        Op::Load { slot, records } => {
+            format!("(restore: {} bytes of keys from slot {slot} on)", records.len())
+        }
+        Op::ForgetSessions { .. } => "(restore: all sessions until now are forgotten)".to_owned(),
         Op::SweepElements { slot, generation } => {
             format!("(elements of collection {generation} of slot {slot} are removed)")
         }

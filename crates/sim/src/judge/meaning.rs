@@ -103,6 +103,9 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::FlushDatabases
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
+        | Op::ForgetSessions { .. }
+        // No simulated client restores a backup.
+        | Op::Load { .. }
         | Op::Noop
         | Op::Settle { .. }
         | Op::Control(_)

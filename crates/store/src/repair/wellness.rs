@@ -119,6 +119,7 @@ fn frees_space(op: &Op) -> bool {
         | Op::FlushDatabases
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
+        | Op::ForgetSessions { .. }
         | Op::Split(_)
         | Op::Noop
         // These are small, and something that frees space may wait for them.
@@ -135,6 +136,7 @@ fn frees_space(op: &Op) -> bool {
         | Op::Persist { .. }
         | Op::SetAllIfAbsent { .. }
         | Op::CompareAndSet { .. }
+        | Op::Load { .. }
         | Op::Settle { .. } => false,
     }
 }

@@ -14,7 +14,7 @@ use super::{Replica, Waiter};
 use crate::control::rsm::{StateMachine, apply as apply_control};
 use crate::error::StoreError;
 use crate::kv::sessions::{self, Standing};
-use crate::kv::{self, EntryTime, Spaces, Txn};
+use crate::kv::{self, EntryTime, Keys, Spaces, Txn};
 use crate::membership::steps;
 use crate::space::SpaceList;
 
@@ -114,7 +114,9 @@ fn apply_command(
     command: &Command,
 ) -> Result<Outcome, StoreError> {
     let (space, stamp_ms) = (replica.descriptor.sessions, replica.applied.stamp_ms);
-    let Some(write) = command.session else {
+    // An entry that forgets sessions may be repeated, and could remove the row that its answer is recorded in.
+    let is_recorded = |_: &_| !matches!(command.op, Op::ForgetSessions { .. });
+    let Some(write) = command.session.filter(is_recorded) else {
         return apply_op(batch, replica, time, &command.op).map(Outcome::Done);
     };
     match sessions::standing(
@@ -188,6 +190,23 @@ fn apply_op(
             let space = replica.descriptor.sessions;
             let forgotten = sessions::expire(txn, space, &mut replica.sessions, clients)?;
             return Ok(Answer::Int(forgotten));
+        }
+        Op::ForgetSessions { slot } => {
+            // Not the shard's time, which a wrong clock may have driven ahead of the sessions to come.
+            let now_ms = time.wall_ms.unwrap_or(time.shard_ms);
+            let descriptor = &replica.descriptor;
+            let are_left = sessions::forget_through(txn, descriptor.sessions, &mut replica.sessions, now_ms)?;
+            let next = if are_left { *slot } else { descriptor.end_slot };
+            return Ok(Answer::Int(next.into()));
+        }
+        Op::Load { slot, records } => {
+            let descriptor = &replica.descriptor;
+            let mut keys = Keys::for_write(txn, descriptor.space, time, &mut replica.generations, 0);
+            return Ok(kv::backup::load(
+                &mut keys,
+                &(*slot..descriptor.end_slot),
+                records,
+            )?);
         }
         _ => {}
     }

@@ -1,7 +1,8 @@
 //! How a leader here takes requests.
 
 use quorate_proto::{
-    Answer, ControlCommand, ForwardBody, Op, Outcome, Query, ScanPosition, Session, SessionWrite,
+    Answer, BackupQuery, BackupStep, ControlCommand, ForwardBody, Moment, Op, Outcome, Query, ScanPosition,
+    Session, SessionWrite,
 };
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
@@ -38,6 +39,16 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
 impl<E: Engine> Store<E> {
     /// Takes a request of a client of this node.
     pub(super) fn client(&mut self, times: Times, request: ClientRequest) -> Result<(), StoreError> {
+        // A view is read where it was taken, whoever leads its shard by now.
+        if let ForwardBody::Read(Query::Backup(query)) = &request.body
+            && let Some(answer) = self.backup_views.answer(*query, times.mono_us)?
+        {
+            self.host
+                .out
+                .replies
+                .push((request.id, ClientOutcome::Done(answer)));
+            return Ok(());
+        }
         match self.requests.arrive(&mut self.host, &self.shards, times, request) {
             Some(request) => self.lead(times, request),
             None => Ok(()),
@@ -181,6 +192,11 @@ impl<E: Engine> Store<E> {
             self.host.answer(read.waiter, Outcome::Done(answer));
             return Ok(());
         }
+        if let Query::Backup(query) = read.query {
+            let answer = self.serve_backup(at, time, query, times.mono_us)?;
+            self.host.answer(read.waiter, Outcome::Done(answer));
+            return Ok(());
+        }
         let state = (descriptor.spaces(), time);
         let (engine, now_us) = (&self.host.engine, times.mono_us);
         if let Some(outcome) = self.long_replies.begin(engine, state, &read.query, now_us)? {
@@ -218,6 +234,32 @@ impl<E: Engine> Store<E> {
             Read::ExpiredByWall { .. } => replica.retry_read(&mut self.host, read),
         }
         Ok(())
+    }
+
+    /// Answers a step of a backup.
+    fn serve_backup(
+        &mut self,
+        at: usize,
+        time: ReadTime,
+        query: BackupQuery,
+        now_us: u64,
+    ) -> Result<Answer, StoreError> {
+        if query.step != BackupStep::Open {
+            return Ok(self.backup_views.answer(query, now_us)?.unwrap_or(Answer::Nil));
+        }
+        let (replica, host) = (&self.shards[at], &self.host);
+        let descriptor = &replica.descriptor;
+        // B1: the slots are those of the state in the view, whatever the client knows of splits.
+        let moment = Moment {
+            cluster: host.identity.cluster,
+            shard: descriptor.shard,
+            start_slot: query.slot,
+            end_slot: descriptor.end_slot,
+            index: replica.applied.index,
+            wall_ms: time.wall_ms,
+        };
+        let state = (descriptor.spaces(), time);
+        Ok(self.backup_views.open(&host.engine, state, moment, now_us))
     }
 
     /// The read's slot belongs to another shard by now, which `outcome` names.

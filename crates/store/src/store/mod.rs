@@ -13,6 +13,7 @@
 //! | `peers` | handles messages of other nodes |
 //! | `lead` | takes requests as a leader |
 //! | `long_replies` | answers reads of large collections in parts |
+//! | `backup_views` | keeps the views of shards that backups read |
 //! | `turn` | sends and stores what the consensus cores ask for |
 //! | `apply` | applies committed entries in one engine batch, then answers |
 //! | `tick` | does what is due as time passes |
@@ -20,6 +21,7 @@
 //! | `status`, `under_replicated` | report to operators, routers and checks |
 
 mod apply;
+mod backup_views;
 mod lead;
 mod log_gc;
 mod long_replies;
@@ -57,6 +59,7 @@ use crate::replica::expiry::SteadyClock;
 use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
+use crate::store::backup_views::BackupViews;
 use crate::store::long_replies::LongReplies;
 use crate::users::{self, UserCopy};
 
@@ -72,6 +75,7 @@ pub struct Store<E: Engine> {
     steady_clock: SteadyClock,
     survey: Survey,
     long_replies: LongReplies<E>,
+    backup_views: BackupViews<E>,
     /// Committed entries that the cores have handed out in this turn, by the place of the replica.
     to_apply: Vec<(usize, Vec<Entry>)>,
     /// Vectors that the cores reuse.

@@ -7,6 +7,7 @@ use quorate_storage::engine::Engine;
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 
 use super::Store;
+use super::backup_views::BackupViews;
 use super::long_replies::LongReplies;
 use crate::control::Control;
 use crate::control::rsm::{CONTROLLER, StateMachine};
@@ -79,6 +80,7 @@ impl<E: Engine> Store<E> {
             steady_clock: SteadyClock::default(),
             survey: Survey::default(),
             long_replies: LongReplies::new(first_id),
+            backup_views: BackupViews::new(first_id.wrapping_add(identity.store.0 << 40)),
             to_apply: Vec::new(),
             buffers: Buffers::new(),
         };

@@ -50,6 +50,7 @@ impl<E: Engine> Store<E> {
         let asked_again = self.control.client.tick(host, self.requests.own_sessions());
         self.survey.tick(host, shards)?;
         self.long_replies.tick(times.mono_us);
+        self.backup_views.tick(times.mono_us);
         self.control.heartbeat_tick(host, shards, times);
         self.control.record_reports(host, shards, times);
         self.snapshots.tick(host, shards)?;

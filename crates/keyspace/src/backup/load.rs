@@ -1,0 +1,110 @@
+//! Writes a page of records into a shard.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_proto::{
+    Answer, CommandError, Content, ExpireCondition, Expiry, Op, Record, SetCondition, SetExpiry,
+};
+use quorate_storage::engine::EngineError;
+
+use super::{decode, slot_of_record};
+use crate::apply::apply_to;
+use crate::collections::{Collection, End, Hash, List, Set, SortedSet};
+use crate::commands::Stop;
+use crate::keys::Keys;
+use crate::layout::slot_of;
+
+/// Writes the records at the beginning of a page that lie in `slots`, and answers how many they are. So the sender need not know
+/// where the shard ends, which a split may change at any time.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn load(keys: &mut Keys<'_, '_>, slots: &Range<u16>, page: &Bytes) -> Result<Answer, EngineError> {
+    let Ok(records) = decode(page) else {
+        return Ok(Answer::Error(CommandError::BadRecords));
+    };
+    let (spread, mut count) = (keys.home, 0);
+    for record in records {
+        if !slots.contains(&slot_of_record(&record)) {
+            break;
+        }
+        match record.database {
+            database if database == keys.database => {}
+            0 => (keys.database, keys.home) = (0, spread),
+            database => keys.enter(database)?,
+        }
+        match put(keys, record) {
+            Ok(()) => count += 1,
+            Err(Stop::Engine(error)) => return Err(error),
+            // Somebody has replaced a collection between two of its records.
+            Err(Stop::Refused(_) | Stop::Expired(_)) => return Ok(Answer::Error(CommandError::WrongType)),
+        }
+    }
+    Ok(Answer::Int(count))
+}
+
+fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
+    let key = record.key;
+    let expiry = record.deadline_ms.map(|at_ms| Expiry::At(at_ms as i64));
+    let place = (&key, record.is_first);
+    match record.content {
+        Content::String(value) => {
+            let set = Op::Set {
+                key,
+                value,
+                expiry: expiry.map_or(SetExpiry::Clear, SetExpiry::Set),
+                condition: SetCondition::Always,
+                get: false,
+            };
+            apply_to(keys, &set)?;
+            return Ok(());
+        }
+        Content::List(elements) => extend(keys, place, elements, |keys, list: &mut List, slot, element| {
+            list.push(keys, slot, End::Right, element)
+        })?,
+        Content::Set(members) => extend(keys, place, members, |keys, set: &mut Set, slot, member| {
+            set.0.insert(keys, slot, &member, Bytes::new()).map(drop)
+        })?,
+        Content::SortedSet(members) => {
+            extend(keys, place, members, |keys, set: &mut SortedSet, slot, scored| {
+                set.insert(keys, slot, &scored.0, scored.1).map(drop)
+            })?
+        }
+        Content::Hash(fields) => extend(keys, place, fields, |keys, hash: &mut Hash, slot, field| {
+            hash.0.insert(keys, slot, &field.0, field.1).map(drop)
+        })?,
+    }
+    // With an earlier deadline, the first elements could expire and the others stay.
+    if let Some(expiry) = expiry.filter(|_| record.is_last) {
+        let condition = ExpireCondition::Always;
+        apply_to(
+            keys,
+            &Op::Expire {
+                key,
+                expiry,
+                condition,
+            },
+        )?;
+    }
+    Ok(())
+}
+
+/// Adds elements to a collection. The first ones replace what the key holds.
+fn extend<T: Collection, E>(
+    keys: &mut Keys<'_, '_>,
+    (key, is_first): (&Bytes, bool),
+    elements: Vec<E>,
+    add: impl Fn(&mut Keys<'_, '_>, &mut T, u16, E) -> Result<(), EngineError>,
+) -> Result<(), Stop> {
+    if is_first {
+        keys.delete(key)?;
+    }
+    let (mut opened, slot) = (keys.open::<T>(key)?, slot_of(key));
+    for element in elements {
+        add(keys, &mut opened.value, slot, element)?;
+    }
+    keys.close(key, opened);
+    Ok(())
+}

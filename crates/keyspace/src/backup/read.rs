@@ -1,0 +1,238 @@
+//! Reads the keys of a view as pages of records.
+//!
+//! Databases 1 to 15 come first, since they lie at slot 0, and then database 0. So the slots of the records never fall.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_proto::{Content, PAGE_ROWS_MAX, Record, ScanPosition};
+use quorate_storage::engine::{EngineError, View};
+
+use crate::collections::{Collection, Generations, List, Members, SortedSet, score_of};
+use crate::databases::DATABASES;
+use crate::home::Home;
+use crate::keys::Keys;
+use crate::layout::{DATABASES_SLOT, Spaces, slot_of};
+use crate::times::ReadTime;
+use crate::txn::{Order, Txn};
+use crate::value::{Kind, Stored, malformed};
+
+/// A page ends before it would have more rows or bytes than this, unless it has nothing else.
+const PAGE_ROWS: usize = PAGE_ROWS_MAX / 4;
+const PAGE_BYTES: usize = 256 << 10;
+
+/// Where a page begins.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Cursor {
+    database: u8,
+    /// The engine's key of the next key; `None` at the beginning of the database.
+    row: Option<Bytes>,
+    /// The index or position of that key's next element, if an earlier page had some.
+    element: Option<u64>,
+}
+
+impl Cursor {
+    /// Before the first key of the slots from this one on.
+    #[must_use]
+    pub fn first(slot: u16) -> Self {
+        Self::before(u8::from(slot == DATABASES_SLOT))
+    }
+
+    fn before(database: u8) -> Self {
+        Self {
+            database,
+            row: None,
+            element: None,
+        }
+    }
+}
+
+/// Some records.
+#[derive(Debug)]
+pub struct Page {
+    /// Their bytes. There are none if all keys that were looked at have expired.
+    pub records: Bytes,
+    /// Where the next page begins; `None` behind the last one.
+    pub next: Option<Cursor>,
+}
+
+/// What a page has taken so far.
+#[derive(Default)]
+struct Taken {
+    rows: usize,
+    bytes: usize,
+}
+
+impl Taken {
+    /// Counts this in, unless the page must end before it.
+    fn admit(&mut self, rows: usize, bytes: usize) -> bool {
+        let fits = self.rows == 0 || self.rows + rows <= PAGE_ROWS && self.bytes + bytes <= PAGE_BYTES;
+        if fits {
+            self.rows += rows;
+            self.bytes += bytes;
+        }
+        fits
+    }
+}
+
+/// The page that begins at a cursor. All pages have to be read from one view, at one time. Keys that have expired by then are
+/// left out.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn page(
+    view: &dyn View,
+    (spaces, time): (Spaces, ReadTime),
+    slots: &Range<u16>,
+    from: &Cursor,
+) -> Result<Page, EngineError> {
+    let mut txn = Txn::new(view);
+    let mut generations = Generations::new(spaces.sessions);
+    let mut keys = Keys::for_read(&mut txn, spaces.data, time, &mut generations, 0);
+    let (mut records, mut taken) = (Vec::new(), Taken::default());
+    let mut from = from.clone();
+    let next = loop {
+        match from.database {
+            0 => (keys.database, keys.home) = (0, Home::Slots(spaces.data)),
+            database => keys.enter(database)?,
+        }
+        let next = read_database(&keys, slots, &from, &mut taken, &mut records)?;
+        if next.is_some() || from.database == 0 {
+            break next;
+        }
+        from = Cursor::before((from.database + 1) % DATABASES);
+    };
+    let records = records.into();
+    Ok(Page { records, next })
+}
+
+/// Appends records of the selected database. Returns where the next page begins, unless the database has ended.
+fn read_database(
+    keys: &Keys<'_, '_>,
+    slots: &Range<u16>,
+    from: &Cursor,
+    taken: &mut Taken,
+    out: &mut Vec<u8>,
+) -> Result<Option<Cursor>, EngineError> {
+    let first = ScanPosition {
+        slot: slots.start,
+        hash: 0,
+    };
+    let (start, end) = keys.home.scan_range(first, slots.end);
+    let start = from.row.as_deref().unwrap_or(&start);
+    let (database, mut element) = (from.database, from.element);
+    for pair in keys.txn.range(start, &end, Order::Ascending) {
+        let (row, value) = pair?;
+        let (_, key) = keys
+            .home
+            .split_key(&row)
+            .ok_or_else(|| malformed("data key is too short"))?;
+        let stored = Stored::decode(&value)?;
+        let cursor = |element| Cursor {
+            database,
+            row: Some(row.clone()),
+            element,
+        };
+        if stored.has_ended(keys.read_time()) {
+            if !taken.admit(1, value.len()) {
+                return Ok(Some(cursor(None)));
+            }
+            continue;
+        }
+        let Some((content, next)) = content_of(keys, &key, &stored, element, taken)? else {
+            return Ok(Some(cursor(element)));
+        };
+        let record = Record {
+            database,
+            key,
+            deadline_ms: stored.deadline_ms,
+            is_first: element.take().is_none(),
+            is_last: next.is_none(),
+            content,
+        };
+        record.encode(out);
+        if next.is_some() {
+            return Ok(Some(cursor(next)));
+        }
+    }
+    Ok(None)
+}
+
+/// As much of a value as the page takes, from an element on, and the element that follows. `None` if it takes nothing.
+fn content_of(
+    keys: &Keys<'_, '_>,
+    key: &[u8],
+    stored: &Stored,
+    from: Option<u64>,
+    taken: &mut Taken,
+) -> Result<Option<(Content, Option<u64>)>, EngineError> {
+    let (payload, from) = (&stored.payload, from.unwrap_or(0));
+    // The key counts once, with the first of its rows.
+    let mut key_bytes = key.len();
+    let mut admit = |rows, bytes| taken.admit(rows, bytes + std::mem::take(&mut key_bytes));
+    let (content, next) = match stored.kind {
+        Kind::String => {
+            return Ok(admit(1, payload.len()).then(|| (Content::String(payload.clone()), None)));
+        }
+        Kind::List => {
+            let list = List::decode(payload, slot_of(key))?;
+            let (mut elements, mut next) = (Vec::new(), None);
+            for (index, element) in (from..).zip(list.range(keys, from..list.len(), Order::Ascending)) {
+                let element = element?;
+                if !admit(1, element.len()) {
+                    next = Some(index);
+                    break;
+                }
+                elements.push(element);
+            }
+            (Content::List(elements), next)
+        }
+        Kind::Set => {
+            let (members, next) = members_of(keys, &Members::decode(payload, slot_of(key))?, from, admit)?;
+            let members = members.into_iter().map(|(member, _)| member);
+            (Content::Set(members.collect()), next)
+        }
+        Kind::Hash => {
+            let (fields, next) = members_of(keys, &Members::decode(payload, slot_of(key))?, from, admit)?;
+            (Content::Hash(fields), next)
+        }
+        Kind::SortedSet => {
+            let set = SortedSet::decode(payload, slot_of(key))?;
+            let (members, next) = members_of(keys, set.members(), from, admit)?;
+            let scored = members
+                .into_iter()
+                .map(|(member, score)| Ok((member, score_of(&score)?)));
+            let scored = scored.collect::<Result<_, EngineError>>()?;
+            (Content::SortedSet(scored), next)
+        }
+    };
+    match (content.rows(), next) {
+        (0, None) => Err(malformed("collection without elements")),
+        (0, Some(_)) => Ok(None),
+        _ => Ok(Some((content, next))),
+    }
+}
+
+/// Members with their values, and the position of those that follow.
+type Found = (Vec<(Bytes, Bytes)>, Option<u64>);
+
+fn members_of(
+    keys: &Keys<'_, '_>,
+    members: &Members,
+    from: u64,
+    mut admit: impl FnMut(usize, usize) -> bool,
+) -> Result<Found, EngineError> {
+    let (mut found, mut last) = (Vec::new(), None);
+    for at in members.positions(keys, from) {
+        let (position, members) = at?;
+        let bytes = members.iter().map(|(member, value)| member.len() + value.len());
+        // Members at one position are never parted, because the next page begins at a position.
+        if !admit(members.len(), bytes.sum()) && last != Some(position) {
+            return Ok((found, Some(position)));
+        }
+        last = Some(position);
+        found.extend(members);
+    }
+    Ok((found, None))
+}
