@@ -31,11 +31,12 @@ pub const CATEGORIES: [&str; 21] = [
 ];
 
 /// Commands that Redis 7.0 lacks. Unless a rule names one of them, it is allowed if its counterpart is.
-pub(crate) const OWN: [(&str, &str); 23] = [
+pub(crate) const OWN: [(&str, &str); 25] = [
     ("cas", "getset"),
     ("client|no-touch", "client|setname"),
     ("client|setinfo", "client|setname"),
     ("once", "set"),
+    ("quorate|backup", "sync"),
     ("quorate|config", "info"),
     ("quorate|digest", "debug"),
     ("quorate|join", "failover"),
@@ -46,6 +47,7 @@ pub(crate) const OWN: [(&str, &str); 23] = [
     ("quorate|recover", "failover"),
     ("quorate|registry", "info"),
     ("quorate|replica", "failover"),
+    ("quorate|restore", "replicaof"),
     ("quorate|shards", "cluster|slots"),
     ("quorate|split", "failover"),
     ("quorate|status", "info"),

@@ -154,6 +154,11 @@ impl Selector {
         self.keys.as_ref().is_none_or(|keys| keys.iter().any(has_all))
     }
 
+    pub(crate) fn writes_all_keys(&self) -> bool {
+        let has_all = |(pattern, rights): &(Vec<u8>, Rights)| rights.write && pattern == b"*";
+        self.keys.as_ref().is_none_or(|keys| keys.iter().any(has_all))
+    }
+
     pub(crate) fn judge(&self, request: &Request<'_>) -> Result<(), Denial> {
         if !self.commands.allow(request.command, request.first_argument) {
             return Err(Denial::Command);

@@ -111,6 +111,13 @@ impl User {
         selectors.any(|selector| selector.reads_all_keys() && selector.judge(request).is_ok())
     }
 
+    /// Whether it may run a command that writes keys which it does not name.
+    #[must_use]
+    pub fn may_write_any_key(&self, request: &Request<'_>) -> bool {
+        let mut selectors = self.selectors.iter();
+        selectors.any(|selector| selector.writes_all_keys() && selector.judge(request).is_ok())
+    }
+
     pub(crate) fn apply(&mut self, rule: &Rule) -> Result<(), Problem> {
         match &rule.text.to_ascii_lowercase()[..] {
             b"" => {}

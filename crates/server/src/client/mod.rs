@@ -18,6 +18,7 @@
 mod access;
 mod acl;
 mod add_replicas;
+mod backup;
 mod client_command;
 mod cluster;
 mod command_info;

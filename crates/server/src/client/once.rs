@@ -11,7 +11,7 @@ use siphasher::sip128::{Hasher128 as _, SipHasher24};
 
 use super::failure::Failure;
 use super::gather::{Gather, MakePart, Part};
-use super::{ClientContext, ClientSession, Handled, multi, table};
+use super::{ClientContext, ClientSession, Handled, backup, multi, table};
 use crate::resp::{Args, parse_i64};
 
 /// The most keys of one command. A shard keeps an answer for each, and for a session at least twice as many.
@@ -80,7 +80,7 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     };
     let (first_key, _, step) = spec.keys;
     let writes_keys = spec.has_flag("write") && (first_key > 0 || !spec.key_specs.is_empty());
-    if !writes_keys && spec.name != "exec" {
+    if !writes_keys && spec.name != "exec" && !backup::is_load(&inner) {
         return Err(NO_WRITE);
     }
     if spec.keys.1 < 0 && (inner.len() - 1) / step as usize > KEYS_MAX {

@@ -3,7 +3,9 @@
 use quorate_store::RouteMode;
 
 use super::failure::Failure;
-use super::{ClientContext, ClientSession, Handled, Numbering, acl, control, manage, overview, recover};
+use super::{
+    ClientContext, ClientSession, Handled, Numbering, acl, backup, control, manage, overview, recover,
+};
 use crate::resp::Args;
 
 /// Runs the subcommands that sessions know. All others are left to the node.
@@ -16,6 +18,8 @@ pub(super) fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut Client
         session.audit(args);
     }
     match &subcommand[..] {
+        b"backup" => backup::backup(session, args, ctx),
+        b"restore" => backup::restore(session, args, ctx),
         b"token" => acl::token(session, args, ctx),
         b"warnings" => acl::warnings(session, ctx),
         b"mode" => mode(session, args),

@@ -60,6 +60,15 @@ pub(super) fn judge(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         }
     }
     check(user, &request)?;
+    // These read or write every key, and name none.
+    let has_all_keys = match request.command {
+        "quorate|backup" => user.may_read_any_key(&request),
+        "quorate|restore" => user.may_write_any_key(&request),
+        _ => true,
+    };
+    if !has_all_keys {
+        return Err(Refused::Denied(Denial::Key(0), b"*".to_vec()));
+    }
     match spec
         .name
         .starts_with("sort")
