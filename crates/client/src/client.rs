@@ -183,6 +183,17 @@ impl Client {
 
     /// As [`Client::run`], with `queued` in front of each attempt.
     pub(crate) async fn run_behind(&self, queued: &Frame, request: Request<'_>) -> Result<Reply, Error> {
+        let slot = request.key.map(|key| self.shared.slot_of(key));
+        self.run_at(slot, queued, request).await
+    }
+
+    /// As [`Client::run_behind`], for the shard that has a slot.
+    pub(crate) async fn run_at(
+        &self,
+        slot: Option<u16>,
+        queued: &Frame,
+        request: Request<'_>,
+    ) -> Result<Reply, Error> {
         let shared = &self.shared;
         let deadline = shared.now() + self.deadline;
         count(&shared.counting.commands);
@@ -190,12 +201,7 @@ impl Client {
             Ok(Ok(permit)) => permit,
             Ok(Err(_)) | Err(_) => return Err(failure(request.effect, Reason::TooManyUnderWay)),
         };
-        let mut running = Running::new(
-            shared,
-            request.effect,
-            request.key.map(|key| shared.slot_of(key)),
-            deadline,
-        );
+        let mut running = Running::new(shared, request.effect, slot, deadline);
         let attempts = &shared.counting.attempts;
         match self.repeat(&mut running, queued, request.args, attempts).await {
             Err(Error::Unknown { reason, .. }) => {

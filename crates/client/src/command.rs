@@ -4,6 +4,7 @@ use quorate_client_core::Effect;
 
 use crate::Error;
 use crate::client::{Client, Request};
+use crate::net::Frame;
 use crate::resp::Reply;
 
 /// A command for [`Client::command`].
@@ -26,6 +27,7 @@ pub struct Command {
     args: Vec<Vec<u8>>,
     /// The position of the first key.
     key: Option<usize>,
+    slot: Option<u16>,
 }
 
 impl Command {
@@ -53,6 +55,7 @@ impl Command {
             effect,
             args: vec![name.as_ref().to_vec()],
             key: None,
+            slot: None,
         }
     }
 
@@ -70,6 +73,18 @@ impl Command {
     pub fn key(mut self, key: impl AsRef<[u8]>) -> Self {
         self.key = self.key.or(Some(self.args.len()));
         self.arg(key)
+    }
+
+    /// Adds a slot as the next argument, for a command that names no key. The slot decides which node is asked.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no such slot.
+    #[must_use]
+    pub fn slot(mut self, slot: u16) -> Self {
+        assert!(slot < crate::slots::SLOTS, "there is no slot {slot}");
+        self.slot = Some(slot);
+        self.arg(slot.to_string())
     }
 
     /// Adds the next argument.
@@ -93,6 +108,9 @@ impl Client {
             key: command.first_key(),
             args: &command.words(),
         };
-        self.run(request).await
+        match command.slot {
+            None => self.run(request).await,
+            slot => self.run_at(slot, &Frame::default(), request).await,
+        }
     }
 }
