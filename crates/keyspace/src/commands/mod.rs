@@ -7,7 +7,7 @@ mod args;
 mod bits;
 mod connection;
 mod database;
-mod dump;
+pub mod dump;
 mod failure;
 mod geo;
 mod hash;

@@ -27,7 +27,13 @@ const fn table() -> [u64; 256] {
 }
 
 pub(super) fn of(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |checksum, byte| {
+    extend(0, bytes)
+}
+
+/// The checksum of some bytes, whose own one is given, and of these behind them. That of no bytes is 0.
+#[must_use]
+pub fn extend(checksum: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(checksum, |checksum, byte| {
         TABLE[usize::from(checksum as u8 ^ byte)] ^ checksum >> 8
     })
 }

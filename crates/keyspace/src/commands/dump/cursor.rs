@@ -2,7 +2,34 @@
 
 use bytes::Bytes;
 
-/// What is left of some bytes. Its functions return nothing where it is too short.
+/// Bytes in memory or in a file. Its functions return nothing where they end too soon.
+pub trait Input {
+    /// So many bytes. The bytes themselves say the count, so it may be wrong.
+    fn take_long(&mut self, count: u64) -> Option<Bytes>;
+
+    /// Passes over a string that is longer than any value. Nothing if such a string is damage here.
+    fn pass(&mut self, count: u64) -> Option<()>;
+
+    /// One byte.
+    fn byte(&mut self) -> Option<u8>;
+
+    /// A number of up to 8 bytes, the lowest one first.
+    fn little(&mut self, bytes: usize) -> Option<u64> {
+        (0..bytes).try_fold(0, |number, at| Some(number | u64::from(self.byte()?) << (8 * at)))
+    }
+
+    /// The same with the highest one first.
+    fn big(&mut self, bytes: usize) -> Option<u64> {
+        (0..bytes).try_fold(0, |number, _| Some(number << 8 | u64::from(self.byte()?)))
+    }
+
+    /// A number that may be negative, as text: lowest byte first.
+    fn integer(&mut self, bytes: usize) -> Option<Bytes> {
+        self.little(bytes).map(|number| signed(number, 8 * bytes as u32))
+    }
+}
+
+/// What is left of some bytes.
 pub(super) struct Cursor(pub(super) Bytes);
 
 impl Cursor {
@@ -13,40 +40,19 @@ impl Cursor {
     pub(super) fn take(&mut self, count: usize) -> Option<Bytes> {
         (count <= self.0.len()).then(|| self.0.split_to(count))
     }
+}
 
-    /// The same for a count that the bytes themselves say.
-    pub(super) fn take_long(&mut self, count: u64) -> Option<Bytes> {
+impl Input for Cursor {
+    fn take_long(&mut self, count: u64) -> Option<Bytes> {
         self.take(usize::try_from(count).ok()?)
     }
 
-    pub(super) fn byte(&mut self) -> Option<u8> {
-        self.take(1).map(|byte| byte[0])
+    fn pass(&mut self, _: u64) -> Option<()> {
+        None
     }
 
-    /// A number of up to 8 bytes, the lowest one first.
-    pub(super) fn little(&mut self, bytes: usize) -> Option<u64> {
-        let taken = self.take(bytes)?;
-        Some(
-            taken
-                .iter()
-                .rev()
-                .fold(0, |number, byte| number << 8 | u64::from(*byte)),
-        )
-    }
-
-    /// The same with the highest one first.
-    pub(super) fn big(&mut self, bytes: usize) -> Option<u64> {
-        let taken = self.take(bytes)?;
-        Some(
-            taken
-                .iter()
-                .fold(0, |number, byte| number << 8 | u64::from(*byte)),
-        )
-    }
-
-    /// A number that may be negative, as text: lowest byte first.
-    pub(super) fn integer(&mut self, bytes: usize) -> Option<Bytes> {
-        self.little(bytes).map(|number| signed(number, 8 * bytes as u32))
+    fn byte(&mut self) -> Option<u8> {
+        bytes::Buf::try_get_u8(&mut self.0).ok()
     }
 }
 

@@ -1,4 +1,5 @@
-//! DUMP and RESTORE: values in the form in which Redis saves them.
+//! DUMP and RESTORE: values in the form in which Redis saves them. Its files hold them in the same form, so what reads
+//! and writes it is public.
 //!
 //! ```text
 //! type:u8 value version:u16 checksum:u64
@@ -20,7 +21,11 @@ use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::value::{Clock, Kind, Stored};
 use cursor::Cursor;
-use reader::Value;
+
+pub use checksum::extend as checksum;
+pub use cursor::Input;
+pub use reader::{Reader, Value, kind_of};
+pub use writer::{encoding_of, put_elements, put_length, put_string};
 
 pub(super) const COMMANDS: &[Spec] = &[read("dump", 2, dump), write("restore", -4, restore)];
 
@@ -37,12 +42,17 @@ fn dump(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
         reply.nil();
         return Ok(());
     };
-    let mut payload = writer::write(keys, key, &stored)?;
-    payload.extend_from_slice(&VERSION.to_le_bytes());
+    reply.bulk(&seal(writer::write(keys, key, &stored)?, VERSION));
+    Ok(())
+}
+
+/// Makes a payload for RESTORE of an encoding and a value.
+#[must_use]
+pub fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
+    payload.extend_from_slice(&version.to_le_bytes());
     let checksum = checksum::of(&payload);
     payload.extend_from_slice(&checksum.to_le_bytes());
-    reply.bulk(&payload);
-    Ok(())
+    payload
 }
 
 /// The options of RESTORE.
@@ -98,8 +108,8 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
         return Err(Failure::new("BUSYKEY Target key name already exists.").into());
     }
     let time_ms = check_range(args, 2, i64::MAX, "ERR Invalid TTL value, must be >= 0")?;
-    let mut payload = Cursor(checked(args.get(3)?)?);
-    let value = reader::read(&mut payload)?.ok_or(BAD_FORMAT)?;
+    let payload = Cursor(checked(args.get(3)?)?);
+    let value = reader::read(payload)?.ok_or(BAD_FORMAT)?;
     let expiry = match time_ms {
         0 => None,
         at_ms if options.is_absolute => Some(Expiry::At(at_ms)),

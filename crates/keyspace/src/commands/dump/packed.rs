@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::cursor::{Cursor, signed, text};
+use super::cursor::{Cursor, Input as _, signed, text};
 use crate::commands::limits::RESTORED_MAX;
 
 /// The last byte of most of them.
@@ -11,16 +11,20 @@ const END: u8 = 255;
 
 /// The strings of a value so far. Compressed, one takes a small part of a byte; in memory, hundreds of bytes.
 #[derive(Default)]
-pub(super) struct Count(usize);
+pub(super) struct Count {
+    pub(super) strings: usize,
+    pub(super) bytes: usize,
+}
 
 impl Count {
     pub(super) fn add(&mut self, string: Bytes) -> Option<Bytes> {
-        self.0 += 1;
+        self.strings += 1;
+        self.bytes += string.len();
         (!self.is_exceeded()).then_some(string)
     }
 
     pub(super) fn is_exceeded(&self) -> bool {
-        self.0 > RESTORED_MAX
+        self.strings > RESTORED_MAX
     }
 }
 

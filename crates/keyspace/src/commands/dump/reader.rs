@@ -1,50 +1,102 @@
-//! Reads a value in Redis's form: all types that Redis 7.0 reads but streams and those of modules.
+//! Reads a value in Redis's form: strings, lists, sets, sorted sets and hashes in all their encodings.
 
 use bytes::Bytes;
 
-use super::cursor::Cursor;
+use super::cursor::{Cursor, Input};
 use super::lzf;
 use super::packed::{self, Count};
 use crate::commands::{Failure, limits};
 use crate::decimal;
-use crate::value::VALUE_BYTES_MAX;
+use crate::value::{Kind, VALUE_BYTES_MAX};
 
 /// The compressed strings of one value may unpack to so many bytes. They can be 88 times as long as what a client sends.
 const UNPACKED_BYTES_MAX: u64 = 4 * VALUE_BYTES_MAX;
 
-/// A value of any type. No collection is empty, but a member may be in it twice.
-pub(super) enum Value {
+/// The last encoding of Redis 7.0. RESTORE must refuse later ones, because replicas of older versions do.
+const RESTORED_ENCODING_MAX: u8 = 18;
+
+/// A value of any type, or a part of a collection. A member may be in it twice.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Value {
+    /// Any bytes.
     String(Bytes),
+    /// Elements, from the left.
     List(Vec<Bytes>),
+    /// Members.
     Set(Vec<Bytes>),
+    /// Members and their scores.
     SortedSet(Vec<(Bytes, f64)>),
+    /// Fields and their values.
     Hash(Vec<(Bytes, Bytes)>),
 }
 
 impl Value {
-    fn is_empty(&self) -> bool {
+    /// One without content.
+    #[must_use]
+    pub fn new(kind: Kind) -> Self {
+        match kind {
+            Kind::String => Value::String(Bytes::new()),
+            Kind::List => Value::List(Vec::new()),
+            Kind::Set => Value::Set(Vec::new()),
+            Kind::SortedSet => Value::SortedSet(Vec::new()),
+            Kind::Hash => Value::Hash(Vec::new()),
+        }
+    }
+
+    /// Its type.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
         match self {
-            Value::String(_) => false,
-            Value::List(elements) | Value::Set(elements) => elements.is_empty(),
-            Value::SortedSet(members) => members.is_empty(),
-            Value::Hash(fields) => fields.is_empty(),
+            Value::String(_) => Kind::String,
+            Value::List(_) => Kind::List,
+            Value::Set(_) => Kind::Set,
+            Value::SortedSet(_) => Kind::SortedSet,
+            Value::Hash(_) => Kind::Hash,
+        }
+    }
+
+    /// How many elements it has. A string is one.
+    #[must_use]
+    pub fn elements(&self) -> usize {
+        match self {
+            Value::String(_) => 1,
+            Value::List(elements) | Value::Set(elements) => elements.len(),
+            Value::SortedSet(members) => members.len(),
+            Value::Hash(fields) => fields.len(),
         }
     }
 }
 
-/// Reads a type and a value of it, and leaves what is behind them. Nothing if they are damaged.
-pub(super) fn read(from: &mut Cursor) -> Result<Option<Value>, Failure> {
-    let kind = from.byte();
-    let mut reader = Reader {
-        from,
-        may_unpack: UNPACKED_BYTES_MAX,
-        count: Count::default(),
+/// The type of the values that have this encoding, which is the byte in front of them. Nothing if it cannot be read.
+#[must_use]
+pub fn kind_of(encoding: u8) -> Option<Kind> {
+    Some(match encoding {
+        0 => Kind::String,
+        1 | 10 | 14 | 18 => Kind::List,
+        2 | 11 | 20 => Kind::Set,
+        3 | 5 | 12 | 17 => Kind::SortedSet,
+        4 | 9 | 13 | 16 => Kind::Hash,
+        _ => return None,
+    })
+}
+
+/// Reads an encoding and a value for RESTORE. Nothing if they are damaged, or the value is an empty collection.
+pub(super) fn read(from: Cursor) -> Result<Option<Value>, Failure> {
+    let mut reader = Reader::new(from);
+    let mut whole = || {
+        let encoding = reader.from.byte().filter(|byte| *byte <= RESTORED_ENCODING_MAX)?;
+        // Room is made as the pieces come: their number may be wrong.
+        let mut value = Value::new(kind_of(encoding)?);
+        for _ in 0..reader.pieces(encoding)? {
+            reader.piece(encoding, &mut value)?;
+        }
+        Some(value)
     };
-    let value = kind.and_then(|kind| reader.value(kind));
+    let value = whole();
     if reader.count.is_exceeded() {
         return Err(limits::RESTORED_TOO_MANY);
     }
-    Ok(value.filter(|value| !value.is_empty()))
+    Ok(value.filter(|value| value.elements() > 0))
 }
 
 /// What stands where a length may stand.
@@ -54,45 +106,73 @@ enum Length {
     Special(u8),
 }
 
-struct Reader<'c> {
-    from: &'c mut Cursor,
+/// Reads values piece by piece, so that a large one need not be in memory. A piece is one element, or several that are
+/// packed into one string. Its functions return nothing where the bytes are damaged or end too soon.
+pub struct Reader<I> {
+    /// The bytes.
+    pub from: I,
     may_unpack: u64,
     count: Count,
+    has_passed: bool,
 }
 
-impl Reader<'_> {
-    fn value(&mut self, kind: u8) -> Option<Value> {
-        Some(match kind {
-            0 => Value::String(self.string()?),
-            1 => Value::List(self.all(Self::string)?),
-            2 => Value::Set(self.all(Self::string)?),
-            3 => Value::SortedSet(self.all(|reader| Some((reader.string()?, reader.printed_score()?)))?),
-            4 => Value::Hash(self.all(|reader| Some((reader.string()?, reader.string()?)))?),
-            5 => Value::SortedSet(self.all(|reader| Some((reader.string()?, reader.score()?)))?),
-            9 => Value::Hash(pairs(self.packed(packed::zipmap)?)?),
-            10 => Value::List(self.packed(packed::ziplist)?),
-            11 => Value::Set(self.packed(packed::intset)?),
-            12 => Value::SortedSet(scored(self.packed(packed::ziplist)?)?),
-            13 => Value::Hash(pairs(self.packed(packed::ziplist)?)?),
-            14 => Value::List(self.all(|reader| reader.packed(packed::ziplist))?.concat()),
-            16 => Value::Hash(pairs(self.packed(packed::listpack)?)?),
-            17 => Value::SortedSet(scored(self.packed(packed::listpack)?)?),
-            18 => Value::List(self.all(Self::node)?.concat()),
-            _ => return None,
-        })
+impl<I: Input> Reader<I> {
+    /// Begins where `from` stands.
+    pub fn new(from: I) -> Self {
+        Self {
+            from,
+            may_unpack: UNPACKED_BYTES_MAX,
+            count: Count::default(),
+            has_passed: false,
+        }
     }
 
-    /// As many things as a number in front of them says.
-    fn all<T>(&mut self, one: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let Length::Count(count) = self.length()? else {
-            return None;
-        };
-        // Room is made as they come: the number may be wrong.
-        let mut all = Vec::new();
-        for _ in 0..count {
-            all.push(one(self)?);
+    /// Forgets how much was read, which is bounded. For callers that no longer hold it.
+    pub fn renew(&mut self) {
+        (self.may_unpack, self.count, self.has_passed) = (UNPACKED_BYTES_MAX, Count::default(), false);
+    }
+
+    /// How many strings were read since then, and their bytes. Nothing if one was [passed over](Input::pass).
+    pub fn held(&self) -> Option<(usize, usize)> {
+        (!self.has_passed).then_some((self.count.strings, self.count.bytes))
+    }
+
+    /// Begins a value, and says how many pieces it has.
+    pub fn pieces(&mut self, encoding: u8) -> Option<u64> {
+        match encoding {
+            1..=5 | 14 | 18 => self.number(),
+            _ => Some(1),
         }
-        Some(all)
+    }
+
+    /// Adds the next piece to a value of [the encoding's type](kind_of).
+    pub fn piece(&mut self, encoding: u8, into: &mut Value) -> Option<()> {
+        match (encoding, into) {
+            (0, Value::String(string)) => *string = self.string()?,
+            (1, Value::List(all)) | (2, Value::Set(all)) => all.push(self.string()?),
+            (3, Value::SortedSet(all)) => all.push((self.string()?, self.printed_score()?)),
+            (4, Value::Hash(all)) => all.push((self.string()?, self.string()?)),
+            (5, Value::SortedSet(all)) => all.push((self.string()?, self.score()?)),
+            (9, Value::Hash(all)) => all.extend(pairs(self.packed(packed::zipmap)?)?),
+            (10 | 14, Value::List(all)) => all.extend(self.packed(packed::ziplist)?),
+            (11, Value::Set(all)) => all.extend(self.packed(packed::intset)?),
+            (12, Value::SortedSet(all)) => all.extend(scored(self.packed(packed::ziplist)?)?),
+            (13, Value::Hash(all)) => all.extend(pairs(self.packed(packed::ziplist)?)?),
+            (16, Value::Hash(all)) => all.extend(pairs(self.packed(packed::listpack)?)?),
+            (17, Value::SortedSet(all)) => all.extend(scored(self.packed(packed::listpack)?)?),
+            (18, Value::List(all)) => all.extend(self.node()?),
+            (20, Value::Set(all)) => all.extend(self.packed(packed::listpack)?),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// A number in the form of a length.
+    pub fn number(&mut self) -> Option<u64> {
+        match self.length()? {
+            Length::Count(number) => Some(number),
+            Length::Special(_) => None,
+        }
     }
 
     fn length(&mut self) -> Option<Length> {
@@ -109,33 +189,40 @@ impl Reader<'_> {
     }
 
     fn packed(&mut self, elements: fn(Bytes, &mut Count) -> Option<Vec<Bytes>>) -> Option<Vec<Bytes>> {
-        elements(self.string()?, &mut self.count)
+        let string = self.string()?;
+        if self.has_passed {
+            return Some(Vec::new());
+        }
+        elements(string, &mut self.count)
     }
 
-    fn string(&mut self) -> Option<Bytes> {
+    /// A string in any of its forms. One that is passed over is empty.
+    pub fn string(&mut self) -> Option<Bytes> {
         let string = match self.length()? {
             Length::Count(length) if length <= VALUE_BYTES_MAX => self.from.take_long(length),
+            Length::Count(length) => self.pass(length),
             Length::Special(0) => self.from.integer(1),
             Length::Special(1) => self.from.integer(2),
             Length::Special(2) => self.from.integer(4),
             Length::Special(3) => self.compressed(),
-            _ => None,
+            Length::Special(_) => None,
         };
         self.count.add(string?)
     }
 
+    fn pass(&mut self, bytes: u64) -> Option<Bytes> {
+        self.from.pass(bytes)?;
+        self.has_passed = true;
+        Some(Bytes::new())
+    }
+
     fn compressed(&mut self) -> Option<Bytes> {
-        let (Length::Count(packed), Length::Count(length)) = (self.length()?, self.length()?) else {
-            return None;
-        };
+        let (packed, length) = (self.number()?, self.number()?);
+        if length > VALUE_BYTES_MAX {
+            return self.pass(packed);
+        }
         self.may_unpack = self.may_unpack.checked_sub(length)?;
-        let packed = self.from.take_long(packed)?;
-        lzf::unpack(
-            &packed,
-            usize::try_from(length)
-                .ok()
-                .filter(|_| length <= VALUE_BYTES_MAX)?,
-        )
+        lzf::unpack(&self.from.take_long(packed)?, length as usize)
     }
 
     fn score(&mut self) -> Option<f64> {
@@ -149,15 +236,15 @@ impl Reader<'_> {
             253 => None,
             254 => Some(f64::INFINITY),
             255 => Some(f64::NEG_INFINITY),
-            length => decimal::argument(&self.from.take(length.into())?),
+            length => decimal::argument(&self.from.take_long(length.into())?),
         }
     }
 
     /// A part of a list: one long element, or several.
     fn node(&mut self) -> Option<Vec<Bytes>> {
-        match self.length()? {
-            Length::Count(1) => Some(vec![self.string()?]),
-            Length::Count(2) => self.packed(packed::listpack),
+        match self.number()? {
+            1 => Some(vec![self.string()?]),
+            2 => self.packed(packed::listpack),
             _ => None,
         }
     }
@@ -184,6 +271,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn restore_refuses_an_encoding_that_only_files_may_have() {
+        let set = Bytes::from_static(b"\x14\x09\x09\0\0\0\x01\0\x07\x01\xff");
+        let mut value = Value::new(Kind::Set);
+        Reader::new(Cursor(set.slice(1..)))
+            .piece(set[0], &mut value)
+            .unwrap();
+        assert_eq!(value, Value::Set(vec!["7".into()]));
+        assert_eq!(read(Cursor(set)), Ok(None));
+    }
+
+    #[test]
     fn a_value_of_too_many_strings_is_refused() {
         let count = limits::RESTORED_MAX + 1;
         // Empty strings, as a list and in a listpack.
@@ -197,7 +295,7 @@ mod tests {
         ]
         .concat();
         for payload in [list, [head, [0x80, 1].repeat(count), vec![255]].concat()] {
-            let failure = read(&mut Cursor(payload.into())).err().unwrap();
+            let failure = read(Cursor(payload.into())).err().unwrap();
             assert_eq!(failure.text(), limits::RESTORED_TOO_MANY.text());
         }
     }

@@ -1,7 +1,6 @@
 //! Writes a value in Redis's form. Of the forms that each type has it is the plainest one, which every version reads.
 
-use bytes::Bytes;
-
+use super::reader::Value;
 use crate::collections::{Collection as _, Hash, List, Set, SortedSet};
 use crate::commands::Stop;
 use crate::keys::Keys;
@@ -12,29 +11,26 @@ use crate::value::{Kind, Stored};
 /// The type and the value.
 pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<Vec<u8>, Stop> {
     let (payload, slot) = (&stored.payload, slot_of(key));
-    let mut out = Vec::new();
+    let mut out = vec![encoding_of(stored.kind)];
     match stored.kind {
-        Kind::String => {
-            out.push(0);
-            put_string(&mut out, payload);
-        }
+        Kind::String => put_string(&mut out, payload),
         Kind::List => {
             let list = List::decode(payload, slot)?;
-            begin(&mut out, 1, list.len());
+            put_length(&mut out, list.len());
             for element in list.range(keys, 0..list.len(), Order::Ascending) {
                 put_string(&mut out, &element?);
             }
         }
         Kind::Set => {
             let members = Set::decode(payload, slot)?.0;
-            begin(&mut out, 2, members.len());
+            put_length(&mut out, members.len());
             for member in members.iter(keys) {
                 put_string(&mut out, &member?.0);
             }
         }
         Kind::Hash => {
             let fields = Hash::decode(payload, slot)?.0;
-            begin(&mut out, 4, fields.len());
+            put_length(&mut out, fields.len());
             for field in fields.iter(keys) {
                 let (field, value) = field?;
                 put_string(&mut out, &field);
@@ -43,7 +39,7 @@ pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<
         }
         Kind::SortedSet => {
             let set = SortedSet::decode(payload, slot)?;
-            begin(&mut out, 5, set.len());
+            put_length(&mut out, set.len());
             for member in set.ordered(keys, Order::Ascending)? {
                 let (member, score) = member?;
                 put_string(&mut out, &member);
@@ -54,19 +50,46 @@ pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<
     Ok(out)
 }
 
-/// Begins a collection of so many elements.
-fn begin(out: &mut Vec<u8>, kind: u8, count: u64) {
-    out.push(kind);
-    put_length(out, count);
+/// The encoding in which values of this type are written. A collection is the number of its elements, and these.
+#[must_use]
+pub fn encoding_of(kind: Kind) -> u8 {
+    match kind {
+        Kind::String => 0,
+        Kind::List => 1,
+        Kind::Set => 2,
+        Kind::Hash => 4,
+        Kind::SortedSet => 5,
+    }
 }
 
-fn put_string(out: &mut Vec<u8>, string: &Bytes) {
+/// Appends a string, or the elements of a collection without their number.
+pub fn put_elements(out: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::String(string) => put_string(out, string),
+        Value::List(all) | Value::Set(all) => all.iter().for_each(|element| put_string(out, element)),
+        Value::Hash(fields) => {
+            for (field, value) in fields {
+                put_string(out, field);
+                put_string(out, value);
+            }
+        }
+        Value::SortedSet(members) => {
+            for (member, score) in members {
+                put_string(out, member);
+                out.extend_from_slice(&score.to_le_bytes());
+            }
+        }
+    }
+}
+
+/// Appends a string behind its length.
+pub fn put_string(out: &mut Vec<u8>, string: &[u8]) {
     put_length(out, string.len() as u64);
     out.extend_from_slice(string);
 }
 
-/// The highest two bits say how long a length is.
-fn put_length(out: &mut Vec<u8>, length: u64) {
+/// Appends a length or another number. Its highest two bits say how long it is.
+pub fn put_length(out: &mut Vec<u8>, length: u64) {
     match length {
         0..64 => out.push(length as u8),
         64..0x4000 => out.extend_from_slice(&(0x4000 | length as u16).to_be_bytes()),
