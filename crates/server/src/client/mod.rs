@@ -30,6 +30,7 @@ mod data;
 mod failure;
 mod flow;
 mod gather;
+mod inspect;
 mod keys;
 mod listing;
 mod long_reply;
@@ -71,6 +72,7 @@ use table::CommandSpec;
 use transaction::{Transaction, Watched};
 
 pub use access::{Access, Errand, Refusal};
+pub use inspect::{Inspected, inspect};
 pub use numbering::Numbering;
 pub use output::Output;
 pub use view::{ClientContext, ClientLimits, NodeCommand, NodeStats, NodeView, StoreInfo};

@@ -22,9 +22,17 @@ pub(super) fn split(line: &[u8]) -> Result<Words, Unbalanced> {
         }
         let start = words.len();
         at = word(line, at, &mut words)?;
-        // A line is at most 64 KiB long.
+        // A line has less than 4 GiB.
         places.push((start as u32, (words.len() - start) as u32));
     }
+}
+
+/// The words of a line that is quoted as for redis-cli, of less than 4 GiB. `None` if its quotes do not match.
+#[must_use]
+pub fn split_line(line: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let (bytes, places) = split(line).ok()?;
+    let word = |(start, length): (u32, u32)| bytes[start as usize..][..length as usize].to_vec();
+    Some(places.into_iter().map(word).collect())
 }
 
 /// Reads a word from `at` on. Returns the position behind it.

@@ -12,6 +12,7 @@ mod skip;
 mod value;
 mod write;
 
+pub use inline::split_line;
 pub(crate) use parse::STRANGER_BYTES_MAX;
 pub(crate) use parse::parse_i64;
 pub use parse::{Args, Limits, Parser, ProtocolError};
