@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::{bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, serve, sim};
+use crate::{bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, migrate, serve, sim};
 
 /// The command succeeded.
 pub const OK: u8 = 0;
@@ -83,6 +83,10 @@ enum Command {
     Settle(kv::SettleArgs),
     /// Manage a running cluster: its stores, shards and replicas
     Ctl(ctl::CtlArgs),
+    /// Copy keys from a running Redis or an RDB file, or run a file of commands
+    Import(migrate::import::ImportArgs),
+    /// Copy all keys to a running Redis, an RDB file, or a file of commands
+    Export(migrate::export::ExportArgs),
     /// Make certificates and secrets
     Cert(cert::CertArgs),
     /// Measure the throughput and latency of Quorate or another Redis-compatible server
@@ -121,6 +125,8 @@ pub fn run() -> ExitCode {
         Command::Delete(args) => kv::delete(args),
         Command::Settle(args) => kv::settle(args),
         Command::Ctl(args) => ctl::run(args),
+        Command::Import(args) => migrate::import::run(&args),
+        Command::Export(args) => migrate::export::run(&args),
         Command::Bench(args) => bench::run(args),
         Command::Check(args) => return check::run(&args),
         Command::Debug(args) => debug::run(args),

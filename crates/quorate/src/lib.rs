@@ -18,6 +18,7 @@ mod flags;
 pub mod kv;
 mod log_level;
 mod manuals;
+pub mod migrate;
 pub mod serve;
 pub mod sim;
 mod variables;

@@ -57,6 +57,7 @@ pages! {
     monitoring: "docs/monitoring.md" needs "curl --version";
     placement: "docs/placement.md";
     repair: "docs/repair.md";
+    migrate: "docs/migrate.md" needs "redis-server --version && redis-cli --version";
     security: "docs/security.md" needs "redis-cli --version && curl --version && python3 -c 'import redis'";
 }
 

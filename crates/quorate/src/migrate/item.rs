@@ -1,0 +1,196 @@
+//! What all sources are read into.
+
+use std::fmt;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use quorate_store::kv::commands::dump::Value;
+use serde::{Deserialize, Serialize};
+
+/// A part of a collection ends once its [`weight`] reaches this. It is half of the smallest `frame_bytes_max`.
+pub(super) const PART_BYTES: usize = 32 << 10;
+
+/// The most arguments of a command, with room for those that are added here.
+pub(super) const WORDS_MAX: usize = 1_000_000;
+
+/// About the memory that these strings take, which is more than they take in a command.
+pub(super) fn weight(strings: usize, bytes: usize) -> usize {
+    32 * strings + bytes
+}
+
+/// The next thing in a source.
+#[derive(PartialEq, Debug)]
+pub(super) enum Item {
+    Part(Part),
+    /// Parts of this key may have come, and the last one will not. It may begin again.
+    Abandoned(Key),
+    Command(Command),
+    /// A command that changes nothing.
+    Ignored,
+    LeftOut(LeftOut),
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Key {
+    pub(super) database: u64,
+    pub(super) name: Bytes,
+}
+
+impl Key {
+    pub(super) fn left_out(self, reason: Reason) -> Item {
+        Item::LeftOut(LeftOut {
+            reason,
+            database: Some(self.database),
+            subject: Subject::Key(self.name),
+        })
+    }
+}
+
+/// A whole value, or some elements of a large collection. The parts of a key follow each other.
+#[derive(PartialEq, Debug)]
+pub(super) struct Part {
+    pub(super) key: Key,
+    /// Since the Unix epoch.
+    pub(super) deadline_ms: Option<i64>,
+    pub(super) value: Value,
+    pub(super) is_first: bool,
+    pub(super) is_last: bool,
+}
+
+/// A write that Quorate knows.
+#[derive(PartialEq, Debug)]
+pub(super) struct Command {
+    pub(super) database: u64,
+    pub(super) place: Place,
+    /// The name is in upper case.
+    pub(super) words: Vec<Bytes>,
+    /// The positions of the keys among the words.
+    pub(super) keys: Vec<usize>,
+}
+
+impl Command {
+    pub(super) fn left_out(&self, reason: Reason) -> Item {
+        Item::LeftOut(LeftOut::command(
+            reason,
+            self.database,
+            self.place,
+            &self.words[0],
+        ))
+    }
+
+    /// The position of an option of a command that has two arguments before its options.
+    pub(super) fn option(&self, name: &str) -> Option<usize> {
+        (3..self.words.len()).find(|at| self.words[*at].eq_ignore_ascii_case(name.as_bytes()))
+    }
+}
+
+/// Where a command begins in its file.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) enum Place {
+    Line(u64),
+    Offset(u64),
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Place::Line(line) => write!(f, "line {line}"),
+            Place::Offset(offset) => write!(f, "offset {offset}"),
+        }
+    }
+}
+
+/// Something that cannot be moved.
+#[derive(PartialEq, Debug)]
+pub(super) struct LeftOut {
+    pub(super) reason: Reason,
+    /// `None` if it belongs to the server as a whole.
+    pub(super) database: Option<u64>,
+    pub(super) subject: Subject,
+}
+
+impl LeftOut {
+    /// Arguments are not quoted: they may be passwords.
+    pub(super) fn command(reason: Reason, database: u64, place: Place, name: &[u8]) -> Self {
+        Self {
+            reason,
+            database: Some(database),
+            subject: Subject::Other(format!("{place}: {}", name.escape_ascii())),
+        }
+    }
+}
+
+#[derive(PartialEq, Debug)]
+pub(super) enum Subject {
+    Key(Bytes),
+    Other(String),
+}
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.subject {
+            Subject::Key(name) => {
+                let (shown, rest) = name.split_at(name.len().min(200));
+                let more = if rest.is_empty() { "" } else { "…" };
+                let database = self.database.unwrap_or_default();
+                write!(f, "key \"{}{more}\" of database {database}", shown.escape_ascii())?;
+            }
+            Subject::Other(text) => f.write_str(text)?,
+        }
+        write!(f, " ({})", self.reason.text())
+    }
+}
+
+/// Why something is left out. `--json` shows these names.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Reason {
+    Stream,
+    Module,
+    Function,
+    FieldDeadlines,
+    UnknownType,
+    TooLarge,
+    Database,
+    UnknownCommand,
+    Arguments,
+    NoWrite,
+    CrossSlot,
+    OtherDatabase,
+    AfterDeadline,
+    Refused,
+}
+
+impl Reason {
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Reason::Stream => "stream",
+            Reason::Module => "data of a module",
+            Reason::Function => "library of functions",
+            Reason::FieldDeadlines => "hash whose fields have deadlines",
+            Reason::UnknownType => "unknown type",
+            Reason::TooLarge => "too large",
+            Reason::Database => "in a database above 15",
+            Reason::UnknownCommand => "unknown command",
+            Reason::Arguments => "wrong number of arguments",
+            Reason::NoWrite => "command that is not about keys",
+            Reason::CrossSlot => "command on keys of several slots",
+            Reason::OtherDatabase => "command on several databases",
+            Reason::AfterDeadline => "change of a key whose deadline has passed since",
+            Reason::Refused => "refused",
+        }
+    }
+}
+
+pub(super) fn has_passed(deadline_ms: Option<i64>) -> bool {
+    deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms())
+}
+
+pub(super) fn now_ms() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.map_or(0, |now| now.as_millis() as i64)
+}
+
+pub(super) fn parse<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
+    std::str::from_utf8(word).ok()?.parse().ok()
+}

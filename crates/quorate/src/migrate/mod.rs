@@ -1,0 +1,29 @@
+//! `import` and `export`: data from Redis and back.
+//!
+//! ```text
+//! a Redis, an RDB file, commands  -- read/ -->  items  -- plan -->  writes  -- import/ -->  the cluster
+//! the cluster  -- export/ -->  items  -->  a file,  or  -- plan -->  writes  -->  a Redis
+//! ```
+//!
+//! | module | duty |
+//! | --- | --- |
+//! | `item` | what all sources are read into: parts of keys, commands, and what has to be left out |
+//! | `read` | the sources |
+//! | `plan` | the writes that put an item into Quorate or Redis |
+//! | `import` | sends them in batches, so that each runs once and in its order, whatever is killed |
+//! | `export` | reads the cluster, and writes files or to a Redis |
+//! | `input`, `link` | reads files and sockets piece by piece; a connection that takes pipelines |
+//! | `cluster`, `redis` | connections to either side |
+//! | `tally`, `pace` | what is counted; the rate limit and the progress bar |
+
+mod cluster;
+pub mod export;
+pub mod import;
+mod input;
+mod item;
+mod link;
+mod pace;
+mod plan;
+mod read;
+mod redis;
+mod tally;

@@ -1,0 +1,74 @@
+//! The sources of an import.
+//!
+//! | module | reads |
+//! | --- | --- |
+//! | `file` | a file or standard input, which holds an RDB file, commands, or one behind the other |
+//! | `rdb`, `opcode`, `foreign` | an RDB file; what Quorate has no type for, in order to get behind it |
+//! | `commands`, `lapsed` | lines of commands and RESP; which of them come too late for their key |
+//! | `live` | a running Redis |
+//! | `parts` | a value in Redis's form, part by part |
+
+mod commands;
+mod file;
+mod foreign;
+mod lapsed;
+mod live;
+pub(super) mod opcode;
+mod parts;
+mod rdb;
+#[cfg(test)]
+mod tests;
+
+use serde::{Deserialize, Serialize};
+
+pub(super) use file::File;
+pub(super) use live::Live;
+
+use super::item::Item;
+use super::pace::Progress;
+use crate::cli::Failure;
+
+pub(super) enum Source {
+    File(Box<File>),
+    Live(Box<Live>),
+}
+
+/// Where another process can go on reading.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Position {
+    File(file::Position),
+    Live(live::Position),
+}
+
+impl Source {
+    pub(super) fn next(&mut self) -> Result<Option<Item>, Failure> {
+        match self {
+            Source::File(file) => file.next(),
+            Source::Live(live) => Ok(live.next()?),
+        }
+    }
+
+    /// The position in front of what [`Source::next`] has returned last.
+    pub(super) fn position(&self) -> Position {
+        match self {
+            Source::File(file) => Position::File(file.position),
+            Source::Live(live) => Position::Live(live.position.clone()),
+        }
+    }
+
+    /// Goes to a position of an earlier process. Fails if the source is not the same.
+    pub(super) fn resume(&mut self, position: &Position) -> Result<(), Failure> {
+        match (self, position) {
+            (Source::File(file), Position::File(position)) => file.resume(*position),
+            (Source::Live(live), Position::Live(position)) => live.resume(position),
+            _ => Err(Failure::new("it is of another source")),
+        }
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        match self {
+            Source::File(file) => file.progress(),
+            Source::Live(live) => live.progress(),
+        }
+    }
+}

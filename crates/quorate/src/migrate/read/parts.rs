@@ -1,0 +1,102 @@
+//! Reads a value in Redis's form, part by part.
+
+use quorate_store::kv::commands::dump::{self, Input, Reader, Value};
+use quorate_store::kv::{KEY_BYTES_MAX, Kind};
+
+use crate::migrate::item::{Item, Key, PART_BYTES, Part, Reason, WORDS_MAX, weight};
+
+/// Room for the commands that give the last part its deadline and its name.
+const LAST_PART_BYTES: usize = 1024;
+/// The longest score in RESP.
+const SCORE_BYTES: usize = 31;
+
+/// A value that is being read.
+pub(super) struct Parts {
+    pub(super) key: Key,
+    deadline_ms: Option<i64>,
+    encoding: u8,
+    kind: Kind,
+    /// How many pieces are left.
+    pieces: u64,
+    is_first: bool,
+}
+
+impl Parts {
+    pub(super) fn begin(
+        reader: &mut Reader<impl Input>,
+        encoding: u8,
+        key: Key,
+        deadline_ms: Option<i64>,
+    ) -> Option<Self> {
+        Some(Self {
+            key,
+            deadline_ms,
+            encoding,
+            kind: dump::kind_of(encoding)?,
+            pieces: reader.pieces(encoding)?,
+            is_first: true,
+        })
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.pieces == 0
+    }
+
+    /// The next part. If it does not fit into a command of `bytes_max`, the rest is read and the key is left out.
+    pub(super) fn next(&mut self, reader: &mut Reader<impl Input>, bytes_max: usize) -> Option<Item> {
+        let value = self.read(reader)?;
+        if reader.held().is_none() || !fits(&self.key.name, &value, bytes_max) {
+            while !self.is_done() {
+                self.read(reader)?;
+            }
+            return Some(self.key.clone().left_out(Reason::TooLarge));
+        }
+        let is_first = std::mem::take(&mut self.is_first);
+        if is_first && value.elements() == 0 && self.is_done() {
+            // Old versions could save an empty collection. Redis does not load it either.
+            return Some(Item::Abandoned(self.key.clone()));
+        }
+        Some(Item::Part(Part {
+            key: self.key.clone(),
+            deadline_ms: self.deadline_ms,
+            value,
+            is_first,
+            is_last: self.is_done(),
+        }))
+    }
+
+    fn read(&mut self, reader: &mut Reader<impl Input>) -> Option<Value> {
+        let mut value = Value::new(self.kind);
+        reader.renew();
+        while !self.is_done()
+            && reader
+                .held()
+                .is_some_and(|(strings, bytes)| weight(strings, bytes) < PART_BYTES)
+        {
+            reader.piece(self.encoding, &mut value)?;
+            self.pieces -= 1;
+        }
+        Some(value)
+    }
+}
+
+/// Whether a node takes the commands for a part.
+fn fits(key: &[u8], value: &Value, bytes_max: usize) -> bool {
+    // In RESP a word has its length and five more bytes around it.
+    let size = |word: &[u8]| word.len() + word.len().max(1).ilog10() as usize + 6;
+    let (words, bytes): (usize, usize) = match value {
+        // A node allows a command some bytes beyond its longest argument.
+        Value::String(string) if string.len() > bytes_max => return false,
+        Value::String(string) => (1, string.len().saturating_sub(2 * LAST_PART_BYTES)),
+        Value::List(all) | Value::Set(all) => (all.len(), all.iter().map(|word| size(word)).sum()),
+        Value::Hash(all) => (
+            2 * all.len(),
+            all.iter().map(|(field, value)| size(field) + size(value)).sum(),
+        ),
+        Value::SortedSet(all) => (
+            2 * all.len(),
+            all.iter().map(|(member, _)| size(member) + SCORE_BYTES).sum(),
+        ),
+    };
+    key.len() <= KEY_BYTES_MAX && words <= WORDS_MAX && bytes + 2 * key.len() + LAST_PART_BYTES <= bytes_max
+}

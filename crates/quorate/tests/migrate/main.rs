@@ -1,0 +1,41 @@
+//! `import` and `export`, between clusters of real processes and a real redis-server.
+
+#![allow(clippy::unwrap_used, reason = "a test; helpers included")]
+
+mod interrupted;
+mod keys;
+mod redis;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use support::{Cluster, quorate};
+
+/// A command against the first node, in the cluster's directory. `line` has words between spaces.
+fn command(cluster: &Cluster, line: &str) -> Command {
+    let mut command = quorate();
+    command
+        .args(line.split(' '))
+        .args(["--json", "--endpoints", &cluster.nodes[0].addr()])
+        .current_dir(&cluster.dir)
+        .stdin(Stdio::null());
+    command
+}
+
+/// Runs it, and returns the counts and standard error.
+#[track_caller]
+fn run(cluster: &Cluster, line: &str, code: i32) -> (Value, String) {
+    finish(command(cluster, line), code)
+}
+
+#[track_caller]
+fn finish(mut command: Command, code: i32) -> (Value, String) {
+    let output = command.output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{said}");
+    assert!(!said.contains(redis::PASSWORD), "{said}");
+    (serde_json::from_slice(&output.stdout).unwrap_or_default(), said)
+}
