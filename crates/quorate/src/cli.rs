@@ -4,7 +4,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::{bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, migrate, serve, sim};
+use crate::{
+    backup, bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, migrate, serve, sim,
+};
 
 /// The command succeeded.
 pub const OK: u8 = 0;
@@ -83,6 +85,10 @@ enum Command {
     Settle(kv::SettleArgs),
     /// Manage a running cluster: its stores, shards and replicas
     Ctl(ctl::CtlArgs),
+    /// Write all keys of a running cluster to a file, or verify such a file
+    Backup(backup::BackupArgs),
+    /// Fill an empty cluster from a backup
+    Restore(backup::RestoreArgs),
     /// Copy keys from a running Redis or an RDB file, or run a file of commands
     Import(migrate::import::ImportArgs),
     /// Copy all keys to a running Redis, an RDB file, or a file of commands
@@ -125,6 +131,8 @@ pub fn run() -> ExitCode {
         Command::Delete(args) => kv::delete(args),
         Command::Settle(args) => kv::settle(args),
         Command::Ctl(args) => ctl::run(args),
+        Command::Backup(args) => backup::backup(args),
+        Command::Restore(args) => backup::restore(args),
         Command::Import(args) => migrate::import::run(&args),
         Command::Export(args) => migrate::export::run(&args),
         Command::Bench(args) => bench::run(args),

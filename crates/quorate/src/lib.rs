@@ -5,6 +5,7 @@
 #[macro_use]
 mod output;
 
+pub mod backup;
 pub mod bench;
 pub mod cert;
 pub mod check;

@@ -53,6 +53,7 @@ macro_rules! pages {
 }
 
 pages! {
+    backup: "docs/backup.md";
     http: "docs/http.md" needs "curl --version";
     monitoring: "docs/monitoring.md" needs "curl --version";
     placement: "docs/placement.md";

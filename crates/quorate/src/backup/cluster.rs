@@ -1,0 +1,54 @@
+//! The connection to the cluster. The client library finds leaders, and repeats what had no answer.
+
+use std::time::{Duration, Instant};
+
+use quorate_client::resp::Reply;
+use quorate_client::{Client, Command, Error, Options};
+
+use crate::cli::Failure;
+use crate::credentials::with_advice;
+use crate::kv::Target;
+
+/// In multiples of `--timeout-ms`: how long a node may take for a request, which can be 64 MiB long, and how long the request is
+/// repeated. It is better to wait for an election or a restart than to give up the work of an hour.
+const ATTEMPT: u32 = 3;
+const DEADLINE: u32 = 10;
+
+#[derive(Clone)]
+pub(super) struct Cluster {
+    client: Client,
+    timeout: Duration,
+}
+
+impl Cluster {
+    pub(super) async fn connect(target: &Target) -> Result<Self, Failure> {
+        // All databases are meant, whichever a URL names.
+        let (nodes, common) = target.credentials.with(&target.endpoints, 0)?;
+        let timeout = Duration::from_millis(target.timeout_ms.clamp(1, u32::MAX.into()));
+        let options = Options::default()
+            .connect_max(timeout)
+            .attempt_max(timeout * ATTEMPT)
+            .deadline(timeout * DEADLINE)
+            .credentials(common.credentials);
+        match Client::connect_with(nodes, options).await {
+            Ok(client) => Ok(Self { client, timeout }),
+            Err(Error::Refused(why)) => Err(Failure::new(with_advice(&why.to_string()))),
+            Err(error) => Err(Failure::new(with_advice(&format!("no node answers: {error}")))),
+        }
+    }
+
+    pub(super) async fn ask(&self, command: &Command) -> Result<Reply, Failure> {
+        let begun = Instant::now();
+        loop {
+            match self.client.command(command).await {
+                // A cluster that has just begun is about to agree on its version.
+                Err(Error::Refused(why)) if why.code() == "LOADING" && begun.elapsed() < self.timeout => {
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+                // No key is named, so there is no write that `quorate settle` could ask about.
+                Err(error @ Error::Unknown { .. }) => return Err(Failure::new(error.to_string())),
+                result => return Ok(result?),
+            }
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! What a backup holds. Whoever writes or reads one passes everything through here, which checks that it is whole: each slot
+//! once (B1), each key within its shard, each collection from its first record to its last.
+
+use quorate_proto::{Content, Moment, Record};
+use quorate_request::SLOTS;
+use quorate_store::kv::backup::slot_of_record;
+use quorate_store::kv::{DATABASES, Kind};
+use xxhash_rust::xxh3::xxh3_64_with_seed as hash;
+
+/// A number of keys, and a digest of their names, values and deadlines. It does not depend on their order, or on how they are
+/// divided into shards and records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Sum {
+    pub(super) keys: u64,
+    pub(super) digest: u64,
+}
+
+/// The class of keys without a deadline.
+const LASTING: usize = 64;
+
+#[derive(Clone, Debug)]
+pub(super) struct Contents {
+    pub(super) shards: Vec<Moment>,
+    /// The number of keys in each database.
+    pub(super) databases: [u64; DATABASES as usize],
+    /// The slot of the last record.
+    pub(super) slot: u16,
+    since_ms: u64,
+    /// By class: the keys of class `n` above 0 live for at least `2^n` ms from `since_ms` on. So those that cannot have expired
+    /// meanwhile can be compared at any later time.
+    sums: [Sum; LASTING + 1],
+    /// The collection whose last record is still to come: the hash of its key, and the number of its elements so far.
+    unfinished: Option<(u64, u64)>,
+}
+
+impl Contents {
+    /// Nothing yet. `since_ms` is about now if [`Contents::outliving`] is needed.
+    pub(super) fn new(since_ms: u64) -> Self {
+        Self {
+            shards: Vec::new(),
+            databases: Default::default(),
+            slot: 0,
+            since_ms,
+            sums: [Sum::default(); LASTING + 1],
+            unfinished: None,
+        }
+    }
+
+    /// The first slot that no shard has had yet.
+    pub(super) fn next_slot(&self) -> u16 {
+        self.shards.last().map_or(0, |last| last.end_slot)
+    }
+
+    pub(super) fn begin_shard(&mut self, moment: Moment) -> Result<(), String> {
+        self.check_finished()?;
+        let (start, end) = (moment.start_slot, moment.end_slot);
+        if start != self.next_slot() || end <= start || end > SLOTS {
+            let due = self.next_slot();
+            return Err(format!(
+                "a shard has slots {start}..{end}, where slot {due} is next"
+            ));
+        }
+        if self
+            .shards
+            .first()
+            .is_some_and(|first| first.cluster != moment.cluster)
+        {
+            return Err("the shards are of different clusters".into());
+        }
+        self.slot = start;
+        self.shards.push(moment);
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, records: &[Record]) -> Result<(), String> {
+        records.iter().try_for_each(|record| self.add_one(record))
+    }
+
+    fn add_one(&mut self, record: &Record) -> Result<(), String> {
+        let slot = slot_of_record(record);
+        if !(self.slot..self.next_slot()).contains(&slot) {
+            return Err(format!("a key of slot {slot} is out of place"));
+        }
+        self.slot = slot;
+        let name = hash_of_key(record);
+        let before = match self.unfinished.take() {
+            None if record.is_first => 0,
+            Some((unfinished, elements)) if unfinished == name && !record.is_first => elements,
+            _ => return Err("the records of a collection do not follow each other".into()),
+        };
+        if !record.is_last {
+            self.unfinished = Some((name, before + record.content.rows() as u64));
+        }
+        let class = record.deadline_ms.map_or(LASTING, |at_ms| {
+            at_ms.saturating_sub(self.since_ms).max(1).ilog2() as usize
+        });
+        let sum = &mut self.sums[class];
+        sum.digest = sum.digest.wrapping_add(digest(&record.content, name, before));
+        sum.keys += u64::from(record.is_first);
+        self.databases[usize::from(record.database)] += u64::from(record.is_first);
+        Ok(())
+    }
+
+    /// The sum of all keys, if nothing is missing.
+    pub(super) fn end(&self) -> Result<Sum, String> {
+        self.check_finished()?;
+        match self.next_slot() {
+            SLOTS => Ok(self.sum()),
+            slot => Err(format!("the slots from {slot} on are missing")),
+        }
+    }
+
+    fn check_finished(&self) -> Result<(), String> {
+        match self.unfinished {
+            None => Ok(()),
+            Some(_) => Err("a collection lacks its last record".into()),
+        }
+    }
+
+    pub(super) fn sum(&self) -> Sum {
+        total(&self.sums)
+    }
+
+    /// The number of keys with a deadline.
+    pub(super) fn expiring(&self) -> u64 {
+        total(&self.sums[..LASTING]).keys
+    }
+
+    /// The sum of the classes whose keys all live longer than until then.
+    pub(super) fn outliving(&self, at_ms: u64) -> Sum {
+        let class = at_ms.saturating_sub(self.since_ms).max(1).ilog2() as usize;
+        total(&self.sums[class + 1..])
+    }
+}
+
+fn total(sums: &[Sum]) -> Sum {
+    Sum {
+        keys: sums.iter().map(|sum| sum.keys).sum(),
+        digest: wrapping_sum(sums.iter().map(|sum| sum.digest)),
+    }
+}
+
+fn wrapping_sum(numbers: impl Iterator<Item = u64>) -> u64 {
+    numbers.fold(0, u64::wrapping_add)
+}
+
+/// A hash of what all records of a key have in common.
+fn hash_of_key(record: &Record) -> u64 {
+    let kind = match record.content {
+        Content::String(_) => Kind::String,
+        Content::List(_) => Kind::List,
+        Content::Set(_) => Kind::Set,
+        Content::SortedSet(_) => Kind::SortedSet,
+        Content::Hash(_) => Kind::Hash,
+    };
+    let deadline_ms = record.deadline_ms.unwrap_or(u64::MAX);
+    hash(&record.key, hash(&[record.database, kind as u8], deadline_ms))
+}
+
+/// The digest of elements of the key with this hash, which come behind `before` others.
+fn digest(content: &Content, key: u64, before: u64) -> u64 {
+    let pair = |first: &[u8], second: &[u8]| hash(second, hash(first, key));
+    match content {
+        Content::String(value) => hash(value, key),
+        Content::List(elements) => wrapping_sum(
+            (before..)
+                .zip(elements)
+                .map(|(at, element)| pair(&at.to_le_bytes(), element)),
+        ),
+        Content::Set(members) => wrapping_sum(members.iter().map(|member| hash(member, key))),
+        Content::SortedSet(members) => wrapping_sum(
+            members
+                .iter()
+                .map(|(member, score)| pair(member, &score.to_le_bytes())),
+        ),
+        Content::Hash(fields) => wrapping_sum(fields.iter().map(|(field, value)| pair(field, value))),
+    }
+}

@@ -1,0 +1,151 @@
+//! Where a backup is written. A shard may have to be read anew, so what was written of it must be taken back. A file is cut for
+//! that. A pipe cannot be, so it gets each shard only once that is whole, from a temporary file.
+
+use std::fs::{self, File};
+use std::io::{self, IsTerminal as _, Seek as _, SeekFrom};
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use tempfile::TempPath;
+
+use crate::cli::Failure;
+
+pub(super) struct Destination {
+    name: String,
+    /// Only its owner can read it.
+    file: File,
+    /// Its bytes that are not taken back.
+    kept: u64,
+    place: Place,
+}
+
+enum Place {
+    /// The file lies beside `path` and replaces it at the end. It is removed if the backup fails.
+    Aside { aside: TempPath, path: PathBuf },
+    /// The file has no name, and is emptied into this.
+    Stream(File),
+}
+
+impl Destination {
+    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
+        let is_output = path == Path::new("-");
+        if is_output && io::stdout().is_terminal() {
+            return Err(Failure::usage(
+                "standard output is a terminal; name a file or use a pipe",
+            ));
+        }
+        let (name, created) = if is_output {
+            let output = io::stdout().as_fd().try_clone_to_owned();
+            let created = output.and_then(|output| stream(output.into()));
+            (
+                "the backup to standard output, through TMPDIR".to_owned(),
+                created,
+            )
+        } else if fs::metadata(path).is_ok_and(|about| !about.is_file()) {
+            // A device or a named pipe must not be replaced.
+            let created = File::options().write(true).open(path).and_then(stream);
+            (path.display().to_string(), created)
+        } else {
+            (path.display().to_string(), aside(path))
+        };
+        let (file, place) = created.map_err(|error| Failure::new(format!("cannot write {name}: {error}")))?;
+        Ok(Self {
+            name,
+            file,
+            kept: 0,
+            place,
+        })
+    }
+
+    /// What to call it in an error.
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.place, Place::Stream(_))
+    }
+
+    pub(super) fn file(&mut self) -> &mut File {
+        &mut self.file
+    }
+
+    /// What was written so far is final.
+    pub(super) fn keep(&mut self) -> io::Result<()> {
+        match &mut self.place {
+            Place::Aside { .. } => {
+                self.kept = self.file.stream_position()?;
+                Ok(())
+            }
+            Place::Stream(stream) => {
+                self.file.rewind()?;
+                io::copy(&mut self.file, stream)?;
+                // A pipe may still refer to the pages of the file, so the same one must not be written again.
+                self.file = tempfile::tempfile()?;
+                Ok(())
+            }
+        }
+    }
+
+    /// Removes what was written since the last [`Destination::keep`].
+    pub(super) fn take_back(&mut self) -> io::Result<()> {
+        self.file.set_len(self.kept)?;
+        self.file.seek(SeekFrom::Start(self.kept)).map(drop)
+    }
+
+    /// The backup is whole. A file is durable under its name when this returns.
+    pub(super) fn finish(mut self) -> io::Result<()> {
+        self.keep()?;
+        match self.place {
+            Place::Aside { aside, path } => {
+                self.file.sync_all()?;
+                aside.persist(&path)?;
+                File::open(folder_of(&path))?.sync_all()
+            }
+            Place::Stream(stream) if stream.metadata()?.is_file() => stream.sync_all(),
+            Place::Stream(_) => Ok(()),
+        }
+    }
+}
+
+fn stream(to: File) -> io::Result<(File, Place)> {
+    Ok((tempfile::tempfile()?, Place::Stream(to)))
+}
+
+fn aside(path: &Path) -> io::Result<(File, Place)> {
+    // A symbolic link stays, and what it names is replaced.
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    let mut prefix = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
+    prefix.push(".");
+    let created = tempfile::Builder::new()
+        .prefix(&prefix)
+        .suffix(".partial")
+        .tempfile_in(folder_of(&path));
+    let (file, aside) = created?.into_parts();
+    remove_on_signal(aside.to_path_buf())?;
+    Ok((file, Place::Aside { aside, path }))
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}
+
+/// Lets a signal end the process only after the file is removed.
+fn remove_on_signal(path: PathBuf) -> io::Result<()> {
+    let caught = Arc::new(AtomicUsize::new(0));
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register_usize(signal, caught.clone(), signal as usize)?;
+    }
+    std::thread::Builder::new().spawn(move || {
+        while caught.load(Ordering::Relaxed) == 0 {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        let _ = fs::remove_file(path);
+        let _ = signal_hook::low_level::emulate_default_handler(caught.load(Ordering::Relaxed) as i32);
+    })?;
+    Ok(())
+}

@@ -1,0 +1,193 @@
+//! The frames of a backup, as `docs/internals/formats-backup.md` draws them.
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use quorate_proto::{Moment, Record, decode_moment, encode_moment};
+use quorate_store::kv::{VALUE_BYTES_MAX, backup};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::contents::{Contents, Sum};
+use super::report::Report;
+
+const MAGIC: &[u8; 12] = b"QUORATE-BAK\n";
+/// The version that this build writes, and the newest that it reads.
+const VERSION: u32 = 1;
+
+const SHARD: u8 = 1;
+const PAGE: u8 = 2;
+const END: u8 = 3;
+
+/// Kind and length.
+const HEAD_BYTES: usize = 5;
+/// A page with the longest value, or the longest element.
+const BODY_BYTES_MAX: u64 = VALUE_BYTES_MAX + (1 << 20);
+
+/// Why a backup is refused.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("not a backup of Quorate; if it is compressed or encrypted, pipe it through what undoes that")]
+    Foreign,
+    #[error("the backup has format {0}, and this build reads up to {VERSION}; use a newer quorate")]
+    Newer(u32),
+    #[error("the backup is cut short: it ends after {0} bytes")]
+    CutShort(u64),
+    #[error("the backup is damaged in the frame at byte {at}: {why}")]
+    Damaged { at: u64, why: String },
+    #[error("{0}")]
+    Io(#[from] io::Error),
+}
+
+/// Writes frames. The checksum of each depends on that of the one before, so none can be left out, repeated or moved.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Writer {
+    checksum: u64,
+    /// Bytes written.
+    pub(super) bytes: u64,
+}
+
+impl Writer {
+    pub(super) fn begin(out: &mut impl Write) -> io::Result<Self> {
+        out.write_all(MAGIC)?;
+        out.write_all(&VERSION.to_le_bytes())?;
+        Ok(Self {
+            checksum: VERSION.into(),
+            bytes: (MAGIC.len() + size_of::<u32>()) as u64,
+        })
+    }
+
+    pub(super) fn shard(&mut self, out: &mut impl Write, moment: &Moment) -> io::Result<()> {
+        let mut body = Vec::new();
+        encode_moment(&mut body, moment);
+        self.frame(out, SHARD, &body)
+    }
+
+    pub(super) fn page(&mut self, out: &mut impl Write, records: &[u8]) -> io::Result<()> {
+        self.frame(out, PAGE, records)
+    }
+
+    pub(super) fn end(&mut self, out: &mut impl Write, sum: Sum) -> io::Result<()> {
+        self.frame(out, END, &end_of(sum))
+    }
+
+    fn frame(&mut self, out: &mut impl Write, kind: u8, body: &[u8]) -> io::Result<()> {
+        if body.len() as u64 > BODY_BYTES_MAX {
+            return Err(io::Error::other("a page is too long for a backup"));
+        }
+        let mut head = [kind; HEAD_BYTES];
+        head[1..].copy_from_slice(&(body.len() as u32).to_le_bytes());
+        self.checksum = checksum(self.checksum, &head, body);
+        for part in [&head, body, &self.checksum.to_le_bytes()] {
+            out.write_all(part)?;
+            self.bytes += part.len() as u64;
+        }
+        Ok(())
+    }
+}
+
+fn checksum(before: u64, head: &[u8], body: &[u8]) -> u64 {
+    xxh3_64_with_seed(body, xxh3_64_with_seed(head, before))
+}
+
+fn end_of(sum: Sum) -> Vec<u8> {
+    [sum.keys, sum.digest].map(u64::to_le_bytes).concat()
+}
+
+/// What a frame holds.
+#[derive(PartialEq, Debug)]
+pub(super) enum Piece {
+    Shard,
+    /// Records, and their bytes.
+    Page(Vec<Record>, Bytes),
+    /// The backup was whole.
+    End,
+}
+
+/// Reads frames, and checks each before it is returned.
+pub(super) struct Reader<R> {
+    input: R,
+    /// Bytes read.
+    at: u64,
+    checksum: u64,
+    contents: Contents,
+}
+
+impl<R: Read> Reader<R> {
+    /// `since_ms` is for [`Contents::new`].
+    pub(super) fn new(input: R, since_ms: u64) -> Result<Self, Refusal> {
+        let mut reader = Self {
+            input,
+            at: 0,
+            checksum: 0,
+            contents: Contents::new(since_ms),
+        };
+        if !MAGIC.starts_with(&reader.up_to(MAGIC.len() as u64)?) {
+            return Err(Refusal::Foreign);
+        }
+        reader.checksum = match u32::from_le_bytes(reader.array()?) {
+            0 => return Err(Refusal::Foreign),
+            VERSION => VERSION.into(),
+            newer => return Err(Refusal::Newer(newer)),
+        };
+        Ok(reader)
+    }
+
+    pub(super) fn next(&mut self) -> Result<Piece, Refusal> {
+        let at = self.at;
+        let damaged = |why: &str| Refusal::Damaged { at, why: why.into() };
+        let head @ [kind, length @ ..] = self.array::<HEAD_BYTES>()?;
+        let length = u32::from_le_bytes(length).into();
+        if length > BODY_BYTES_MAX {
+            return Err(damaged("its length is out of range"));
+        }
+        // If the body is cut short, so is the checksum.
+        let body = Bytes::from(self.up_to(length)?);
+        self.checksum = checksum(self.checksum, &head, &body);
+        if u64::from_le_bytes(self.array()?) != self.checksum {
+            return Err(damaged("its checksum is wrong"));
+        }
+        let piece = self.piece(kind, body).map_err(|why| damaged(&why))?;
+        if piece == Piece::End && !self.up_to(1)?.is_empty() {
+            return Err(damaged("bytes follow the end"));
+        }
+        Ok(piece)
+    }
+
+    fn piece(&mut self, kind: u8, body: Bytes) -> Result<Piece, String> {
+        match kind {
+            SHARD => {
+                let moment = decode_moment(&body).map_err(|error| error.to_string())?;
+                self.contents.begin_shard(moment)?;
+                Ok(Piece::Shard)
+            }
+            PAGE => {
+                let records = backup::decode(&body)?;
+                self.contents.add(&records)?;
+                Ok(Piece::Page(records, body))
+            }
+            END if body == end_of(self.contents.end()?) => Ok(Piece::End),
+            END => Err("the keys are not those that were counted".into()),
+            _ => Err(format!("it is of the unknown kind {kind}")),
+        }
+    }
+
+    /// What was read so far.
+    pub(super) fn contents(&self) -> &Contents {
+        &self.contents
+    }
+
+    pub(super) fn into_report(self) -> Report {
+        Report::new(self.contents, self.at)
+    }
+
+    fn up_to(&mut self, length: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(length as usize);
+        self.at += self.input.by_ref().take(length).read_to_end(&mut bytes)? as u64;
+        Ok(bytes)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Refusal> {
+        let bytes = self.up_to(N as u64)?;
+        bytes.try_into().map_err(|_| Refusal::CutShort(self.at))
+    }
+}

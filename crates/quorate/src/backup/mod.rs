@@ -1,0 +1,181 @@
+//! `backup`, `backup verify` and `restore`. `docs/adr/0011-backup.md` says why they work as they do.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `format` | writes and reads the frames of a file |
+//! | `contents` | checks that records are a whole backup, and counts them |
+//! | `cluster` | connects to the cluster and asks it |
+//! | `walk` | reads all shards, one after the other |
+//! | `take`, `restore` | make a file from a cluster, and the reverse |
+//! | `destination` | where a backup is written until it is whole |
+//! | `pace`, `report` | the rate limit and the progress bar; what is printed at the end |
+
+mod cluster;
+mod contents;
+mod destination;
+mod format;
+mod pace;
+mod report;
+mod restore;
+mod take;
+#[cfg(test)]
+mod tests;
+mod walk;
+
+use std::fs::File;
+use std::io::{self, BufReader, IsTerminal as _, Read};
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::{Args, Subcommand};
+use quorate_server::config::ByteSize;
+
+use crate::cli::Failure;
+use crate::kv::Target;
+use cluster::Cluster;
+use destination::Destination;
+use format::{Piece, Reader};
+use pace::Pace;
+use report::Report;
+
+/// `backup FILE`
+#[derive(Args, Debug)]
+#[command(
+    subcommand_negates_reqs = true,
+    after_help = "Reads one shard after the other, each as it is at one moment, while the cluster serves. Every write that was \
+                  acknowledged before the backup began is in it. Users are not."
+)]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    command: Option<BackupCommand>,
+    /// The file to write, or - for standard output. An older file is replaced once the new one is whole
+    #[arg(required = true)]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Subcommand, Debug)]
+enum BackupCommand {
+    /// Check that a backup is whole and undamaged, and say what it holds; needs no cluster
+    Verify {
+        /// The backup, or - for standard input
+        file: PathBuf,
+    },
+}
+
+/// `restore FILE`
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The cluster must be empty, and may have any number of nodes and shards. It forgets all sessions that were opened \
+                  before the restore ends. At the end the keys are read back and compared.\n\nExit codes: 0 restored; 1 no key \
+                  was written; 3 the cluster may hold a part of the backup."
+)]
+pub struct RestoreArgs {
+    /// The backup, or - for standard input. A file is verified before anything is written
+    file: PathBuf,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Args, Debug)]
+struct Common {
+    /// The most bytes in a second, such as 20MiB [default: no limit]
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
+    rate: Option<u64>,
+    /// Print the result as one line of JSON
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+fn parse_rate(text: &str) -> Result<u64, String> {
+    match text.strip_suffix("/s").unwrap_or(text).parse()? {
+        ByteSize(..1024) => Err("the least is 1KiB".to_owned()),
+        ByteSize(rate) => Ok(rate),
+    }
+}
+
+/// Takes a backup, or verifies one.
+pub fn backup(args: BackupArgs) -> Result<(), Failure> {
+    let (begun, Common { rate, json, target }) = (Instant::now(), args.common);
+    let path = match (args.command, args.file) {
+        (None, Some(path)) => path,
+        (Some(BackupCommand::Verify { file }), None) => {
+            let report = verify(&open(&file)?, &file)?;
+            println!("{}", report.text("verified", begun, json));
+            return Ok(());
+        }
+        _ => return Err(Failure::usage("give either a file to write or `verify FILE`")),
+    };
+    let (report, is_stream) = block_on(async {
+        let cluster = Cluster::connect(&target).await?;
+        let destination = Destination::create(&path)?;
+        let is_stream = destination.is_stream();
+        Ok((take::take(&cluster, destination, rate).await?, is_stream))
+    })?;
+    let text = report.text("backed up", begun, json);
+    if is_stream {
+        eprintln!("{text}");
+    } else {
+        println!("{text}");
+    }
+    Ok(())
+}
+
+/// Restores a backup into an empty cluster.
+pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
+    let (begun, path) = (Instant::now(), args.file);
+    let mut file = open(&path)?;
+    let report = block_on(async {
+        let cluster = Cluster::connect(&args.common.target).await?;
+        restore::check_empty(&cluster).await?;
+        if file.metadata().is_ok_and(|about| about.is_file()) {
+            verify(&file, &path)?;
+            io::Seek::rewind(&mut file).map_err(|error| about(&path, error))?;
+            // That may have taken minutes.
+            restore::check_empty(&cluster).await?;
+        }
+        restore::restore(&cluster, (file, &path), args.common.rate).await
+    })?;
+    println!("{}", report.text("restored", begun, args.common.json));
+    Ok(())
+}
+
+fn verify(input: impl Read, path: &Path) -> Result<Report, Failure> {
+    let mut reader = Reader::new(BufReader::new(input), 0).map_err(|error| about(path, error))?;
+    let pace = Pace::new("verify", None);
+    while reader.next().map_err(|error| about(path, error))? != Piece::End {
+        pace.show(reader.contents());
+    }
+    Ok(reader.into_report())
+}
+
+fn open(path: &Path) -> Result<File, Failure> {
+    let opened = match path.to_str() {
+        Some("-") if io::stdin().is_terminal() => {
+            return Err(Failure::usage(
+                "standard input is a terminal; name a file or use a pipe",
+            ));
+        }
+        Some("-") => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+        _ => File::open(path),
+    };
+    opened.map_err(|error| about(path, error))
+}
+
+/// A failure to read a backup.
+fn about(path: &Path, error: impl std::fmt::Display) -> Failure {
+    match path.to_str() {
+        Some("-") => Failure::new(format!("standard input: {error}")),
+        _ => Failure::new(format!("{}: {error}", path.display())),
+    }
+}
+
+fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::new(format!("cannot watch sockets: {error}")))?;
+    runtime.block_on(work)
+}

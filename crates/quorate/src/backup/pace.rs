@@ -1,0 +1,55 @@
+//! The rate limit and the progress bar.
+
+use std::time::{Duration, Instant};
+
+use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
+use quorate_request::SLOTS;
+
+use super::contents::Contents;
+
+/// Time that was not used can be made up for, up to this much. Timers wake late, but a stall must not end in a burst.
+const CREDIT: Duration = Duration::from_millis(100);
+
+pub(super) struct Pace {
+    /// Bytes in a second.
+    rate: Option<u64>,
+    /// When the bytes so far are paid for.
+    due: Instant,
+    bar: ProgressBar,
+}
+
+impl Pace {
+    /// The bar counts slots, since keys are spread evenly over them. It is drawn only if standard error is a terminal.
+    pub(super) fn new(what: &'static str, rate: Option<u64>) -> Self {
+        let bar = ProgressBar::new(SLOTS.into())
+            .with_prefix(what)
+            .with_finish(ProgressFinish::AndClear);
+        // The template is a valid constant. If it were not, the default style would be used.
+        if let Ok(style) = ProgressStyle::with_template("{prefix:>8} [{bar:40}] {percent:>3}% {msg}") {
+            bar.set_style(style.progress_chars("=> "));
+        }
+        let due = Instant::now();
+        Self { rate, due, bar }
+    }
+
+    pub(super) fn count(&mut self, bytes: usize) {
+        if let Some(rate) = self.rate {
+            self.due += self.due.elapsed().saturating_sub(CREDIT);
+            self.due += Duration::from_secs_f64(bytes as f64 / rate as f64);
+        }
+    }
+
+    /// How long to wait before more bytes go.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        self.due.checked_duration_since(Instant::now())
+    }
+
+    pub(super) fn show(&self, contents: &Contents) {
+        self.show_at(contents.slot, contents.databases.iter().sum());
+    }
+
+    pub(super) fn show_at(&self, slot: u16, keys: u64) {
+        self.bar.set_position(slot.into());
+        self.bar.set_message(format!("{} keys", HumanCount(keys)));
+    }
+}

@@ -1,0 +1,106 @@
+//! What the commands print at the end.
+
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use indicatif::{HumanBytes, HumanCount};
+use quorate_proto::Moment;
+use serde_json::{Map, Value, json};
+
+use super::contents::Contents;
+
+pub(super) struct Report {
+    pub(super) contents: Contents,
+    /// The length of the backup.
+    pub(super) bytes: u64,
+    /// Of a backup: how often a shard had to be read anew.
+    pub(super) read_anew: Option<u64>,
+    /// Of a restore: the keys that the cluster has at the end.
+    pub(super) found: Option<u64>,
+}
+
+impl Report {
+    pub(super) fn new(contents: Contents, bytes: u64) -> Self {
+        Self {
+            contents,
+            bytes,
+            read_anew: None,
+            found: None,
+        }
+    }
+
+    /// `done` says what was done since `begun`.
+    pub(super) fn text(&self, done: &str, begun: Instant, is_json: bool) -> String {
+        let seconds = begun.elapsed().as_secs_f64();
+        if is_json {
+            return self.json(seconds).to_string();
+        }
+        let (sum, shards) = (self.contents.sum(), &self.contents.shards);
+        let times = || shards.iter().map(|moment| moment.wall_ms);
+        let [first, last] = [times().min(), times().max()].map(|ms| {
+            // A later time cannot be printed.
+            let ms = ms.unwrap_or(0).min(253_402_300_799_999);
+            humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms))
+        });
+        let mut lines = vec![
+            format!("{done} {} in {seconds:.1} s", HumanBytes(self.bytes)),
+            format!(
+                "keys     {}, of which {} have a deadline",
+                HumanCount(sum.keys),
+                HumanCount(self.contents.expiring())
+            ),
+        ];
+        let databases = self.databases();
+        lines.extend(
+            databases.map(|(database, keys)| format!("         {} in database {database}", HumanCount(keys))),
+        );
+        lines.push(format!("shards   {}, taken from {first} to {last}", shards.len()));
+        if let Some(count @ 1..) = self.read_anew {
+            lines.push(format!("         {count} had to be read anew"));
+        }
+        lines.push(format!("digest   {:016x}", sum.digest));
+        if let Some(found) = self.found {
+            let (found, expired) = (HumanCount(found), HumanCount(sum.keys - found));
+            lines.push(format!(
+                "counted  {found} keys in the cluster; {expired} have expired since"
+            ));
+        }
+        lines.join("\n")
+    }
+
+    /// Those with keys, and how many.
+    fn databases(&self) -> impl Iterator<Item = (u8, u64)> {
+        (0..).zip(self.contents.databases).filter(|(_, keys)| *keys > 0)
+    }
+
+    fn json(&self, seconds: f64) -> Value {
+        let (sum, shards) = (self.contents.sum(), &self.contents.shards);
+        let shard = |moment: &Moment| {
+            json!({
+                "shard": moment.shard.0,
+                "first-slot": moment.start_slot,
+                "last-slot": moment.end_slot - 1,
+                "index": moment.index.0,
+                "time-ms": moment.wall_ms,
+            })
+        };
+        let databases = self
+            .databases()
+            .map(|(database, keys)| (database.to_string(), keys.into()));
+        let mut report = json!({
+            "bytes": self.bytes,
+            "seconds": seconds,
+            "keys": sum.keys,
+            "keys-with-deadline": self.contents.expiring(),
+            "databases": databases.collect::<Map<_, _>>(),
+            "digest": format!("{:016x}", sum.digest),
+            "cluster": shards.first().map(|first| format!("{:032x}", first.cluster.0)),
+            "shards": shards.iter().map(shard).collect::<Vec<_>>(),
+        });
+        for (name, number) in [("read-anew", self.read_anew), ("keys-counted", self.found)] {
+            if let Some(number) = number {
+                report[name] = number.into();
+            }
+        }
+        report
+    }
+}

@@ -1,0 +1,207 @@
+//! Restores a backup: each page becomes one entry in the log of its shard, under a session, so that it is written once.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use quorate_client::Command;
+use quorate_client::resp::Reply;
+use quorate_proto::Record;
+use quorate_request::SLOTS;
+use quorate_store::kv::backup::slot_of_record;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use super::about;
+use super::cluster::Cluster;
+use super::contents::Contents;
+use super::format::{Piece, Reader, Refusal};
+use super::pace::Pace;
+use super::report::Report;
+use super::walk::Walk;
+use crate::cli::{Failure, UNKNOWN};
+use crate::kv::unexpected;
+
+/// The most pages that are under way, and their bytes, unless there is only one.
+const PAGES_MAX: usize = 8;
+const BYTES_MAX: usize = 4 << 20;
+/// A longer page is sent as several arguments.
+const ARGUMENT_BYTES_MAX: usize = 32 << 20;
+/// A key is compared at the end only if it lives at least so much longer, since the clocks of nodes differ.
+const MARGIN_MS: u64 = 10_000;
+
+const START_OVER: &str = "empty it with FLUSHALL and restore again";
+
+/// What the thread that reads the backup has come to.
+enum Read {
+    Page(Vec<Record>, Bytes),
+    End(Box<Report>),
+}
+
+pub(super) async fn check_empty(cluster: &Cluster) -> Result<(), Failure> {
+    let mut walk = Walk::new(cluster, Pace::new("check", None), 0);
+    while walk.next().await?.is_some() {
+        if let Some(database) = walk.contents.databases.iter().position(|keys| *keys > 0) {
+            walk.stop().await;
+            return Err(Failure::new(format!(
+                "the cluster is not empty: database {database} has keys; nothing was written. If they are what is left of a \
+                 restore that was cut off, {START_OVER}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn restore(
+    cluster: &Cluster,
+    (file, path): (File, &Path),
+    rate: Option<u64>,
+) -> Result<Report, Failure> {
+    let since_ms = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_millis() as u64);
+    // On a thread of its own, so that a pipe that stalls does not hold up the pages under way.
+    let (sender, mut receiver) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        if let Err(refusal) = read(file, since_ms, &sender) {
+            let _ = sender.blocking_send(Err(refusal));
+        }
+    });
+    let mut next = async || match receiver.recv().await {
+        Some(read) => read.map_err(|refusal| about(path, refusal)),
+        None => Err(about(path, "reading has stopped")),
+    };
+    let first = next().await?;
+    // B2: a client that repeats an old write meanwhile must not change what is being restored.
+    forget_sessions(cluster).await?;
+    let written = async {
+        let mut report = load_all(cluster, first, next, rate).await?;
+        // B2: from a pipe, the backup may have writes of sessions that were opened after the restore began.
+        forget_sessions(cluster).await?;
+        report.found = Some(compare(cluster, &report.contents, since_ms).await?);
+        Ok(report)
+    };
+    written.await.map_err(|failure: Failure| Failure {
+        message: format!(
+            "{}. The cluster may hold a part of the backup: {START_OVER}",
+            failure.message
+        ),
+        code: UNKNOWN,
+    })
+}
+
+fn read(file: File, since_ms: u64, sender: &mpsc::Sender<Result<Read, Refusal>>) -> Result<(), Refusal> {
+    let mut reader = Reader::new(BufReader::new(file), since_ms)?;
+    while !sender.is_closed() {
+        let read = match reader.next()? {
+            Piece::Shard => continue,
+            Piece::Page(records, bytes) => Read::Page(records, bytes),
+            Piece::End => break,
+        };
+        let _ = sender.blocking_send(Ok(read));
+    }
+    let _ = sender.blocking_send(Ok(Read::End(Box::new(reader.into_report()))));
+    Ok(())
+}
+
+async fn load_all(
+    cluster: &Cluster,
+    mut read: Read,
+    mut next: impl AsyncFnMut() -> Result<Read, Failure>,
+    rate: Option<u64>,
+) -> Result<Report, Failure> {
+    let (mut pace, mut under_way, mut keys) = (Pace::new("restore", rate), UnderWay::default(), 0);
+    loop {
+        let (records, page) = match read {
+            Read::Page(records, page) => (records, page),
+            Read::End(report) => {
+                under_way.wait(0, 0).await?;
+                return Ok(*report);
+            }
+        };
+        if let Some(first) = records.first() {
+            // Pages take effect in any order, so one that goes on with a collection waits for those before it.
+            let pages_max = if first.is_first { PAGES_MAX - 1 } else { 0 };
+            under_way
+                .wait(pages_max, BYTES_MAX.saturating_sub(page.len()))
+                .await?;
+            if let Some(pause) = pace.pause() {
+                tokio::time::sleep(pause).await;
+            }
+            keys += records.iter().filter(|record| record.is_first).count() as u64;
+            pace.count(page.len());
+            pace.show_at(slot_of_record(first), keys);
+            under_way.bytes += page.len();
+            under_way.loads.spawn(load(cluster.clone(), records, page));
+        }
+        read = next().await?;
+    }
+}
+
+#[derive(Default)]
+struct UnderWay {
+    loads: JoinSet<Result<usize, Failure>>,
+    bytes: usize,
+}
+
+impl UnderWay {
+    /// Waits until no more than this is under way.
+    async fn wait(&mut self, pages: usize, bytes: usize) -> Result<(), Failure> {
+        while (self.loads.len() > pages || self.bytes > bytes)
+            && let Some(ended) = self.loads.join_next().await
+        {
+            self.bytes -= ended.map_err(|error| Failure::new(error.to_string()))??;
+        }
+        Ok(())
+    }
+}
+
+/// Writes a page, and returns its length. A shard takes the records that are its own, and the others go to the next one.
+async fn load(cluster: Cluster, records: Vec<Record>, page: Bytes) -> Result<usize, Failure> {
+    let (mut left, mut bytes) = (&records[..], page.clone());
+    while let Some(first) = left.first() {
+        let begun = Command::write("QUORATE").arg("RESTORE").arg("LOAD");
+        let arguments = bytes.chunks(ARGUMENT_BYTES_MAX);
+        let command = arguments.fold(begun.slot(slot_of_record(first)), Command::arg);
+        left = match cluster.ask(&command).await? {
+            Reply::Int(count) if (1..=left.len() as i64).contains(&count) => &left[count as usize..],
+            other => return Err(unexpected(&other)),
+        };
+        let mut encoded = Vec::new();
+        left.iter().for_each(|record| record.encode(&mut encoded));
+        bytes = encoded.into();
+    }
+    Ok(page.len())
+}
+
+/// Has every shard forget all sessions. Each says where it ends, and one that is split off later inherits what is forgotten.
+async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
+    let mut slot = 0;
+    while slot < SLOTS {
+        // Like a read, it can be repeated without a session.
+        let command = Command::read("QUORATE").arg("RESTORE").arg("FORGET").slot(slot);
+        slot = match cluster.ask(&command).await? {
+            Reply::Int(next) if (slot.into()..=SLOTS.into()).contains(&next) => next as u16,
+            other => return Err(unexpected(&other)),
+        };
+    }
+    Ok(())
+}
+
+/// Reads the cluster back, and returns the number of its keys if they are those of the backup.
+async fn compare(cluster: &Cluster, wanted: &Contents, since_ms: u64) -> Result<u64, Failure> {
+    let mut walk = Walk::new(cluster, Pace::new("compare", None), since_ms);
+    while walk.next().await?.is_some() {}
+    let found = &walk.contents;
+    let last_ms = found.shards.iter().map(|moment| moment.wall_ms).max();
+    let until_ms = last_ms.unwrap_or(since_ms).saturating_add(MARGIN_MS);
+    let [found_keys, wanted_keys] = [found, wanted].map(|contents| contents.sum().keys);
+    if found.outliving(until_ms) != wanted.outliving(until_ms) || found_keys > wanted_keys {
+        return Err(Failure::new(format!(
+            "the cluster's {found_keys} keys differ from the backup's {wanted_keys}; no client may write during a restore"
+        )));
+    }
+    Ok(found_keys)
+}

@@ -1,0 +1,50 @@
+//! Takes a backup.
+
+use std::io;
+
+use super::cluster::Cluster;
+use super::destination::Destination;
+use super::format::Writer;
+use super::pace::Pace;
+use super::report::Report;
+use super::walk::{Step, Walk};
+use crate::cli::Failure;
+
+pub(super) async fn take(
+    cluster: &Cluster,
+    mut to: Destination,
+    rate: Option<u64>,
+) -> Result<Report, Failure> {
+    let name = to.name().to_owned();
+    let failed = |error: io::Error| Failure::new(format!("cannot write {name}: {error}"));
+    let mut writer = Writer::begin(to.file()).map_err(failed)?;
+    to.keep().map_err(failed)?;
+    let (mut kept, mut lost) = (writer, 0);
+    let mut walk = Walk::new(cluster, Pace::new("backup", rate), 0);
+    while let Some(step) = walk.next().await? {
+        let written = match step {
+            Step::Shard(moment) => writer.shard(to.file(), &moment),
+            Step::Page(records) if records.is_empty() => Ok(()),
+            Step::Page(records) => writer.page(to.file(), &records),
+            Step::ShardEnd => {
+                kept = writer;
+                to.keep()
+            }
+            Step::Lost => {
+                (writer, lost) = (kept, lost + 1);
+                to.take_back()
+            }
+        };
+        if let Err(error) = written {
+            walk.stop().await;
+            return Err(failed(error));
+        }
+    }
+    let sum = walk.contents.end().map_err(Failure::new)?;
+    writer.end(to.file(), sum).map_err(failed)?;
+    to.finish().map_err(failed)?;
+    Ok(Report {
+        read_anew: Some(lost),
+        ..Report::new(walk.contents, writer.bytes)
+    })
+}

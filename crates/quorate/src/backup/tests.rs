@@ -1,0 +1,204 @@
+//! The format: its bytes stay, and whatever is not a whole backup is refused.
+
+use bytes::Bytes;
+use quorate_proto::{Content, Moment, Record};
+use quorate_raft::Index;
+use quorate_random::Rng;
+use quorate_request::{SLOTS, slot_of};
+use quorate_store::kv::backup::decode;
+
+use super::contents::{Contents, Sum};
+use super::format::{Piece, Reader, Refusal, Writer};
+
+#[derive(Clone)]
+enum Frame {
+    Shard(Moment),
+    Page(Vec<u8>),
+}
+
+fn shard(start_slot: u16, end_slot: u16) -> Frame {
+    Frame::Shard(Moment {
+        cluster: quorate_storage::ClusterId(0xc1),
+        shard: quorate_storage::ShardId(u64::from(end_slot)),
+        start_slot,
+        end_slot,
+        index: Index(77),
+        wall_ms: 1_700_000_000_000,
+    })
+}
+
+fn record(database: u8, key: &'static str, content: Content) -> Record {
+    Record {
+        database,
+        key: key.into(),
+        deadline_ms: None,
+        is_first: true,
+        is_last: true,
+        content,
+    }
+}
+
+fn list(elements: &[&'static str], is_first: bool, is_last: bool) -> Record {
+    let elements = elements.iter().map(|element| Bytes::from(*element));
+    Record {
+        is_first,
+        is_last,
+        deadline_ms: Some(4_000_000_000_000),
+        ..record(0, "foo", Content::List(elements.collect()))
+    }
+}
+
+fn page(records: &[Record]) -> Frame {
+    let mut bytes = Vec::new();
+    records.iter().for_each(|record| record.encode(&mut bytes));
+    Frame::Page(bytes)
+}
+
+fn sample() -> Vec<Frame> {
+    assert!(slot_of(b"bar") < 8192 && slot_of(b"foo") >= 8192);
+    let scored = vec![("m".into(), 1.5), ("n".into(), f64::NEG_INFINITY)];
+    vec![
+        shard(0, 8192),
+        page(&[
+            record(1, "h", Content::Hash(vec![("f".into(), "v".into())])),
+            record(2, "s", Content::Set(vec!["a".into(), "".into()])),
+            record(15, "z", Content::SortedSet(scored)),
+            record(0, "bar", Content::String("text".into())),
+        ]),
+        shard(8192, SLOTS),
+        page(&[list(&["1", "2"], true, false)]),
+        page(&[list(&["3"], false, true)]),
+    ]
+}
+
+/// A file with right checksums, whatever the frames hold.
+fn file(frames: &[Frame]) -> Vec<u8> {
+    let (mut out, mut contents) = (Vec::new(), Contents::new(0));
+    let mut writer = Writer::begin(&mut out).unwrap();
+    for frame in frames {
+        let _ = match frame {
+            Frame::Shard(moment) => {
+                writer.shard(&mut out, moment).unwrap();
+                contents.begin_shard(*moment)
+            }
+            Frame::Page(bytes) => {
+                writer.page(&mut out, bytes).unwrap();
+                decode(&bytes.clone().into()).and_then(|records| contents.add(&records))
+            }
+        };
+    }
+    writer.end(&mut out, contents.sum()).unwrap();
+    assert_eq!(writer.bytes, out.len() as u64);
+    out
+}
+
+fn read(bytes: &[u8]) -> Result<Sum, Refusal> {
+    let mut reader = Reader::new(bytes, 0)?;
+    while reader.next()? != Piece::End {}
+    Ok(reader.contents().sum())
+}
+
+/// Backups that were written with these bytes must stay readable.
+#[test]
+fn the_bytes_of_version_1_are_those_of_the_example_in_the_documentation() {
+    let bytes = file(&sample());
+    let hex = |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
+    let shown: String = bytes.chunks(48).map(hex).collect();
+    let page = include_str!("../../../../docs/internals/formats-backup.md");
+    assert!(page.contains(&format!("```text\n{shown}```")), "\n{shown}");
+    assert_eq!(read(&bytes).unwrap().keys, 5);
+}
+
+#[test]
+fn every_cut_and_every_changed_bit_is_refused() {
+    let bytes = file(&sample());
+    for end in 0..bytes.len() {
+        assert!(matches!(read(&bytes[..end]), Err(Refusal::CutShort(at)) if at == end as u64));
+    }
+    for bit in 0..bytes.len() * 8 {
+        let mut damaged = bytes.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        assert!(read(&damaged).is_err(), "bit {bit}");
+    }
+    assert!(read(&[&bytes[..], &bytes].concat()).is_err());
+    let mut newer = bytes;
+    newer[12] = 2;
+    assert!(matches!(read(&newer), Err(Refusal::Newer(2))));
+    assert!(matches!(read(b"REDIS0010"), Err(Refusal::Foreign)));
+}
+
+#[test]
+fn right_checksums_do_not_make_a_backup() {
+    let all = || shard(0, SLOTS);
+    let string = |database, key| record(database, key, Content::String("v".into()));
+    let nan = record(0, "z", Content::SortedSet(vec![("m".into(), f64::NAN)]));
+    for (frames, why) in [
+        (vec![shard(0, 10)], "from 10 on are missing"),
+        (vec![shard(0, 10), shard(11, SLOTS)], "slot 10 is next"),
+        (vec![shard(0, 10), shard(9, SLOTS)], "slot 10 is next"),
+        (vec![shard(0, SLOTS + 1)], "slot 0 is next"),
+        (vec![page(&[string(0, "foo")])], "out of place"),
+        (vec![shard(0, 10), page(&[string(0, "foo")])], "out of place"),
+        (
+            vec![all(), page(&[string(0, "foo"), string(1, "foo")])],
+            "out of place",
+        ),
+        (vec![all(), page(&[string(16, "foo")])], "database"),
+        (vec![all(), page(&[nan])], "not a number"),
+        (vec![all(), page(&[list(&[], true, true)])], "no elements"),
+        (vec![all(), page(&[list(&["1"], true, false)])], "lacks its last"),
+        (vec![all(), page(&[list(&["1"], false, true)])], "do not follow"),
+        (
+            vec![all(), page(&vec![string(0, "foo"); 4097])],
+            "more than 4096 rows",
+        ),
+    ] {
+        let refusal = read(&file(&frames)).unwrap_err().to_string();
+        assert!(refusal.contains(why), "{refusal}, and not: {why}");
+    }
+}
+
+#[test]
+fn the_digest_depends_on_the_keys_and_not_on_shards_or_records() {
+    let sum = |frames: &[Frame]| read(&file(frames)).unwrap();
+    let whole = |record| sum(&[shard(0, SLOTS), page(&[record])]);
+    let wanted = whole(list(&["1", "2", "3"], true, true));
+    let parted = [&[shard(0, 8192)], &sample()[2..]].concat();
+    assert_eq!(sum(&parted), wanted);
+    assert_ne!(whole(list(&["2", "1", "3"], true, true)), wanted);
+    let changes: [fn(&mut Record); 3] = [
+        |record| record.database = 1,
+        |record| record.key = "bar".into(),
+        |record| record.deadline_ms = None,
+    ];
+    for change in changes {
+        let mut record = list(&["1", "2", "3"], true, true);
+        change(&mut record);
+        assert_ne!(whole(record), wanted);
+    }
+}
+
+/// The checksums are made anew, so that the damage reaches what lies behind them.
+#[test]
+fn pages_with_random_damage_are_refused_or_have_other_contents() {
+    let (mut random, sample) = (Rng::new(21), sample());
+    let (wanted, mut refused) = (read(&file(&sample)).unwrap(), 0);
+    for _ in 0..20_000 {
+        let mut frames = sample.clone();
+        let Frame::Page(bytes) = &mut frames[[1, 3, 4][random.below(3) as usize]] else {
+            unreachable!()
+        };
+        let at = random.below(bytes.len() as u64) as usize;
+        match random.below(4) {
+            0 => bytes.truncate(at),
+            1 => bytes.insert(at, random.below(256) as u8),
+            2 => drop(bytes.remove(at)),
+            _ => bytes[at] ^= 1 + random.below(255) as u8,
+        }
+        match read(&file(&frames)) {
+            Ok(sum) => assert_ne!(sum, wanted),
+            Err(_) => refused += 1,
+        }
+    }
+    assert!((10_000..20_000).contains(&refused), "{refused}");
+}
