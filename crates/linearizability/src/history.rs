@@ -454,7 +454,7 @@ impl Unit {
     #[must_use]
     pub fn show(self, time: u64) -> String {
         match self {
-            Self::Nanoseconds => format!("{:.6} s", time as f64 / 1e9),
+            Self::Nanoseconds => format!("{}.{:09} s", time / 1_000_000_000, time % 1_000_000_000),
             Self::Microseconds => format!("{:.6} s", time as f64 / 1e6),
             Self::Events => format!("line {time}"),
         }
@@ -480,7 +480,7 @@ mod tests {
         );
         let long = show_value(&[b'x'; 100]);
         assert!(long.len() < 80 && long.ends_with("(100 bytes)"), "{long}");
-        assert_eq!(history.unit().show(1_500_000), "0.001500 s");
+        assert_eq!(history.unit().show(1_500_000), "0.001500000 s");
     }
 
     #[test]
