@@ -9,7 +9,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::Args;
 use quorate_linearizability::{History, ModelKind, write_history};
 use quorate_sim::{
-    Batch, Fault, Options, PlacementCounts, Profile, Sink, Size, Summary, run_recorded, shrink,
+    Batch, Counts, Fault, Options, PlacementCounts, Profile, Report, Sink, Size, Summary, run_recorded,
+    shrink,
 };
 
 use rustix::time::{ClockId, clock_gettime};
@@ -169,12 +170,61 @@ fn replay(args: &SimArgs, seed: u64, options: &Options) -> Result<(), Failure> {
             .unwrap_or_else(|error| output::stdout_failed(&error));
         let saved = args.history.as_ref().map_or(Ok(()), |path| save(&history, path));
         match result {
-            Ok(report) => println!("{report:#?}"),
+            Ok(report) => print_run(&report),
             Err(failure) => return Err(failed(args, &failure)),
         }
         saved?;
     }
     Ok(())
+}
+
+fn print_run(report: &Report) {
+    let Report { counts, outcomes, .. } = report;
+    println!(
+        "{}: seed {} passed; {} stores, {:.1} simulated seconds, {} events",
+        report.profile,
+        report.seed,
+        report.nodes,
+        report.virtual_us as f64 / 1e6,
+        report.events
+    );
+    println!(
+        "  {} operations: {} writes and {} reads done, {} refused, {} redirected, {} unknown",
+        outcomes.total(),
+        outcomes.writes_done,
+        outcomes.reads_done,
+        outcomes.refused,
+        outcomes.redirected,
+        outcomes.unknown
+    );
+    if outcomes.unjudged > 0 {
+        println!(
+            "  the history as a whole was beyond the checker's budget; its answers were judged one by one"
+        );
+    }
+    println!("  {} faults injected, {}", counts.faults, happened(counts));
+    if let Some(recovery) = &report.recovery {
+        println!(
+            "  recovery {} ms, placed after {} ms, then {} ms until equal",
+            recovery.progress_us / 1000,
+            recovery.settled_us / 1000,
+            recovery.convergence_us / 1000
+        );
+    }
+    print_placement(&counts.placement);
+    println!("  digest {:016x}", report.digest);
+}
+
+fn happened(counts: &Counts) -> String {
+    format!(
+        "{} messages, {} elections, {} snapshots ({} from followers), {} ends of processes, {} disks filled",
+        counts.messages,
+        counts.elections,
+        counts.snapshots,
+        counts.snapshots_by_followers,
+        counts.deaths,
+        counts.filled
+    )
 }
 
 fn save(history: &History, path: &Path) -> Result<(), Failure> {
@@ -264,13 +314,8 @@ fn print(summary: &Summary, threads: usize, cpu_s: f64) {
         );
     }
     println!(
-        "  {} messages, {} elections, {} snapshots ({} from followers), {} ends of processes, {} disks filled; slowest recovery {} ms, placed after {} ms, then {} ms until equal",
-        counts.messages,
-        counts.elections,
-        counts.snapshots,
-        counts.snapshots_by_followers,
-        counts.deaths,
-        counts.filled,
+        "  {}; slowest recovery {} ms, placed after {} ms, then {} ms until equal",
+        happened(counts),
         ms(summary.progress_us_max),
         ms(summary.settled_us_max),
         ms(summary.convergence_us_max)
