@@ -87,10 +87,8 @@ fn x_04_a_wiped_store_is_refused_before_it_is_formatted_again() {
             &said,
             &["--bootstrap refused", store, &data.display().to_string()],
         );
-        let written: Vec<_> = files_under(&data);
-        assert_eq!(written, [data.join("LOCK")]);
+        assert!(!data.exists(), "nothing was written");
         // With its old directory the store is accepted again.
-        std::fs::remove_dir_all(&data).unwrap();
         std::fs::rename(&kept, &data).unwrap();
         cluster.nodes[node].start();
         cluster.wait_ready();

@@ -13,6 +13,8 @@ use quorate_storage::{ClusterId, StoreId};
 use siphasher::sip128::{Hasher128 as _, SipHasher24};
 
 mod declare;
+mod file;
+mod forms;
 #[cfg(test)]
 mod page;
 mod resolve;
@@ -146,26 +148,16 @@ pub enum ConfigError {
     },
 }
 
-impl ConfigLayer {
-    /// Reads a TOML file. Unknown keys are an error: a misspelled setting that silently does nothing is worse
-    /// than a node that does not start.
-    pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
-            path: path.to_owned(),
-            source,
-        })?;
-        let layer: Self = toml::from_str(&text).map_err(|error| ConfigError::File {
-            path: path.to_owned(),
-            line: error
-                .span()
-                .map_or(1, |span| 1 + text[..span.start].matches('\n').count()),
-            reason: error.message().replace('\n', " "),
-        })?;
-        if layer.has_secret() {
-            quorate_tls::check_private(path).map_err(|error| ConfigError::Unusable(error.to_string()))?;
-        }
-        Ok(layer)
+/// Refuses a data directory such as `~/db`, unless there is a directory of just that name. Only a shell knows what `~` means.
+pub fn check_tilde(data: &Path) -> Result<(), ConfigError> {
+    if !data.starts_with("~") || data.exists() {
+        return Ok(());
     }
+    Err(ConfigError::Invalid {
+        name: "data",
+        value: data.display().to_string(),
+        rule: "only a shell replaces ~ by the home directory: write the whole path".to_owned(),
+    })
 }
 
 impl ServerConfig {
@@ -173,5 +165,22 @@ impl ServerConfig {
     pub fn load(layer: ConfigLayer, file: Option<&Path>) -> Result<Self, ConfigError> {
         let below = file.map(ConfigLayer::from_file).transpose()?.unwrap_or_default();
         Self::resolve(layer.over(below))
+    }
+
+    /// Each key with its value as a flag would give it, if it has one. Secrets are hidden. `layer` is what this
+    /// configuration was resolved from.
+    #[must_use]
+    pub fn in_force(&self, layer: &ConfigLayer) -> Vec<(&'static str, Option<String>)> {
+        let mut values = layer.values();
+        for (key, value) in &mut values {
+            *value = Some(match *key {
+                "advertise_listen" => self.advertise_listen.to_string(),
+                "advertise_peer" => self.advertise_peer.to_string(),
+                "advertise_http" => self.advertise_http.to_string(),
+                "join" if !self.join.is_empty() => HostPorts(self.join.clone()).to_string(),
+                _ => continue,
+            });
+        }
+        values
     }
 }

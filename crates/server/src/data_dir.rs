@@ -61,6 +61,12 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
+    /// A file stands where the directory is to be.
+    #[error("{path}: is a file, not a directory")]
+    IsFile {
+        /// The file.
+        path: PathBuf,
+    },
     /// The directory is a symbolic link whose target does not exist.
     #[error("{path}: a symbolic link to something that is not there; is its disk mounted?")]
     LooseLink {
@@ -80,10 +86,10 @@ pub enum DataDirError {
         /// The file that says so.
         memory: PathBuf,
     },
-    /// A new store cannot choose its id.
+    /// A new store cannot choose its id (P7).
     #[error(
         "{path}: empty, and --store-id was given without --bootstrap; a new store gets its id by --bootstrap, by --join, or \
-         is store 1 of a new cluster without any of these (P7)"
+         is store 1 of a new cluster without any of these"
     )]
     NoBootstrap {
         /// The directory.
@@ -114,13 +120,7 @@ pub(crate) struct DataDir {
 impl DataDir {
     /// Opens and locks a directory, which is created if it is missing.
     pub(crate) fn open(path: &Path) -> Result<Self, DataDirError> {
-        // The link probably leads to a disk that is not mounted. Creating the directory would only fail with `File
-        // exists`.
-        if path.is_symlink() && !path.exists() {
-            return Err(DataDirError::LooseLink {
-                path: path.to_owned(),
-            });
-        }
+        check_kind(path)?;
         whole_file::create_folder(path).map_err(|source| DataDirError::Io {
             path: path.to_owned(),
             source,
@@ -182,32 +182,13 @@ impl DataDir {
 
     /// The identity. `None` if the directory is empty, or if its formatting was interrupted.
     pub(crate) fn identity(&self) -> Result<Option<Identity>, DataDirError> {
-        match fs::read(self.path.join("STORE")) {
-            Ok(bytes) => {
-                let identity = decode(&bytes).map_err(|reason| DataDirError::Damaged {
-                    path: self.path.join("STORE"),
-                    reason,
-                })?;
-                // A crash may have left the marker. It must not stay: if STORE is lost later, the marker would say that
-                // nothing in the directory is worth keeping.
-                self.remove_marker()?;
-                Ok(Some(identity))
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if self.path.join("STORE.formatting").exists() || self.is_empty()? {
-                    Ok(None)
-                } else {
-                    Err(DataDirError::NotAStore {
-                        path: self.path.clone(),
-                    })
-                }
-            }
-            Err(error) => Err(self.failed("STORE", error)),
+        let identity = identity_in(&self.path)?;
+        if identity.is_some() {
+            // A crash may have left the marker. It must not stay: if STORE is lost later, the marker would say that
+            // nothing in the directory is worth keeping.
+            self.remove_marker()?;
         }
-    }
-
-    fn is_empty(&self) -> Result<bool, DataDirError> {
-        is_empty(&self.path).map_err(|e| self.failed("", e))
+        Ok(identity)
     }
 
     /// The incarnation under which this directory asks a cluster for an id: `fresh` at first, and the same one after a
@@ -295,22 +276,7 @@ impl DataDir {
 
     /// The addresses that [`DataDir::save_peers`] wrote.
     pub(crate) fn saved_peers(&self) -> Result<BTreeMap<StoreId, String>, DataDirError> {
-        let path = self.path.join("PEERS");
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(self.failed("PEERS", error)),
-        };
-        text.lines()
-            .map(|line| {
-                let (store, address) = line.split_once('=')?;
-                Some((StoreId(store.parse().ok()?), address.to_owned()))
-            })
-            .collect::<Option<_>>()
-            .ok_or_else(|| DataDirError::Damaged {
-                path,
-                reason: "not a list of STORE=HOST:PORT lines".into(),
-            })
+        peers_in(&self.path)
     }
 
     fn sync_dir(&self) -> Result<(), DataDirError> {
@@ -318,21 +284,63 @@ impl DataDir {
             .and_then(|dir| dir.sync_all())
             .map_err(|e| self.failed("", e))
     }
+}
 
-    pub(crate) fn wrong_store(&self, found: &Identity, expected: String) -> DataDirError {
-        DataDirError::WrongStore {
-            path: self.path.join("STORE"),
-            found_store: found.store,
-            found_cluster: found.cluster,
-            expected,
-        }
+/// Creating the directory would fail with `File exists` in these cases.
+fn check_kind(path: &Path) -> Result<(), DataDirError> {
+    // The link probably leads to a disk that is not mounted.
+    if path.is_symlink() && !path.exists() {
+        return Err(DataDirError::LooseLink {
+            path: path.to_owned(),
+        });
     }
+    match path.ancestors().find(|path| path.exists()) {
+        Some(file) if !file.is_dir() => Err(DataDirError::IsFile {
+            path: file.to_owned(),
+        }),
+        _ => Ok(()),
+    }
+}
 
-    pub(crate) fn no_bootstrap(&self) -> DataDirError {
-        DataDirError::NoBootstrap {
-            path: self.path.clone(),
+/// [`DataDir::identity`] of a directory that need not exist. Nothing is locked or written.
+pub(crate) fn identity_in(path: &Path) -> Result<Option<Identity>, DataDirError> {
+    check_kind(path)?;
+    let file = path.join("STORE");
+    match fs::read(&file) {
+        Ok(bytes) => decode(&bytes)
+            .map(Some)
+            .map_err(|reason| DataDirError::Damaged { path: file, reason }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let path = path.to_owned();
+            match is_empty(&path) {
+                _ if path.join("STORE.formatting").exists() => Ok(None),
+                Ok(true) => Ok(None),
+                Ok(false) => Err(DataDirError::NotAStore { path }),
+                Err(source) => Err(DataDirError::Io { path, source }),
+            }
         }
+        Err(source) => Err(DataDirError::Io { path: file, source }),
     }
+}
+
+/// [`DataDir::saved_peers`] without the lock.
+pub(crate) fn peers_in(dir: &Path) -> Result<BTreeMap<StoreId, String>, DataDirError> {
+    let path = dir.join("PEERS");
+    let text = match fs::read_to_string(&path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        Err(source) => return Err(DataDirError::Io { path, source }),
+    };
+    text.lines()
+        .map(|line| {
+            let (store, address) = line.split_once('=')?;
+            Some((StoreId(store.parse().ok()?), address.to_owned()))
+        })
+        .collect::<Option<_>>()
+        .ok_or_else(|| DataDirError::Damaged {
+            path,
+            reason: "not a list of STORE=HOST:PORT lines".into(),
+        })
 }
 
 /// Whether a directory contains only the lock, what a file system puts at its root, and what a store that asks for an

@@ -68,7 +68,7 @@ mod users;
 mod view;
 
 pub use data_dir::DataDirError;
-pub use run::{RunError, run, run_and_tell};
+pub use run::{RunError, check, run, run_and_tell};
 
 /// The target of the log lines that say who has done what.
 const AUDIT: &str = "quorate_audit";

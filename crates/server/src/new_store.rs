@@ -1,7 +1,6 @@
 //! Turns an empty directory into a store: one of the first members, one that joins a cluster, or a cluster of its own.
 
 use std::io;
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,7 +16,8 @@ use quorate_tls::PeerTls;
 use quorate_transport::{Inquiry, inquire_with};
 
 use crate::config::{self, ServerConfig};
-use crate::data_dir::DataDir;
+use crate::data_dir::{self, DataDir, DataDirError};
+use crate::held_store::HeldStore;
 use crate::run::{Opened, RunError, open, random_u128};
 
 /// How long a peer may take to say whether it knows the store that is about to be formatted.
@@ -29,54 +29,57 @@ const JOIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Pause between two rounds of requests.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
 
-/// Whether an empty directory would begin a cluster of its own.
-pub(crate) fn begins_cluster(config: &ServerConfig) -> bool {
-    config.join.is_empty() && config.bootstrap.is_none() && config.store_id.is_none()
+/// Checks that these settings can make a store of an empty directory.
+pub(crate) fn check(config: &ServerConfig) -> Result<(), RunError> {
+    if !config.join.is_empty() {
+        return Ok(());
+    }
+    let (first, store) = first_member(config)?;
+    if config.bootstrap.is_none() && !config.new_cluster && data_dir::is_empty(&config.data).unwrap_or(false)
+    {
+        HeldStore::beside(&config.data).refuse_if_held_before()?;
+    }
+    check_first_roles(&first, store, config)
 }
 
-/// Formats an empty directory: writes the first state to the engine and then to the log, makes both durable, and then
-/// writes the identity (P4). Until then the node sends nothing but questions about its id.
-pub(crate) fn format(
-    dir: &DataDir,
-    config: &ServerConfig,
-    tls: Option<&PeerTls>,
-) -> Result<Opened, RunError> {
+/// Formats an empty directory, after [`check`] and [`ask_peers`]: writes the first state to the engine and then to the log,
+/// makes both durable, and then writes the identity (P4). Until then the node sends nothing but questions about its id.
+pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, RunError> {
     let incarnation = Incarnation(random_u128()?);
     if !config.join.is_empty() {
         return join(dir, config, dir.joining_incarnation(incarnation)?);
     }
-    let (first, identity) = match (&config.bootstrap, config.store_id) {
-        (Some(bootstrap), Some(store)) => {
-            check_first_roles(&first_state(bootstrap.cluster_id(), bootstrap), store, config)?;
-            ask_peers(&config.data, bootstrap, store, tls)?;
-            let cluster = bootstrap.cluster_id();
-            let identity = Identity {
-                cluster,
-                store,
-                incarnation,
-            };
-            (first_state(cluster, bootstrap), identity)
-        }
+    let (first, store) = first_member(config)?;
+    if config.bootstrap.is_none() {
+        tracing::info!("no --bootstrap and no --join: this store begins a cluster of its own");
+    }
+    let identity = Identity {
+        cluster: first.cluster,
+        store,
+        incarnation,
+    };
+    format_as(dir, config, identity, Some(&first))
+}
+
+/// The first state of the cluster that a store begins, alone or with others, and the store's id.
+fn first_member(config: &ServerConfig) -> Result<(Bootstrap, StoreId), RunError> {
+    match (&config.bootstrap, config.store_id) {
+        (Some(bootstrap), Some(store)) => Ok((first_state(bootstrap.cluster_id(), bootstrap), store)),
         (None, None) => {
-            let identity = Identity {
-                cluster: ClusterId(random_u128()?),
-                store: StoreId(1),
-                incarnation,
-            };
             let first = Bootstrap {
-                cluster: identity.cluster,
-                stores: vec![identity.store],
+                cluster: ClusterId(random_u128()?),
+                stores: vec![StoreId(1)],
                 shards: config.shards as u16,
                 replicas: config.replicas as u8,
             };
-            check_first_roles(&first, identity.store, config)?;
-            tracing::info!("no --bootstrap and no --join: this store begins a cluster of its own");
-            (first, identity)
+            Ok((first, StoreId(1)))
         }
         // P7: a flag alone does not give a store its id.
-        (None, Some(_)) | (Some(_), None) => return Err(dir.no_bootstrap().into()),
-    };
-    format_as(dir, config, identity, Some(&first))
+        (None, Some(_)) | (Some(_), None) => Err(DataDirError::NoBootstrap {
+            path: config.data.clone(),
+        }
+        .into()),
+    }
 }
 
 /// Checks that a first member has the roles for the shards that it holds at first. A single node holds all of them.
@@ -225,12 +228,10 @@ fn ask_to_join(node: &str, config: &ServerConfig, incarnation: Incarnation) -> R
 /// P7: an empty directory becomes a store only if none of the listed peers knows that store already. Peers that cannot
 /// be reached are ignored, because otherwise no cluster could begin. If one of them does know the store, it refuses it
 /// later.
-fn ask_peers(
-    dir: &Path,
-    bootstrap: &config::Bootstrap,
-    own: StoreId,
-    tls: Option<&PeerTls>,
-) -> Result<(), RunError> {
+pub(crate) fn ask_peers(config: &ServerConfig, tls: Option<&PeerTls>) -> Result<(), RunError> {
+    let (Some(bootstrap), Some(own)) = (&config.bootstrap, config.store_id) else {
+        return Ok(());
+    };
     let members = bootstrap
         .members
         .iter()
@@ -263,7 +264,7 @@ fn ask_peers(
             Ok(Inquiry::Unknown) => {}
             Ok(Inquiry::Refused(reason)) => {
                 return Err(RunError::Bootstrap {
-                    dir: dir.to_owned(),
+                    dir: config.data.clone(),
                     peer,
                     addr: address.to_string(),
                     reason,

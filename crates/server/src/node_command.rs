@@ -5,7 +5,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 use quorate_store::{ReplicaStatus, Store, StoreError, Times};
 
-use crate::client::NodeCommand;
+use crate::client::{NodeCommand, QUORATE_SUBCOMMANDS};
 use crate::resp::RespValue;
 
 /// Runs a command and returns its reply.
@@ -31,15 +31,18 @@ pub(crate) fn run<E: Engine>(
             String::from_utf8_lossy(name).to_ascii_lowercase()
         ))),
         _ => Ok(RespValue::Error(format!(
-            "ERR unknown subcommand '{}'. Try QUORATE DIGEST <shard>, QUORATE MODE [proxy|cluster], QUORATE REPLICA \
-             ADD|REMOVE|MOVE|ABORT, QUORATE MAP, QUORATE REGISTRY, QUORATE SHARDS, QUORATE STATUS, QUORATE STORES or QUORATE \
-             TRANSFER <shard> <store>.",
+            "ERR unknown subcommand '{}'. Try QUORATE HELP, or one of {}.",
             // Control characters could end the reply's line.
             String::from_utf8_lossy(name)
                 .chars()
                 .filter(|c| !c.is_control())
                 .take(128)
-                .collect::<String>()
+                .collect::<String>(),
+            QUORATE_SUBCOMMANDS
+                .iter()
+                .filter_map(|(usage, _)| usage.split(' ').next())
+                .collect::<Vec<_>>()
+                .join(", ")
         ))),
     }
 }

@@ -25,7 +25,7 @@ use crate::reactor::{FIRST_PEER_TOKEN, Parts, Reactor, WAKE};
 use crate::status::Shared;
 use crate::users::hasher::Hasher;
 use crate::view::ViewKeeper;
-use crate::{clock, data_dir, descriptors, http, new_store};
+use crate::{clock, data_dir, descriptors, exposure, http, new_store};
 
 /// Why a node did not start, or stopped by itself, in one line for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -104,7 +104,7 @@ pub enum RunError {
         reason: &'static str,
     },
     /// No node of the cluster gave a new store an id.
-    #[error("{dir}: not joined, nothing was written: {reason}")]
+    #[error("{dir}: not joined: {reason}")]
     Join {
         /// The directory.
         dir: PathBuf,
@@ -159,17 +159,17 @@ pub fn run_and_tell(
     descriptors::raise();
     config.settings.connections_max =
         descriptors::clients_max(config.connections_max, log_segments_max(&config));
-    let held = HeldStore::beside(&config.data);
-    if new_store::begins_cluster(&config)
-        && !config.new_cluster
-        && data_dir::is_empty(&config.data).unwrap_or(false)
-    {
-        held.refuse_if_held_before()?;
+    // The directory is opened last, so that a refusal leaves nothing behind, not even its lock.
+    let expected = check_directory(&config)?;
+    if expected.is_none() {
+        new_store::ask_peers(&config, certificates.get().peers.as_ref())?;
     }
     let dir = DataDir::open(&config.data)?;
     let found = dir.identity()?;
+    if found != expected {
+        return Err(DataDirError::InUse { path: config.data }.into());
+    }
     if let Some(found) = &found {
-        check_identity(&dir, found, &config)?;
         dir.upgrade(found)?;
     }
     let opened = match found {
@@ -178,7 +178,7 @@ pub fn run_and_tell(
             restore_engine(&mut opened, &dir, &config)?;
             opened
         }
-        None => new_store::format(&dir, &config, certificates.get().peers.as_ref())?,
+        None => new_store::format(&dir, &config)?,
     };
     let Opened {
         identity,
@@ -189,7 +189,7 @@ pub fn run_and_tell(
     for note in &recovered.notes {
         tracing::warn!(note = note.as_str(), "raft log recovered");
     }
-    held.remember(&identity);
+    HeldStore::beside(&config.data).remember(&identity);
     let book = AddressBook::open(dir, identity.store, &config)?;
     if !book.peers().is_empty() {
         config.check_told()?;
@@ -314,11 +314,52 @@ pub(crate) struct Opened {
     pub(crate) recovered: Recovered,
 }
 
-fn check_identity(dir: &DataDir, found: &Identity, config: &ServerConfig) -> Result<(), RunError> {
+/// Checks what can be checked of a start without writing, binding or asking anybody: certificates, and whether the data
+/// directory fits the settings. It can be used while the node runs. Returns warnings.
+///
+/// # Errors
+///
+/// Why the node would not start.
+pub fn check(config: &ServerConfig) -> Result<Vec<String>, RunError> {
+    config
+        .security
+        .files
+        .load()
+        .map_err(|error| ConfigError::Unusable(error.to_string()))?;
+    let found = check_directory(config)?;
+    if let Some(own) = found
+        && data_dir::peers_in(&config.data)?
+            .keys()
+            .any(|store| *store != own.store)
+    {
+        config.check_told()?;
+    }
+    // The users of a cluster that exists are in its data.
+    let is_open = found.is_none() && config.join.is_empty() && config.security.password.is_none();
+    Ok(exposure::warnings(config, is_open, None))
+}
+
+/// Checks that the directory fits the settings. Returns the store that it holds.
+fn check_directory(config: &ServerConfig) -> Result<Option<Identity>, RunError> {
+    let found = data_dir::identity_in(&config.data)?;
+    match &found {
+        Some(found) => check_identity(found, config)?,
+        None => new_store::check(config)?,
+    }
+    Ok(found)
+}
+
+fn check_identity(found: &Identity, config: &ServerConfig) -> Result<(), RunError> {
+    let wrong_store = |expected| DataDirError::WrongStore {
+        path: config.data.join("STORE"),
+        found_store: found.store,
+        found_cluster: found.cluster,
+        expected,
+    };
     if let Some(store) = config.store_id
         && store != found.store
     {
-        return Err(dir.wrong_store(found, format!("store {store}")).into());
+        return Err(wrong_store(format!("store {store}")).into());
     }
     if let Some(bootstrap) = &config.bootstrap
         && bootstrap.cluster_id() != found.cluster
@@ -327,7 +368,7 @@ fn check_identity(dir: &DataDir, found: &Identity, config: &ServerConfig) -> Res
             "cluster {} (from --bootstrap, --bootstrap-token, --shards and --replicas)",
             bootstrap.cluster_id()
         );
-        return Err(dir.wrong_store(found, expected).into());
+        return Err(wrong_store(expected).into());
     }
     Ok(())
 }

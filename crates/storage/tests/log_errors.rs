@@ -216,7 +216,7 @@ fn a_disk_that_fills_up_in_a_write_stops_the_log() {
         format!("Raft log {name}: writing failed: no space left (injected)")
     );
     let error = log.sync().unwrap_err().to_string();
-    let retried = "an earlier operation failed and nothing is retried (P2)";
+    let retried = "an earlier operation failed and nothing is retried";
     assert_eq!(error, format!("Raft log {name}: writing failed: {retried}"));
     drop(log);
     disk.process_kill();

@@ -1,6 +1,7 @@
 //! COMMAND: the table of commands in Redis's form.
 
 mod data_syntax;
+pub(super) mod manual;
 mod special_syntax;
 mod syntax;
 

@@ -73,8 +73,10 @@ use transaction::{Transaction, Watched};
 
 pub use access::{Access, Errand, Refusal};
 pub use inspect::{Inspected, inspect};
+pub use command_info::manual::{ArgumentHelp, CommandHelp, manual};
 pub use numbering::Numbering;
 pub use output::Output;
+pub(crate) use quorate::SUBCOMMANDS as QUORATE_SUBCOMMANDS;
 pub use view::{ClientContext, ClientLimits, NodeCommand, NodeStats, NodeView, StoreInfo};
 
 /// The version of Redis whose commands and replies sessions implement.

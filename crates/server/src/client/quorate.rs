@@ -8,6 +8,80 @@ use super::{
 };
 use crate::resp::Args;
 
+/// How each subcommand is used, and what it does.
+pub(crate) const SUBCOMMANDS: &[(&str, &str)] = &[
+    (
+        "BACKUP OPEN|PAGE|KEEP|CLOSE slot [arg...]",
+        "Read a shard as it was at one moment. `quorate backup` sends it.",
+    ),
+    (
+        "CONFIG [number]",
+        "Show the groups, and which of them is to hold which shard.",
+    ),
+    (
+        "DIGEST shard",
+        "Show how far this node has applied a shard's log, and a digest of the content.",
+    ),
+    (
+        "JOIN incarnation client peer http roles [label...]",
+        "Give a new store its id. New nodes send it.",
+    ),
+    (
+        "MAP [SHARD|KEY|SLOT|BEFORE|FROM] [arg...]",
+        "List the shards as the controller knows them.",
+    ),
+    (
+        "MODE [proxy|cluster|single]",
+        "Show or set how this connection is served.",
+    ),
+    ("MOVES", "List the shards that are not where they are to be."),
+    (
+        "PLACE JOIN|LEAVE|MOVE|GROUP|REBALANCE [arg...]",
+        "Change the groups, or which shards they hold.",
+    ),
+    (
+        "PLAN JOIN|LEAVE|MOVE|GROUP|REBALANCE [arg...]",
+        "Show what PLACE would change.",
+    ),
+    (
+        "RECOVER PLAN|RUN stores [token...]",
+        "Go on without stores that are lost for ever.",
+    ),
+    (
+        "REGISTRY [store]",
+        "List the stores as the controller knows them.",
+    ),
+    (
+        "REPLICA ADD|REMOVE|MOVE|ABORT shard [store...]",
+        "Change which stores hold a shard.",
+    ),
+    (
+        "RESTORE LOAD|FORGET slot [page...]",
+        "Write what a backup holds. `quorate restore` sends it.",
+    ),
+    ("SHARDS", "List the shards as this node knows them."),
+    ("SPLIT shard [slot]", "Split a shard in two."),
+    ("STATUS", "List the replicas of this node."),
+    (
+        "STORE DRAIN|UNDRAIN|REMOVE store",
+        "Change what a store is used for.",
+    ),
+    ("STORES", "List the stores as this node knows them."),
+    (
+        "TOKEN seconds",
+        "Make a token with which nodes can join a locked cluster.",
+    ),
+    (
+        "TRANSFER shard store",
+        "Make another replica the leader of a shard.",
+    ),
+    (
+        "TSO [count]",
+        "Get timestamps that increase across the whole cluster.",
+    ),
+    ("WARNINGS", "List what lies open on this node."),
+];
+
 /// Runs the subcommands that sessions know. All others are left to the node.
 pub(super) fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let subcommand = args.get(1).to_ascii_lowercase();
@@ -20,6 +94,10 @@ pub(super) fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut Client
     match &subcommand[..] {
         b"backup" => backup::backup(session, args, ctx),
         b"restore" => backup::restore(session, args, ctx),
+        b"help" => {
+            session.reply_help("QUORATE", SUBCOMMANDS);
+            Ok(())
+        }
         b"token" => acl::token(session, args, ctx),
         b"warnings" => acl::warnings(session, ctx),
         b"mode" => mode(session, args),
@@ -103,4 +181,29 @@ fn shards(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> 
         }
     });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn the_help_has_the_subcommands_of_the_page() {
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md")).unwrap();
+        let section = page
+            .split("### Quorate's own commands")
+            .nth(1)
+            .unwrap()
+            .split("\n#")
+            .next()
+            .unwrap();
+        let rows = section
+            .lines()
+            .filter_map(|line| line.strip_prefix("| `")?.split([' ', '`']).next());
+        let listed = super::SUBCOMMANDS
+            .iter()
+            .filter_map(|(usage, _)| usage.split(' ').next());
+        assert_eq!(rows.collect::<BTreeSet<_>>(), listed.chain(["HELP"]).collect());
+    }
 }

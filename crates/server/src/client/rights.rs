@@ -37,6 +37,7 @@ pub(super) fn judge(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
                 .filter(|spec| spec.arity_fits(inner.len()) && spec.name != "once");
             return spec.map_or(Ok(()), |spec| judge(user, spec, &inner));
         }
+        "quorate" if is(args, 1, "help") => return Ok(()),
         // Quorate's client begins with one of these. The other mode selects a database.
         "quorate" if is(args, 1, "mode") && !is(args, 2, "single") => return Ok(()),
         "quorate" if is(args, 1, "mode") => (request.command, request.first_argument) = ("select", b"1"),

@@ -6,6 +6,9 @@ use std::ops::RangeInclusive;
 
 use super::ConfigError;
 
+/// The headings that `-h` shows: what a first start needs.
+pub(super) const SHORT_HELP: [&str; 3] = ["Identity", "First start", "Addresses"];
+
 /// Declares settings, under the headings that `--help` and `docs/configuration.md` give them.
 ///
 /// ```text
@@ -53,6 +56,8 @@ macro_rules! settings {
                     help = SETTINGS[stringify!($key)].help(),
                     long_help = SETTINGS[stringify!($key)].long_help(),
                     help_heading = $heading,
+                    hide_short_help = !$crate::config::declare::SHORT_HELP.contains(&$heading),
+                    ignore_case = true,
                     $($($arg)+)?
                 )]
                 pub(crate) $key: Option<$given>,
@@ -64,6 +69,25 @@ macro_rules! settings {
             #[must_use]
             pub fn over(self, below: Self) -> Self {
                 Self { $($($key: self.$key.or(below.$key),)+)+ }
+            }
+
+            /// Whether this layer says something of a key.
+            #[must_use]
+            pub fn has(&self, key: &str) -> bool {
+                match key {
+                    $($(stringify!($key) => self.$key.is_some(),)+)+
+                    _ => false,
+                }
+            }
+
+            /// Each key with what this layer says, else with its default if that is a value. Secrets are hidden.
+            pub(super) fn values(&self) -> Vec<(&'static str, Option<String>)> {
+                let mut all = self.clone();
+                $($($(
+                    let $key: $given = self.$key.clone().unwrap_or_else(|| $default);
+                    all.$key = Some($key.clone());
+                )?)+)+
+                vec![$($((stringify!($key), all.$key.as_ref().map($crate::config::forms::Shown::shown)),)+)+]
             }
         }
 

@@ -18,6 +18,7 @@ impl ServerConfig {
             what: "the data directory",
             cure: "give --data DIR, QUORATE_DATA or `data` in the file",
         })?;
+        super::check_tilde(&data)?;
         let bootstrap = bootstrap(
             layer.bootstrap,
             layer.bootstrap_token,

@@ -38,6 +38,18 @@ impl<'de> Deserialize<'de> for Secret {
     }
 }
 
+/// Addresses and URLs, separated by commas. A URL may hold a password.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Nodes(pub(crate) Secret);
+
+impl FromStr for Nodes {
+    type Err = Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        text.parse().map(Self)
+    }
+}
+
 /// Certificates and passwords of a node.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Security {
@@ -94,7 +106,7 @@ impl Security {
         let join = layer
             .join
             .as_ref()
-            .map(|nodes| security.join(&nodes.0, layer.join_token.as_ref()));
+            .map(|Nodes(nodes)| security.join(&nodes.0, layer.join_token.as_ref()));
         Ok((security, join.transpose()?))
     }
 
@@ -175,6 +187,9 @@ impl ConfigLayer {
     pub(super) fn has_secret(&self) -> bool {
         self.requirepass.is_some()
             || self.join_token.is_some()
-            || self.join.as_ref().is_some_and(|nodes| nodes.0.contains('@'))
+            || self
+                .join
+                .as_ref()
+                .is_some_and(|Nodes(nodes)| nodes.0.contains('@'))
     }
 }

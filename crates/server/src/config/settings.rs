@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::declare::settings;
-use super::security::Secret;
+use super::security::{Nodes, Secret};
 use super::values::{
     ByteSize, HostPort, LabelList, LogFormat, LogSync, Members, RedisMode, RoleList, Switch,
 };
@@ -13,8 +13,7 @@ use crate::memory;
 
 // Names that operators see.
 type Address = HostPort;
-/// URLs among them may hold a password.
-type Addresses = Secret;
+type Addresses = Nodes;
 type Choice<T> = T;
 type Count = u32;
 type Directory = PathBuf;
@@ -32,17 +31,37 @@ type Ticks = u32;
 
 settings! {
     "Identity" {
-        /// Directory for all data of the node; required. It is created if it does not exist, and one process at a time can
-        /// use it.
+        /// Directory for all data of the node; required.
+        ///
+        /// It is created if it does not exist, and one process at a time can use it.
         data: Directory;
+        /// Labels of this store, such as `zone=a,disk=ssd`. The replicas of a shard are spread over stores with different
+        /// `zone`s.
+        ///
+        /// So give the same `zone` to stores that are likely to fail together, such as those in one rack. At most 16
+        /// labels; names and values have 1 to 64 letters, digits and `-` `_` `.` `/` `:`. The node reports them to the
+        /// controller at each start.
+        #[arg(hide_short_help = true)]
+        label: Labels;
+        /// What this node may hold: the controller's shard (`controller`), shards with data (`store`), or both.
+        ///
+        /// The node reports its roles to the controller at each start, and replicas that it may no longer hold [move
+        /// away](placement.md#roles). The first node of a cluster needs `controller`, and each member of `--bootstrap`
+        /// needs `store`.
+        #[arg(hide_short_help = true)]
+        roles: Roles as quorate_proto::Roles = RoleList(quorate_proto::Roles::BOTH);
+    }
+
+    "First start" {
         /// Id of this store. Required with `--bootstrap`.
         ///
         /// The node refuses to start if the data directory belongs to another store.
         store_id: Id = "what the data directory says", in "from 1";
         /// First members of a new cluster, with their peer addresses; the same on each of them:
-        /// `1=10.0.0.1:7101,2=10.0.0.2:7101,3=10.0.0.3:7101`. Ignored if the data directory already holds a store.
+        /// `1=10.0.0.1:7101,2=10.0.0.2:7101,3=10.0.0.3:7101`.
         ///
-        /// The node refuses to start if a listed peer already knows this store, because then its data is missing.
+        /// Ignored if the data directory already holds a store. The node refuses to start if a listed peer already knows
+        /// this store, because then its data is missing.
         bootstrap: Members;
         /// Any text that is the same on all first members, and that no other cluster uses. Required with `--bootstrap`.
         ///
@@ -58,32 +77,21 @@ settings! {
         #[arg(hide_env_values = true)]
         join: Addresses;
         /// What `quorate ctl token` has printed. Required with `--join` if the cluster has a secret or an authority.
-        #[arg(hide_env_values = true)]
+        #[arg(hide_env_values = true, hide_short_help = true)]
         join_token: Secret;
         /// Start a new, empty cluster although the data directory held a store before.
         ///
         /// The flag needs no value. Not with `--bootstrap` or `--join`. Ignored while the directory holds a store. See
         /// [operations.md](operations.md#a-disk-that-is-not-mounted).
-        #[arg(num_args = 0..=1, default_missing_value = "on")]
+        #[arg(num_args = 0..=1, default_missing_value = "on", hide_short_help = true)]
         new_cluster: Switch as bool = Switch::Off;
-        /// Labels of this store, such as `zone=a,disk=ssd`. The replicas of a shard are spread over stores with different
-        /// `zone`s.
-        ///
-        /// So give the same `zone` to stores that are likely to fail together, such as those in one rack. At most 16
-        /// labels; names and values have 1 to 64 letters, digits and `-` `_` `.` `/` `:`. The node reports them to the
-        /// controller at each start.
-        label: Labels;
-        /// What this node may hold: the controller's shard (`controller`), shards with data (`store`), or both.
-        ///
-        /// The node reports its roles to the controller at each start, and replicas that it may no longer hold [move
-        /// away](placement.md#roles). The first node of a cluster needs `controller`, and each member of `--bootstrap`
-        /// needs `store`.
-        roles: Roles as quorate_proto::Roles = RoleList(quorate_proto::Roles::BOTH);
         /// Number of shards of a new cluster; the same on every member.
+        #[arg(hide_short_help = true)]
         shards: Count as u32 = 8, in 1..=1024;
         /// Number of replicas of each shard of a new cluster, at most one per node; the same on every member.
         ///
         /// The replicas of the controller's shard are on the first three nodes.
+        #[arg(hide_short_help = true)]
         replicas: Count as u32 = 3, in 1..=9;
     }
 
@@ -92,19 +100,22 @@ settings! {
         listen: Address as SocketAddr = HostPort::local(7001);
         /// Address for the other nodes.
         peer: Address as SocketAddr = HostPort::local(7101);
-        /// Address for HTTP: `/metrics`, `/healthz`, `/readyz` and `/status`.
+        /// Address for HTTP: the cluster's page, metrics and health.
         http: Address as SocketAddr = HostPort::local(7201);
         /// Client address that is reported to others, in MOVED and CLUSTER SLOTS.
         ///
         /// Required if `--listen` is `0.0.0.0`, unless the node is alone.
+        #[arg(hide_short_help = true)]
         advertise_listen: Address = "`--listen`";
         /// Peer address that is reported to the other nodes.
         ///
         /// Required if `--peer` is `0.0.0.0` and there is no `--bootstrap`, unless the node is alone.
+        #[arg(hide_short_help = true)]
         advertise_peer: Address = "this store's entry in `--bootstrap`, else `--peer`";
         /// HTTP address that is reported to others.
         ///
         /// Required if `--http` is `0.0.0.0`, unless the node is alone.
+        #[arg(hide_short_help = true)]
         advertise_http: Address = "`--http`";
     }
 

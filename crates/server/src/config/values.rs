@@ -8,12 +8,9 @@ use std::str::FromStr;
 use bytes::Bytes;
 use clap::ValueEnum;
 use quorate_proto::{LABEL_BYTES_MAX, LABELS_MAX, Labels, Roles, are_labels};
-use serde::Deserialize;
-use serde::de::{Deserializer, Error as _, Visitor};
 
 /// How Redis clients are served.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum RedisMode {
     /// Every node serves all keys, and forwards requests to the leader if necessary.
     Proxy,
@@ -25,8 +22,7 @@ pub enum RedisMode {
 }
 
 /// Who syncs the Raft log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum LogSync {
     /// The reactor while syncs are quick, the log thread when they are slow.
     Auto,
@@ -37,8 +33,7 @@ pub enum LogSync {
 }
 
 /// Form of the log lines.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum LogFormat {
     /// For people.
     Text,
@@ -46,20 +41,13 @@ pub enum LogFormat {
     Json,
 }
 
-/// `on` or `off`; in the file `true` or `false`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, ValueEnum)]
-#[serde(from = "bool")]
+/// `on` or `off`, also in the words of TOML and of `redis.conf`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Switch {
-    #[value(alias = "true")]
+    #[value(aliases = ["true", "yes", "1"])]
     On,
-    #[value(alias = "false")]
+    #[value(aliases = ["false", "no", "0"])]
     Off,
-}
-
-impl From<bool> for Switch {
-    fn from(is_on: bool) -> Self {
-        if is_on { Self::On } else { Self::Off }
-    }
 }
 
 impl From<Switch> for bool {
@@ -164,7 +152,7 @@ impl FromStr for HostPort {
     }
 }
 
-/// A number of bytes: `4096`, `64KiB`, `16MiB`, `1GiB` (`K`, `M`, `G` mean the same).
+/// A number of bytes: `4096`, `64KiB`, `16MiB`, `1GiB` (`M` and, as in Redis, `MB` mean `MiB`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ByteSize(pub u64);
 
@@ -217,12 +205,13 @@ impl FromStr for ByteSize {
         let (number, unit) = text.split_at(digits);
         let shift = match unit.trim_start().to_ascii_lowercase().as_str() {
             "" | "b" => 0,
-            "k" | "kib" => 10,
-            "m" | "mib" => 20,
-            "g" | "gib" => 30,
+            "k" | "kb" | "kib" => 10,
+            "m" | "mb" | "mib" => 20,
+            "g" | "gb" | "gib" => 30,
+            "t" | "tb" | "tib" => 40,
             _ => {
                 return Err(format!(
-                    "`{text}` is not a size: a number of bytes, or 64KiB, 16MiB, 1GiB"
+                    "`{text}` is not a size: a whole number of bytes, or 64KiB, 16MiB, 1GiB"
                 ));
             }
         };
@@ -231,7 +220,7 @@ impl FromStr for ByteSize {
             .ok()
             .and_then(|n| n.checked_mul(1 << shift))
             .map(ByteSize)
-            .ok_or_else(|| format!("`{text}` is not a size: a number of bytes, or 64KiB, 16MiB, 1GiB"))
+            .ok_or_else(|| format!("`{text}` is not a size: a whole number of bytes, or 64KiB, 16MiB, 1GiB"))
     }
 }
 
@@ -379,49 +368,6 @@ impl FromStr for Members {
             }
         }
         Ok(Self(members))
-    }
-}
-
-macro_rules! deserialize_from_text {
-    ($name:ident) => {
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer)?
-                    .parse()
-                    .map_err(D::Error::custom)
-            }
-        }
-    };
-}
-
-deserialize_from_text!(HostPort);
-deserialize_from_text!(Members);
-deserialize_from_text!(HostPorts);
-deserialize_from_text!(LabelList);
-deserialize_from_text!(RoleList);
-
-impl<'de> Deserialize<'de> for ByteSize {
-    /// Takes `"16MiB"` and plain numbers.
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Either;
-        impl Visitor<'_> for Either {
-            type Value = ByteSize;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a number of bytes, or a text such as \"16MiB\"")
-            }
-            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<ByteSize, E> {
-                text.parse().map_err(E::custom)
-            }
-            fn visit_i64<E: serde::de::Error>(self, n: i64) -> Result<ByteSize, E> {
-                u64::try_from(n)
-                    .map(ByteSize)
-                    .map_err(|_| E::custom("a size cannot be negative"))
-            }
-            fn visit_u64<E: serde::de::Error>(self, n: u64) -> Result<ByteSize, E> {
-                Ok(ByteSize(n))
-            }
-        }
-        deserializer.deserialize_any(Either)
     }
 }
 

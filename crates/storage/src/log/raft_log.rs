@@ -271,7 +271,7 @@ impl<D: Disk> RaftLog<D> {
         let Some((file, action)) = &self.failed else {
             return Ok(());
         };
-        let source = io::Error::other("an earlier operation failed and nothing is retried (P2)");
+        let source = io::Error::other("an earlier operation failed and nothing is retried");
         Err(LogError {
             file: file.clone(),
             action,

@@ -2,6 +2,7 @@
 //! hints while one types.
 
 use super::super::table::CommandSpec;
+use super::manual::ArgumentHelp;
 use super::{data_syntax, special_syntax};
 use crate::resp::Writer;
 
@@ -99,6 +100,57 @@ impl Argument {
         self.is_multiple = true;
         self.repeats_token = true;
         self
+    }
+
+    pub(super) fn help(&self) -> ArgumentHelp {
+        ArgumentHelp {
+            text: self.text(),
+            forms: self.forms(),
+            is_optional: self.is_optional,
+            is_multiple: self.is_multiple,
+        }
+    }
+
+    fn text(&self) -> String {
+        let parts: Vec<String> = self.parts.iter().map(Self::text).collect();
+        let value = match self.kind {
+            "pure-token" => String::new(),
+            "oneof" => parts.join("|"),
+            "block" => parts.join(" "),
+            _ => self.name.to_owned(),
+        };
+        let once = format!("{} {value}", self.token).trim().to_owned();
+        let text = match (self.is_multiple, self.repeats_token) {
+            (false, _) => once,
+            (true, false) => format!("{once} [{value} ...]"),
+            (true, true) => format!("{once} [{once} ...]"),
+        };
+        if self.is_optional {
+            format!("[{text}]")
+        } else {
+            text
+        }
+    }
+
+    fn forms(&self) -> Vec<Vec<&'static str>> {
+        let mut forms = match self.kind {
+            "pure-token" => vec![vec![]],
+            "oneof" => self.parts.iter().flat_map(Self::forms).collect(),
+            "block" => {
+                // Its first part counts in any case, so that no form is empty.
+                let parts = self
+                    .parts
+                    .iter()
+                    .enumerate()
+                    .filter(|(at, part)| *at == 0 || !part.is_optional);
+                vec![parts.flat_map(|(_, part)| part.forms().swap_remove(0)).collect()]
+            }
+            _ => vec![vec![self.name]],
+        };
+        if !self.token.is_empty() {
+            forms.iter_mut().for_each(|form| form.insert(0, self.token));
+        }
+        forms
     }
 
     fn write(&self, writer: &mut Writer<'_>) {
