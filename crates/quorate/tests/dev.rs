@@ -284,6 +284,14 @@ fn a_dead_node_is_reported_and_no_node_outlives_dev() {
         Reply::Bulk(_)
     ));
 
+    assert!(
+        told.ends_with(&format!("kill -USR1 {}", dev.child.id())),
+        "{told}"
+    );
+    kill_process(Pid::from_child(&dev.child), Signal::USR1).unwrap();
+    dev.wait_for("node 2 runs again");
+    support::until("node 2 is ready", || probe::ready(dev.base + 201).is_ok());
+
     kill_process(Pid::from_child(&dev.child), Signal::KILL).unwrap();
     let deadline = Instant::now() + TIMEOUT;
     while dev.any_port_is_open() {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_server::config::RedisMode;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 
 use crate::cli::Failure;
 use groups::Groups;
@@ -35,7 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(15);
 #[derive(Args, Debug)]
 #[command(
     after_help = "All data is on one machine, so use this only to try things out. Ctrl-C stops the nodes. The data stays, and \
-                  the next `quorate dev` with the same --data continues with it.\n\n\
+                  the next `quorate dev` with the same --data continues with it. SIGUSR1 starts the nodes again that have \
+                  stopped.\n\n\
                   Example: `quorate dev --controllers 3 --groups 2 --stores 3` runs nine nodes: three controllers, and two \
                   groups of three stores.\n\n\
                   Other settings of the nodes are taken from the environment, such as QUORATE_TICK_MS=20. `quorate serve \
@@ -60,7 +61,9 @@ pub struct DevArgs {
 
 /// Starts the nodes, and waits until it is told to stop.
 pub fn run(args: DevArgs) -> Result<(), Failure> {
-    let signals = Signals::watch().map_err(|e| Failure::new(format!("cannot watch for signals: {e}")))?;
+    let signals = Signals::watch(&[SIGTERM, SIGINT])?;
+    let restarts = Signals::watch(&[SIGUSR1])?;
+    quorate_server::config::check_tilde(&args.data).map_err(|error| Failure::usage(error.to_string()))?;
     let mut saved = SavedCluster::open(&args.data, args.shards, args.nodes).map_err(Failure::new)?;
     let layout = saved.layout;
     let ports: Vec<Ports> = (0..layout.nodes())
@@ -87,9 +90,19 @@ pub fn run(args: DevArgs) -> Result<(), Failure> {
             print_row(&node, layout);
             nodes.push(node);
         }
+        let restarts = restarts.take();
         for node in &mut nodes {
             if let Some(why) = node.newly_dead() {
                 println!("{why}");
+                println!(
+                    "the other nodes continue; to start it again: kill -USR1 {}",
+                    std::process::id()
+                );
+            }
+            if restarts && !node.is_running() {
+                *node = Node::start(node.id(), &args.data, &ports, &saved, args.redis_mode)
+                    .map_err(Failure::new)?;
+                println!("node {} runs again (pid {})", node.id(), node.pid());
             }
         }
         if nodes.iter().all(|node| !node.is_running()) {
@@ -235,10 +248,21 @@ fn print_hints(nodes: &[Node], mode: RedisMode) {
     let quorate = std::env::args().next().unwrap_or_else(|| "quorate".to_owned());
     println!("\n  redis-cli{flag} -p {} set greeting hello", port(0));
     println!("  redis-cli{flag} -p {} get greeting", port(1));
-    println!("  {quorate} ctl stores --endpoints 127.0.0.1:{}", port(0));
-    println!("  {quorate} bench --endpoints 127.0.0.1:{}", port(2));
-    println!("  curl http://127.0.0.1:{}/status", nodes[0].ports().http);
-    println!("\nCtrl-C stops all nodes; the data stays.");
+    println!("  {quorate} shell -p {}", port(2));
+    println!("  {quorate} ctl status -p {}", port(0));
+    println!("  {quorate} bench -p {}", port(0));
+    println!(
+        "\nWatch the cluster at http://127.0.0.1:{}/",
+        nodes[0].ports().http
+    );
+    if let [_, _, .., last] = nodes {
+        println!(
+            "Kill a node with `kill -9 {}`, and start it again with `kill -USR1 {}`.",
+            last.pid(),
+            std::process::id()
+        );
+    }
+    println!("Ctrl-C stops all nodes; the data stays.");
 }
 
 /// Sends SIGTERM to all nodes, and SIGKILL to those that still run after 5 seconds. Another signal to `dev` ends the
@@ -265,14 +289,15 @@ fn stop(mut nodes: Vec<Node>, signals: &Signals) {
     }
 }
 
-/// SIGTERM and SIGINT.
+/// Signals that mean the same.
 struct Signals(Arc<AtomicBool>);
 
 impl Signals {
-    fn watch() -> std::io::Result<Self> {
+    fn watch(signals: &[i32]) -> Result<Self, Failure> {
         let flag = Arc::new(AtomicBool::new(false));
-        for signal in [SIGTERM, SIGINT] {
-            signal_hook::flag::register(signal, flag.clone())?;
+        for signal in signals {
+            signal_hook::flag::register(*signal, flag.clone())
+                .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
         }
         Ok(Self(flag))
     }

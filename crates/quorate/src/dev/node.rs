@@ -201,7 +201,6 @@ impl Node {
             }
             Err(error) => text.push_str(&format!("; its log cannot be read: {error}")),
         }
-        text.push_str("\nthe other nodes continue; to start it again, stop `quorate dev` and run it again");
         Some(text)
     }
 

@@ -36,6 +36,9 @@ impl SavedCluster {
     /// Reads the file in `dir`, or creates the content for a new one, which the caller must write. Flags that are
     /// missing take their values from the file; a new cluster has 8 shards on three nodes.
     pub(super) fn open(dir: &Path, shards: Option<u32>, asked: LayoutArgs) -> Result<Self, String> {
+        if dir.is_file() {
+            return Err(format!("{} is a file, not a directory", dir.display()));
+        }
         let path = dir.join(FILE);
         let saved = match std::fs::read(&path) {
             Ok(bytes) => match serde_json::from_slice(&bytes) {
