@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::{
-    backup, bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, migrate, serve, sim,
+    backup, bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, migrate, serve, shell, sim,
+    variables,
 };
 
 /// The command succeeded.
@@ -16,7 +17,7 @@ pub const FAILED: u8 = 1;
 pub const USAGE: u8 = 2;
 /// A write may or may not have been applied, now or later.
 pub const UNKNOWN: u8 = 3;
-/// `get` had no answer, so it is not known whether the key exists.
+/// There was no answer, and nothing was changed. It is for commands of which [`FAILED`] means "no", such as `get`.
 pub const NO_ANSWER: u8 = 4;
 
 /// Why a command failed: one line for standard error, and the exit code.
@@ -53,14 +54,14 @@ impl Failure {
     name = "quorate",
     version = env!("VERSION_AND_COMMIT"),
     propagate_version = true,
-    after_help = "To try it: `quorate dev`, then `redis-cli -p 7001`.
+    after_help = "To try it: `quorate dev`, then `quorate shell` or `redis-cli -p 7001`.
 
 Exit codes (`check` has its own):
   0  success
-  1  the command failed, or the key does not exist
+  1  the command failed, the key does not exist, or a condition does not hold
   2  the command line or the configuration is invalid
   3  it is unknown whether a write was applied
-  4  `get` got no answer"
+  4  no answer to get, scan, ping, shell or a conditional write; it changed nothing"
 )]
 pub struct Cli {
     #[command(subcommand)]
@@ -76,11 +77,23 @@ enum Command {
     /// Print the value of a key
     Get(kv::GetArgs),
     /// Set a key to a value
-    Put(kv::PutArgs),
+    #[command(visible_alias = "put")]
+    Set(kv::PutArgs),
+    /// Set a key to a value if it has an expected one
+    Cas(kv::CasArgs),
     /// Append to the value of a key
     Append(kv::AppendArgs),
+    /// Add to the integer in a key
+    Incr(kv::IncrArgs),
     /// Delete keys
-    Delete(kv::DeleteArgs),
+    #[command(visible_alias = "delete")]
+    Del(kv::DeleteArgs),
+    /// List keys
+    Scan(kv::ScanArgs),
+    /// Ask whether nodes answer
+    Ping(kv::PingArgs),
+    /// Type any Redis command, with history, completion and hints
+    Shell(shell::ShellArgs),
     /// Find out whether a write with an unknown outcome has run
     Settle(kv::SettleArgs),
     /// Manage a running cluster: its stores, shards and replicas
@@ -121,14 +134,29 @@ pub fn run() -> ExitCode {
     let mut definition = definition();
     let matches = flags::parse(&mut definition, words);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut definition).exit());
+    if !matches!(cli.command, Command::Serve(_)) {
+        // A node logs them instead.
+        for unknown in variables::unknown()
+            .iter()
+            .filter(|unknown| unknown.meant.is_some())
+        {
+            eprintln!("quorate: warning: {unknown}");
+        }
+    }
     let result = match cli.command {
         Command::Cert(args) => cert::run(&args),
+        Command::Serve(args) if args.check => serve::check(*args, &matches),
         Command::Serve(args) => serve::run(*args),
         Command::Dev(args) => dev::run(args),
         Command::Get(args) => kv::get(args),
-        Command::Put(args) => kv::put(args),
+        Command::Set(args) => kv::put(args),
+        Command::Cas(args) => kv::cas(args),
+        Command::Incr(args) => kv::incr(args),
         Command::Append(args) => kv::append(args),
-        Command::Delete(args) => kv::delete(args),
+        Command::Del(args) => kv::delete(args),
+        Command::Scan(args) => kv::scan(args),
+        Command::Ping(args) => kv::ping(&args),
+        Command::Shell(args) => shell::run(&args),
         Command::Settle(args) => kv::settle(args),
         Command::Ctl(args) => ctl::run(args),
         Command::Backup(args) => backup::backup(args),

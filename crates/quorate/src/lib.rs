@@ -20,6 +20,8 @@ pub mod kv;
 mod log_level;
 mod manuals;
 pub mod migrate;
+mod replies;
 pub mod serve;
+mod shell;
 pub mod sim;
 mod variables;

@@ -34,7 +34,7 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Result<(), Failure> {
     // The generator would panic at a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut cli::definition(), "quorate", &mut script);
-    print!("{}", String::from_utf8_lossy(&script));
+    crate::output::print_bytes(&script);
     Ok(())
 }
 

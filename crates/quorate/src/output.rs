@@ -33,6 +33,14 @@ pub(crate) fn print(text: Arguments<'_>) {
     }
 }
 
+/// Prints any bytes to standard output, at once.
+pub(crate) fn print_bytes(bytes: &[u8]) {
+    let mut out = io::stdout().lock();
+    if let Err(error) = out.write_all(bytes).and_then(|()| out.flush()) {
+        stdout_failed(&error);
+    }
+}
+
 /// Prints to standard error. If that cannot be written, the failure cannot be reported anywhere.
 pub(crate) fn print_error(text: Arguments<'_>) {
     if let Err(error) = io::stderr().write_fmt(text)

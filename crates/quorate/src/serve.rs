@@ -14,19 +14,39 @@ use tracing_subscriber::EnvFilter;
 use crate::cli::{self, Failure};
 use crate::{log_level, variables};
 
+mod check;
+
+pub(crate) use check::check;
+
+const FIRST_START: &str = "A first start:
+  alone               quorate serve --data DIR
+  as one of three     quorate serve --data DIR --store-id 1 --bootstrap-token TEXT \\
+                          --bootstrap 1=HOST1:7101,2=HOST2:7101,3=HOST3:7101 \\
+                          --listen HOST1:7001 --peer HOST1:7101
+  in a running one    quorate serve --data DIR --join HOST1:7001 \\
+                          --listen HOST4:7001 --peer HOST4:7101";
+
 /// `serve`: the settings of [`ConfigLayer`], and where to read more of them.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Flags override environment variables, and these override the --config file (TOML, the same names with \
-                  _ instead of -). Sizes are numbers of bytes, or have a unit: 64KiB, 16MiB, 1GiB.\n\nOn SIGTERM or \
-                  SIGINT, the node transfers its leaderships, answers the requests that it has accepted, and exits with 0. \
-                  This takes 7 seconds at most. A second signal ends it at once.\n\ndocs/operations.md explains how to \
-                  start a cluster."
+    after_help = format!("{FIRST_START}\n\n`quorate serve --help` lists all settings."),
+    after_long_help = format!(
+        "{FIRST_START}\n\nFlags override environment variables, and these override the --config file (TOML, the same names \
+         with _ instead of -). Sizes are numbers of bytes, or have a unit: 64KiB, 16MiB, 1GiB.\n\nOn SIGTERM or SIGINT, the \
+         node transfers its leaderships, answers the requests that it has accepted, and exits with 0. This takes 7 seconds \
+         at most. A second signal ends it at once.\n\ndocs/operations.md explains how to start a cluster."
+    )
 )]
 pub struct ServeArgs {
     /// Read settings from this TOML file
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Check the settings, print each with its source, and exit: with 2 if they are invalid. Writes nothing
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// With --check: print JSON
+    #[arg(long, requires = "check")]
+    json: bool,
     /// Stop when standard input ends: `dev` holds the other end, so that no node outlives it
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
@@ -45,13 +65,8 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     let config = ServerConfig::load(args.layer, args.config.as_deref())
         .map_err(|error| Failure::usage(error.to_string()))?;
     init_logs(&config)?;
-    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    for (variable, meant) in variables::misspelt(names) {
-        tracing::warn!(
-            variable,
-            meant,
-            "there is no such setting; the variable does nothing"
-        );
+    for unknown in variables::unknown() {
+        tracing::warn!("{unknown}");
     }
 
     if args.exit_with_stdin {
@@ -65,7 +80,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     })
 }
 
-fn init_logs(config: &ServerConfig) -> Result<(), Failure> {
+fn log_filter(config: &ServerConfig) -> Result<EnvFilter, Failure> {
     let wrong = |error: String| {
         let given = &config.log_level;
         Failure::usage(format!(
@@ -73,9 +88,12 @@ fn init_logs(config: &ServerConfig) -> Result<(), Failure> {
         ))
     };
     let filter = log_level::filter(&config.log_level).map_err(wrong)?;
-    let filter = EnvFilter::try_new(filter).map_err(|error| wrong(error.to_string()))?;
+    EnvFilter::try_new(filter).map_err(|error| wrong(error.to_string()))
+}
+
+fn init_logs(config: &ServerConfig) -> Result<(), Failure> {
     let logs = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_env_filter(log_filter(config)?)
         .with_writer(std::io::stderr);
     match config.log_format {
         LogFormat::Text => {

@@ -1,77 +1,115 @@
-//! Finds environment variables that are misspelt settings of the node.
+//! Finds environment variables that look like ours and that nothing reads.
 //!
 //! Unknown flags and keys are errors, but an unknown variable cannot be one: other programs also set variables that
-//! begin with our name, such as Kubernetes for a service called `quorate`. So a variable that nearly matches a setting
-//! only causes a warning.
+//! begin with our name. So it only causes a warning.
 
-use clap::{Args as _, Command};
+use std::collections::BTreeSet;
+use std::fmt;
 
-use crate::credentials::CredentialArgs;
-use crate::serve::ServeArgs;
+use clap::Command;
 
 const PREFIX: &str = "QUORATE_";
+/// The variables that stand for no flag.
+const WITHOUT_FLAG: [&str; 2] = ["QUORATE_PASSWORD", crate::shell::HISTORY_VARIABLE];
 
-/// The most letters that may be wrong: two, but one in a short name, where two make another word (`PORT` and `CERT`).
-fn wrong_max(setting: &str) -> usize {
-    if setting.len() < PREFIX.len() + 6 { 1 } else { 2 }
+/// A variable that does nothing.
+pub(crate) struct Unknown {
+    name: String,
+    /// The variable that it nearly matches.
+    pub(crate) meant: Option<String>,
 }
 
-/// The names that nearly match a setting, each with that setting.
-pub(crate) fn misspelt(names: impl Iterator<Item = String>) -> Vec<(String, String)> {
-    // Those of a login are often set in the same shell.
-    let command = CredentialArgs::augment_args(ServeArgs::augment_args(Command::new("serve")));
-    let settings = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());
-    let settings: Vec<&str> = settings.collect();
-    let names = names.filter(|name| name.starts_with(PREFIX) && !settings.contains(&&name[..]));
-    let nearest = |name: &str| {
-        let setting = settings.iter().min_by_key(|setting| distance(name, setting))?;
-        (distance(name, setting) <= wrong_max(setting)).then(|| (*setting).to_owned())
-    };
-    names
-        .filter_map(|name| nearest(&name).map(|setting| (name, setting)))
-        .collect()
-}
-
-/// The edit distance: how many letters must be inserted, removed or replaced to turn one name into the other.
-fn distance(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (above, a) in one.bytes().enumerate() {
-        let mut corner = above;
-        row[0] = above + 1;
-        for (at, b) in other.bytes().enumerate() {
-            let replaced = corner + usize::from(a != b);
-            corner = row[at + 1];
-            row[at + 1] = replaced.min(row[at] + 1).min(corner + 1);
+impl fmt::Display for Unknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the variable {} is no setting and does nothing", self.name)?;
+        match &self.meant {
+            Some(meant) => write!(f, "; did you mean {meant}?"),
+            None => Ok(()),
         }
     }
-    row[other.len()]
+}
+
+/// Those of this process.
+pub(crate) fn unknown() -> Vec<Unknown> {
+    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    among(std::env::vars_os().map(|(name, value)| (text(name), text(value))))
+}
+
+fn among(variables: impl Iterator<Item = (String, String)>) -> Vec<Unknown> {
+    let ours = variables.filter(|(name, value)| name.starts_with(PREFIX) && !is_of_kubernetes(name, value));
+    let names: BTreeSet<String> = ours.map(|(name, _)| name).collect();
+    if names.is_empty() {
+        return Vec::new();
+    }
+    let mut known = WITHOUT_FLAG.map(str::to_owned).into();
+    add_variables(&crate::cli::definition(), &mut known);
+    let unknown = names.difference(&known).map(|name| Unknown {
+        name: name.clone(),
+        meant: nearest(name, &known),
+    });
+    unknown.collect()
+}
+
+fn add_variables(command: &Command, known: &mut BTreeSet<String>) {
+    let variables = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());
+    known.extend(variables.map(str::to_owned));
+    for command in command.get_subcommands() {
+        add_variables(command, known);
+    }
+}
+
+/// Kubernetes describes each service in variables that begin with its name, such as `quorate` or `quorate-peers`.
+fn is_of_kubernetes(name: &str, value: &str) -> bool {
+    let numbered = name
+        .split("_PORT_")
+        .skip(1)
+        .any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+    numbered
+        || name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || (name.ends_with("_PORT") && value.contains("://"))
+}
+
+fn nearest(name: &str, known: &BTreeSet<String>) -> Option<String> {
+    let name = name.to_uppercase();
+    let distances = known
+        .iter()
+        .map(|known| (strsim::osa_distance(&name, known), known));
+    let (distance, nearest) = distances.min()?;
+    // In a short name two letters make another word: `PORT` and `CERT`.
+    let wrong_max = if nearest.len() < PREFIX.len() + 6 { 1 } else { 2 };
+    (distance <= wrong_max).then(|| nearest.clone())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn found(variables: &str) -> Vec<String> {
+        let pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
+        let unknown = among(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let told = |Unknown { name, meant }| format!("{name}>{}", meant.unwrap_or_default());
+        unknown.into_iter().map(told).collect()
+    }
+
     #[test]
-    fn names_that_are_nearly_settings_are_found() {
-        let names = [
-            "QUORATE_SHEDULE",
-            "QUORATE_TICK_MS",
-            "QUORATE_LOG_LEVL",
-            "QUORATE_ENDPOINTS",
-            "QUORATE_PORT",
-            "QUORATE_SERVICE_HOST",
-            "QUORATE_PORT_7001_TCP_ADDR",
-            "SCHEDULE",
-        ];
-        let found = misspelt(names.map(str::to_owned).into_iter());
-        let found: Vec<(&str, &str)> = found.iter().map(|(a, b)| (&a[..], &b[..])).collect();
+    fn unknown_names_are_found_with_what_was_meant() {
         assert_eq!(
-            found,
+            found("QUORATE_SHEDULE=1 QUORATE_TICKMS=1 QUORATE_ENDPOINT=1 QUORATE_PORT=7001"),
             [
-                ("QUORATE_SHEDULE", "QUORATE_SCHEDULE"),
-                ("QUORATE_LOG_LEVL", "QUORATE_LOG_LEVEL")
+                "QUORATE_ENDPOINT>QUORATE_ENDPOINTS",
+                "QUORATE_PORT>",
+                "QUORATE_SHEDULE>QUORATE_SCHEDULE",
+                "QUORATE_TICKMS>QUORATE_TICK_MS",
             ]
         );
-        assert_eq!((distance("kitten", "sitting"), distance("", "ab")), (3, 2));
+    }
+
+    #[test]
+    fn those_of_all_commands_and_of_kubernetes_are_no_noise() {
+        let variables = "QUORATE_TICK_MS=1 QUORATE_ENDPOINTS=a QUORATE_PASSWORD=a QUORATE_CERT=a SCHEDULE=1 \
+                         QUORATE_PORT=tcp://a:1 QUORATE_SERVICE_HOST=a QUORATE_SERVICE_PORT_REDIS=1 \
+                         QUORATE_PORT_7001_TCP_ADDR=a QUORATE_PEERS_PORT=tcp://a:1 QUORATE_PEERS_SERVICE_PORT=1";
+        assert_eq!(found(variables), [""; 0]);
     }
 }

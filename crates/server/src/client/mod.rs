@@ -72,8 +72,8 @@ use table::CommandSpec;
 use transaction::{Transaction, Watched};
 
 pub use access::{Access, Errand, Refusal};
-pub use inspect::{Inspected, inspect};
 pub use command_info::manual::{ArgumentHelp, CommandHelp, manual};
+pub use inspect::{Inspected, inspect};
 pub use numbering::Numbering;
 pub use output::Output;
 pub(crate) use quorate::SUBCOMMANDS as QUORATE_SUBCOMMANDS;
