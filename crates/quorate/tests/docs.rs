@@ -262,6 +262,23 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
         .filter(|word| !word.is_empty())
 }
 
+/// Who has got a message looks for its words on the page.
+#[test]
+fn refusals_at_start_are_quoted_as_the_code_has_them() {
+    let sources = files(&root().join("crates"), ".rs");
+    let sources = sources.iter().filter(|path| !path.to_string_lossy().contains("/tests"));
+    let code: String = sources.map(|path| read(path)).collect();
+    // Long texts go on behind a backslash.
+    let code: String = code.split("\\\n").map(str::trim_start).collect();
+    let page = read(&root().join("docs/operations.md"));
+    let table = page.split("\n## ").find(|part| part.starts_with("Refusals at start"));
+    let quoted = first_cells(table.expect("the section")).flat_map(spans);
+    // Messages are put together at these places.
+    let pieces = quoted.flat_map(|text| text.split(['…', ':', ','])).map(str::trim);
+    let (found, missing): (Vec<_>, Vec<_>) = pieces.partition(|piece| code.contains(piece));
+    assert!(found.len() > 30 && missing.is_empty(), "{missing:#?}");
+}
+
 /// Types and modules that a source file defines or implements.
 fn types(source: &str) -> BTreeSet<&str> {
     let is_one = |line: &&str| {
