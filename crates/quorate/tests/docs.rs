@@ -266,12 +266,16 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn refusals_at_start_are_quoted_as_the_code_has_them() {
     let sources = files(&root().join("crates"), ".rs");
-    let sources = sources.iter().filter(|path| !path.to_string_lossy().contains("/tests"));
+    let sources = sources
+        .iter()
+        .filter(|path| !path.to_string_lossy().contains("/tests"));
     let code: String = sources.map(|path| read(path)).collect();
     // Long texts go on behind a backslash.
     let code: String = code.split("\\\n").map(str::trim_start).collect();
     let page = read(&root().join("docs/operations.md"));
-    let table = page.split("\n## ").find(|part| part.starts_with("Refusals at start"));
+    let table = page
+        .split("\n## ")
+        .find(|part| part.starts_with("Refusals at start"));
     let quoted = first_cells(table.expect("the section")).flat_map(spans);
     // Messages are put together at these places.
     let pieces = quoted.flat_map(|text| text.split(['…', ':', ','])).map(str::trim);

@@ -53,6 +53,9 @@ macro_rules! pages {
 }
 
 pages! {
+    readme: "README.md" needs "redis-cli --version";
+    start: "docs/start.md" needs "python3 -c 'import redis'";
+    operations: "docs/operations.md" needs "curl --version";
     backup: "docs/backup.md";
     http: "docs/http.md" needs "curl --version";
     monitoring: "docs/monitoring.md" needs "curl --version";
