@@ -9,6 +9,7 @@ use std::fmt::Arguments;
 use std::io::{self, ErrorKind, Write as _};
 use std::process::exit;
 
+use indicatif::{ProgressBar, ProgressStyle};
 use signal_hook::consts::SIGPIPE;
 use signal_hook::low_level::emulate_default_handler;
 
@@ -47,6 +48,13 @@ pub(crate) fn print_error(text: Arguments<'_>) {
         && error.kind() == ErrorKind::BrokenPipe
     {
         stdout_failed(&error);
+    }
+}
+
+/// Gives a progress bar the look of all others. With a template that is not valid it keeps the one that it has.
+pub(crate) fn style(bar: &ProgressBar, template: &str) {
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style.progress_chars("=> "));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{HumanCount, ProgressBar, ProgressFinish};
 use quorate_request::SLOTS;
 
 use super::contents::Contents;
@@ -24,10 +24,7 @@ impl Pace {
         let bar = ProgressBar::new(SLOTS.into())
             .with_prefix(what)
             .with_finish(ProgressFinish::AndClear);
-        // The template is a valid constant. If it were not, the default style would be used.
-        if let Ok(style) = ProgressStyle::with_template("{prefix:>8} [{bar:40}] {percent:>3}% {msg}") {
-            bar.set_style(style.progress_chars("=> "));
-        }
+        crate::output::style(&bar, "{prefix:>8} [{bar:40}] {percent:>3}% {msg}");
         let due = Instant::now();
         Self { rate, due, bar }
     }

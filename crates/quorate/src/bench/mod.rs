@@ -8,7 +8,7 @@ use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget};
 use quorate_client::Endpoint;
 
 use crate::cli::Failure;
@@ -269,10 +269,7 @@ fn show_progress(plan: &Plan, json: bool, finished: impl Fn() -> bool) {
             ProgressDrawTarget::hidden()
         },
     );
-    // The template is a valid constant. If it were not, the default style would be used.
-    if let Ok(style) = ProgressStyle::with_template("{prefix:>8} [{bar:40}] {msg}") {
-        bar.set_style(style.progress_chars("=> "));
-    }
+    crate::output::style(&bar, "{prefix:>8} [{bar:40}] {msg}");
     let mut last = (Instant::now(), 0u64, 0usize);
     while !finished() {
         std::thread::sleep(Duration::from_millis(if shown { 100 } else { 10 }));

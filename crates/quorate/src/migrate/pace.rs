@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish};
 
 /// So many things that were left out are named on a terminal. A file gets all.
 const NAMED_MAX: u64 = 20;
@@ -48,9 +48,7 @@ impl Pace {
             Some(_) => "[{bar:40}] {percent:>3}%  {msg}, {eta} left",
             None => "{msg}",
         };
-        if let Ok(style) = ProgressStyle::with_template(template) {
-            self.bar.set_style(style.progress_chars("=> "));
-        }
+        crate::output::style(&self.bar, template);
         self.bar.update(|state| {
             state.set_len(progress.all.unwrap_or_default());
             state.set_pos(progress.done);

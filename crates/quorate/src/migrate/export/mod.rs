@@ -172,16 +172,20 @@ fn to_file(args: &ExportArgs, choices: &Choices) -> Result<Tally, Failure> {
     }
     // A file of commands that was cut off at the end of one looks whole, so it gets its name last.
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let folder = folder.unwrap_or(Path::new("."));
     let mut aside = tempfile::Builder::new()
         .prefix("quorate-unfinished-")
         .permissions(Permissions::from_mode(0o666))
-        .tempfile_in(folder.unwrap_or(Path::new(".")))
+        .tempfile_in(folder)
         .map_err(failed)?;
     let tally = write(&mut aside)?;
     aside.as_file().sync_all().map_err(failed)?;
     aside
         .persist_noclobber(path)
         .map_err(|error| failed(error.error))?;
+    fs::File::open(folder)
+        .and_then(|folder| folder.sync_all())
+        .map_err(failed)?;
     Ok(tally)
 }
 
