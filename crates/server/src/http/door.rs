@@ -149,7 +149,8 @@ async fn guard(State(caller): State<Caller>, mut request: Request, next: Next) -
     if !is_open || users.is_some_and(|users| users.users().len() > 1) {
         node.login = login(request.headers());
     }
-    if !path.starts_with("/v1/") && (!is_open || node.login.is_some()) {
+    let is_command = path.strip_prefix("/v1/").is_some_and(|rest| !rest.is_empty());
+    if !is_command && (!is_open || node.login.is_some()) {
         match node.ask(vec!["INFO".into(), "server".into()]).await {
             // A node that is cut off knows no users. The page holds no data, and can tell a person what is wrong.
             Err(error) if path == "/" && error.status.is_server_error() => {}
