@@ -8,10 +8,10 @@
 mod queue;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_raft::{Entry, Payload};
 use quorate_storage::ShardId;
@@ -35,6 +35,8 @@ const OUTLIER_US: u64 = 2_000;
 const INLINE_BYTES_MAX: u64 = 256 << 10;
 /// Bytes written between two rounds of housekeeping.
 const MAINTAIN_BYTES: u64 = 8 << 20;
+/// The log is at rest if the thread has got no work for so long.
+const REST_AFTER: Duration = Duration::from_secs(10);
 
 enum Work {
     Write(LogToken, LogBatch),
@@ -336,9 +338,15 @@ fn run(shared: &Shared, inbox: &Receiver<Work>, outbox: &Sender<Written>, wake: 
         // Housekeeping and large batches are done in steps, so that writes need not wait for them.
         let first = match inbox.try_recv() {
             Err(TryRecvError::Empty) if maintaining || queue.is_busy() => None,
-            Err(TryRecvError::Empty) => match inbox.recv() {
+            Err(TryRecvError::Empty) => match inbox.recv_timeout(REST_AFTER) {
                 Ok(work) => Some(work),
-                Err(_) => return,
+                Err(RecvTimeoutError::Timeout) => {
+                    if !report(shared.lock().rest().map(|()| Vec::new())) {
+                        return;
+                    }
+                    continue;
+                }
+                Err(RecvTimeoutError::Disconnected) => return,
             },
             Ok(work) => Some(work),
             Err(TryRecvError::Disconnected) if queue.is_busy() => None,

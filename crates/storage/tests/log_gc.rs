@@ -56,6 +56,29 @@ fn the_log_stays_small_in_a_long_run() {
 }
 
 #[test]
+fn a_log_at_rest_takes_the_same_space_wherever_the_load_ended() {
+    let mut most = 0;
+    for rounds in 1..40 {
+        let disk = SimDisk::new(rounds);
+        let (mut log, _) = open(&disk, SEGMENT);
+        // Six segments that nobody needs afterwards.
+        for first in (1..300).step_by(10) {
+            commit(&mut log, [append(2, first, 10, 1)]);
+        }
+        commit(&mut log, [tombstone(2, 2)]);
+        let mut batches = Vec::new();
+        churn(&mut log, &mut batches, rounds);
+        most = most.max(disk.visible().len());
+        log.rest().unwrap();
+        assert_eq!(disk.visible().len(), 3, "after {rounds} rounds");
+        churn(&mut log, &mut batches, 30);
+        let found = model_of(&open(&disk, SEGMENT).1);
+        assert_eq!(found[&ShardId(1)], model_after(&batches)[&ShardId(1)]);
+    }
+    assert!(most > 3, "there were files to remove");
+}
+
+#[test]
 fn a_straggler_does_not_pin_segments() {
     let disk = SimDisk::new(1);
     let (mut log, _) = open(&disk, SEGMENT);

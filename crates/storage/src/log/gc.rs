@@ -31,6 +31,8 @@ use crate::disk::{self, Disk};
 const PREPARE_PART: u64 = 4;
 /// With fewer segments than this nothing is moved.
 const MOVE_SEGMENTS_MIN: usize = 3;
+/// With so many files, a short log goes round without new ones: two segments and the next.
+const FILES_AT_REST: usize = MOVE_SEGMENTS_MIN;
 /// One step of moving reads at most about so much, or this part of the segment ...
 const STEP_READ_BYTES: u64 = 1 << 20;
 const STEP_READ_PART: u64 = 4;
@@ -60,6 +62,18 @@ impl<D: Disk> RaftLog<D> {
     pub fn maintain(&mut self) -> Result<bool, LogError> {
         self.check_usable()?;
         let result = self.maintain_step();
+        self.poisoned_by(result)
+    }
+
+    /// For a log that is hardly written to: removes the spares that only a busy one needs, so that it takes the same
+    /// space after every load.
+    ///
+    /// # Errors
+    /// As [`RaftLog::maintain`].
+    pub fn rest(&mut self) -> Result<(), LogError> {
+        self.check_usable()?;
+        let in_use = self.segments.len() + usize::from(self.next.is_some());
+        let result = self.pool.trim(FILES_AT_REST.saturating_sub(in_use));
         self.poisoned_by(result)
     }
 

@@ -180,9 +180,9 @@ impl<D: Disk> Pool<D> {
         self.disk.sync_dir().map_err(at(&name, "syncing the directory"))
     }
 
-    /// Removes spares above the number that is kept.
-    pub(super) fn trim(&mut self) -> Result<(), LogError> {
-        while self.spares.len() > self.options.recycled_segments_max {
+    /// Removes all spares but so many.
+    pub(super) fn trim(&mut self, kept: usize) -> Result<(), LogError> {
+        while self.spares.len() > kept {
             let Some(Spare { name, file }) = self.spares.pop() else {
                 break;
             };

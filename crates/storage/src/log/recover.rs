@@ -105,7 +105,8 @@ pub(super) fn open<D: Disk>(
     for (sequence, file, len) in newest.dropped.into_iter().chain(unused) {
         pool.retire(sequence, file, len).map_err(open_error)?;
     }
-    pool.trim().map_err(open_error)?;
+    pool.trim(pool.options.recycled_segments_max)
+        .map_err(open_error)?;
     segments.push_back(segment);
     let (index, recovered) = replay.finish();
     let log = RaftLog {
