@@ -1,24 +1,41 @@
 //! How much memory there is.
 
 use std::fs::read_to_string;
+use std::path::{Path, PathBuf};
 
 /// Assumed where the system does not say.
 const BYTES_ASSUMED: u64 = 2 << 30;
 
-/// The memory that the node may use: the machine's, or what its container is allowed if that is less.
+/// The memory that the node may use: the machine's, or what its container or service is allowed if that is less.
 pub(crate) fn usable_bytes() -> u64 {
     let machine = read_to_string("/proc/meminfo").ok();
     let machine = machine
         .as_deref()
         .and_then(machine_bytes)
         .unwrap_or(BYTES_ASSUMED);
-    // The limit of a container, as it sees it: control groups version 2, then version 1.
-    ["memory.max", "memory/memory.limit_in_bytes"]
+    limit_files(&read_to_string("/proc/self/cgroup").unwrap_or_default())
         .into_iter()
-        .filter_map(|file| read_to_string(format!("/sys/fs/cgroup/{file}")).ok())
+        .filter_map(|file| read_to_string(file).ok())
         // The file contains "max" if there is no limit.
         .filter_map(|limit| limit.trim().parse().ok())
         .fold(machine, u64::min)
+}
+
+/// Where the limits of the process's control group and of all above it are. A container sees its own group as the root.
+fn limit_files(groups: &str) -> Vec<PathBuf> {
+    // Version 2 names no controller, version 1 has a tree for each.
+    let versions = [("", "memory.max"), ("memory", "memory.limit_in_bytes")];
+    let mut files = Vec::new();
+    for (controller, file) in versions {
+        let group = groups.lines().find_map(|line| {
+            let (_, named) = line.split_once(':')?;
+            named.strip_prefix(controller)?.strip_prefix(":/")
+        });
+        let tree = Path::new("/sys/fs/cgroup").join(controller);
+        let above = Path::new(group.unwrap_or_default()).ancestors();
+        files.extend(above.map(|group| tree.join(group).join(file)));
+    }
+    files
 }
 
 fn machine_bytes(meminfo: &str) -> Option<u64> {
@@ -37,5 +54,26 @@ mod tests {
         assert_eq!(machine_bytes(meminfo), Some(16_374_512 * 1024));
         assert_eq!(machine_bytes("MemFree: 1 kB\n"), None);
         assert!(usable_bytes() > 0);
+    }
+
+    #[test]
+    fn limits_are_looked_for_from_the_own_group_up_to_the_root() {
+        let below = |file| Path::new("/sys/fs/cgroup").join(file);
+        let service = [
+            "system.slice/quorate.service/memory.max",
+            "system.slice/memory.max",
+            "memory.max",
+            "memory/memory.limit_in_bytes",
+        ];
+        assert_eq!(
+            limit_files("0::/system.slice/quorate.service\n"),
+            service.map(below)
+        );
+        let old = [
+            "memory.max",
+            "memory/own/memory.limit_in_bytes",
+            "memory/memory.limit_in_bytes",
+        ];
+        assert_eq!(limit_files("5:cpu:/other\n4:memory:/own\n"), old.map(below));
     }
 }
