@@ -136,11 +136,23 @@ impl Worker {
     /// Runs all phases. Returns the counts of the measured phase, and the history of all phases.
     pub(super) fn run(mut self) -> (Stats, Option<History>) {
         let plan = self.plan.clone();
+        self.connect_to_leaders();
         for phase in &plan.phases {
             plan.gate.wait();
             self.phase(phase);
         }
         (self.stats, self.recorder.map(Recorder::finish))
+    }
+
+    /// A handshake or a login stops the whole thread. Later, that would count as latency of all its clients.
+    fn connect_to_leaders(&mut self) {
+        if self.map.node_of(&self.plan.key(0)).is_none() {
+            return;
+        }
+        for node in 0..self.map.addrs().len() {
+            // A failure comes again, and is counted, when a command needs the node.
+            let _ = (0..self.clients.len()).try_for_each(|client| self.connection(client, node).map(drop));
+        }
     }
 
     fn phase(&mut self, phase: &Phase) {
