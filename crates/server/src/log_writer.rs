@@ -36,7 +36,7 @@ const INLINE_BYTES_MAX: u64 = 256 << 10;
 /// Bytes written between two rounds of housekeeping.
 const MAINTAIN_BYTES: u64 = 8 << 20;
 /// The log is at rest if the thread has got no work for so long.
-const REST_AFTER: Duration = Duration::from_secs(10);
+const REST_AFTER: Duration = Duration::from_secs(5);
 
 enum Work {
     Write(LogToken, LogBatch),
@@ -344,7 +344,8 @@ fn run(shared: &Shared, inbox: &Receiver<Work>, outbox: &Sender<Written>, wake: 
                     if !report(shared.lock().rest().map(|()| Vec::new())) {
                         return;
                     }
-                    continue;
+                    // Log GC frees the entries of idle shards with a few bytes, which ask for no housekeeping.
+                    Some(Work::Maintain)
                 }
                 Err(RecvTimeoutError::Disconnected) => return,
             },
