@@ -11,8 +11,8 @@
 //!
 //! [`suite`] checks the contract and runs on both.
 //!
-//! Keys have 1 to [`KEY_BYTES_MAX`] bytes; a key of a single zero byte is reserved. After an error the state of the
-//! engine is unknown, so every later write fails, and its owner stops and opens it again.
+//! Keys have 1 to [`KEY_BYTES_MAX`] bytes; a key of a single zero byte, and those that begin with `00 FE`, are reserved.
+//! After an error the state of the engine is unknown, so every later write fails, and its owner stops and opens it again.
 
 mod lsm;
 mod model;
@@ -30,6 +30,8 @@ pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
 
 /// Directories that were taken over from fjall have deletes of this key.
 const MARK: &[u8] = &[0];
+/// Large values are kept under keys that begin with this.
+const OWN: &[u8] = &[0, 0xfe];
 
 /// The number of a batch, counted from 1 since the engine was opened.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -140,10 +142,10 @@ fn check_key(action: &'static str, key: &[u8]) -> Result<(), EngineError> {
             format!("a key of {} bytes; 1 to {KEY_BYTES_MAX} are allowed", key.len()),
         ));
     }
-    if key == MARK {
+    if key == MARK || key.starts_with(OWN) {
         return Err(EngineError::new(
             action,
-            "a key of a single zero byte is the engine's own",
+            "a key of a single zero byte, or one that begins with 00 FE, is the engine's own",
         ));
     }
     Ok(())

@@ -277,6 +277,8 @@ fn refused_input_changes_nothing<F: Factory>(factory: &mut F) {
     engine.write(batch(&["a=1"])).unwrap();
     engine.write(batch(&["b=1", "=2"])).unwrap_err();
     engine.write(batch(&["b=1", "\0=2"])).unwrap_err();
+    let changes = vec![(Bytes::from_static(b"\0\xfe\0a"), None)];
+    engine.write(WriteBatch { changes }).unwrap_err();
     let long = Bytes::from(vec![b'k'; KEY_BYTES_MAX + 1]);
     engine
         .write(WriteBatch {

@@ -218,7 +218,7 @@ impl<'a> Compactor<'a> {
         self.counted = (census, None);
         let tables = Arc::clone(&self.shared.layers().tables);
         let (mut bytes, mut value_bytes, mut values) = (0, 0, 0);
-        for pair in tables.scan((Bound::Unbounded, Bound::Unbounded), false) {
+        for pair in tables.rows((Bound::Unbounded, Bound::Unbounded), false) {
             let (key, value) = pair?;
             values += 1;
             value_bytes += value.len() as u64;

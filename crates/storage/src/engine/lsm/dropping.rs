@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::apart::{around_own, own_ranges};
 use super::layers::{Layers, Shared};
 use super::merge::Changes;
 use super::tree::{Item, Step};
@@ -123,14 +124,26 @@ impl Shared {
             return Ok(false);
         }
         ranges.sort_unstable();
-        let ranges = ranges.iter().filter_map(|(start, end)| bounds(start, end));
-        for range in ranges.clone() {
+        let own: Vec<_> = ranges
+            .iter()
+            .flat_map(|(start, end)| own_ranges(start, end))
+            .collect();
+        let part = |nth: usize| {
+            ranges
+                .iter()
+                .filter_map(move |(start, end)| around_own(start, end)[nth])
+        };
+        let ranges = part(0).chain(part(1));
+        for range in ranges
+            .clone()
+            .chain(own.iter().filter_map(|(start, end)| bounds(start, end)))
+        {
             self.tree.drop_tables(range)?;
         }
         self.publish(None)?;
         let tables = Arc::clone(&self.layers().tables);
         let (mut error, mut last) = (None, Bytes::new());
-        let pairs = ranges.flat_map(|range| tables.scan(range, false));
+        let pairs = ranges.flat_map(|range| tables.rows(range, false));
         let pairs = pairs.map_while(|pair| pair.map_err(|failed| error = Some(failed)).ok());
         // Ranges may overlap, and the keys of a run must ascend.
         let left = pairs.filter_map(|(key, _)| {
@@ -139,9 +152,12 @@ impl Shared {
                 Item::new(&last, None)
             })
         });
-        let step = self.tree.write(left)?;
+        let mut step = self.tree.write(left)?;
         if let Some(error) = error {
             return Err(error);
+        }
+        if step != Step::NoRoom {
+            step = self.tree.write(tables.deletes_of_own(&own)?)?;
         }
         self.publish(None)?;
         let below = if step == Step::NoRoom {

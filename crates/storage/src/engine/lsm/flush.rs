@@ -1,10 +1,10 @@
 //! The thread that writes memtables to the tables.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::layers::{Flush, Shared};
-use super::merge::Changes;
-use super::tree::{Item, Step};
+use super::tree::Step;
 use crate::engine::EngineError;
 
 /// Runs in the first level from which on flushes wait for merges: the format of the tree ends at 255. Writes are slowed
@@ -37,9 +37,11 @@ fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
         // They will make room, or say that they cannot.
         let is_merging = shared.room.is_merging();
         if runs < RUNS_MAX && shared.room.has(bytes) {
-            let memtables = flush.memtables.iter().rev().cloned();
-            let changes = Changes::new(memtables, b"", b"", false);
-            let step = shared.tree.write(items(changes))?;
+            let memtables: Vec<_> = flush.memtables.iter().rev().cloned().collect();
+            let tables = Arc::clone(&shared.layers().tables);
+            let run = tables.run_of(&memtables)?;
+            drop(tables);
+            let step = shared.tree.write(run)?;
             shared.room.set_used_up(step == Step::NoRoom);
             if step == Step::Done {
                 return Ok(true);
@@ -53,14 +55,4 @@ fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
         std::thread::sleep(RETRY_EVERY);
     }
     Ok(false)
-}
-
-/// Changes as they go to the tables.
-pub(super) fn items(mut changes: Changes) -> impl Iterator<Item = Item> {
-    std::iter::from_fn(move || {
-        let change = changes.next()?;
-        let item = Item::new(changes.key(change), changes.value(change));
-        changes.pass(change);
-        Some(item)
-    })
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::memtable::{Memtable, Position};
-use super::tree::Tables;
 use crate::engine::{EngineError, Pair, Pairs};
 
 /// The newest change of each key in a range, deletes included, in one direction.
@@ -124,8 +123,6 @@ pub(super) struct Merge {
     pub(super) changes: Changes,
     /// In the same direction.
     pub(super) tables: Peekable<Pairs<'static>>,
-    /// Keeps the files that it reads from being removed.
-    pub(super) _files: Arc<Tables>,
 }
 
 impl Iterator for Merge {

@@ -17,8 +17,10 @@
 //! | `layers` | what the threads share |
 //! | `flush`, `compact`, `dropping` | what they do |
 //! | `tree`, `room`, `growing` | the disk: all calls of `lsm-tree`, free space, writing early |
+//! | `apart` | where large values lie in the tables |
 //! | `open`, `take_over` | the directory, and what can be relied on in it; one of the engine before this |
 
+mod apart;
 mod arena;
 mod compact;
 mod dropping;
@@ -210,14 +212,13 @@ pub struct LsmSnapshot {
 
 impl LsmSnapshot {
     fn pairs(&self, start: &[u8], end: &[u8], is_reverse: bool) -> Pairs<'static> {
-        let Some(range) = bounds(start, end) else {
+        if bounds(start, end).is_none() {
             return Box::new(std::iter::empty());
-        };
+        }
         let memtables = self.memtables.iter().cloned();
         Box::new(Merge {
             changes: Changes::new(memtables, start, end, is_reverse),
-            tables: self.tables.scan(range, is_reverse).peekable(),
-            _files: Arc::clone(&self.tables),
+            tables: self.tables.scan(start, end, is_reverse).peekable(),
         })
     }
 }

@@ -21,11 +21,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::flush::items;
+use super::apart::items;
 use super::memtable::Memtable;
 use super::merge::Changes;
 use super::open::{remove_folder, sync_folder};
-use super::tree::{Step, Tree, failed};
+use super::tree::{Item, Step, Tree, failed};
 use crate::engine::EngineError;
 
 const KEYSPACES: &str = "keyspaces";
@@ -72,7 +72,7 @@ pub(super) fn replay(path: &Path, tree: &Tree) -> Result<(), EngineError> {
         return Ok(());
     }
     let changes = Changes::new([Arc::new(memtable)].into_iter(), b"", b"", false);
-    match tree.write(items(changes))? {
+    match tree.write(items(changes, Item::new))? {
         Step::Done => Ok(()),
         Step::NoRoom | Step::Nothing => Err(failed(ACTION, path, "no room on the disk")),
     }

@@ -1,5 +1,6 @@
 //! What the suite cannot see from outside: who waits for whom, and what a disk without room does.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -351,4 +352,108 @@ fn a_scan_keeps_its_files_through_a_merge() {
     assert!(scan.map(Result::unwrap).eq((0..600).map(|n| (key(n), value(n)))));
     engine.shared.delete_files().unwrap();
     assert_eq!(read.strong_count(), 0);
+}
+
+/// A value that lies apart from its key.
+fn large(n: u64) -> Bytes {
+    value(n).repeat(9).into()
+}
+
+#[test]
+fn a_small_key_is_read_without_the_large_value_behind_it() {
+    let bytes_read = || -> u64 {
+        let io = fs::read_to_string("/proc/thread-self/io").unwrap();
+        io.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    let scratch = Scratch::new("neighbours");
+    let mut engine = scratch.open_without_merges(options());
+    for n in 0..40 {
+        let value = if n % 2 == 0 {
+            key(n)
+        } else {
+            value(n).repeat(128).into()
+        };
+        put(&mut engine, n, Some(value)).unwrap();
+    }
+    engine.durability().make_durable().unwrap();
+    let before = bytes_read();
+    assert!(
+        (0..40)
+            .step_by(2)
+            .all(|n| engine.get(&key(n)).unwrap() == Some(key(n)))
+    );
+    let read = bytes_read() - before;
+    assert!(read < MIB, "{read} bytes");
+}
+
+#[test]
+fn large_values_come_and_go_like_others_and_leave_nothing() {
+    // On both sides of the engine's own keys, and too long to lie among them.
+    let mut keys: Vec<Bytes> = [&b"\0\0"[..], b"\0\xfd", b"\0\xff", b"\xff"]
+        .map(Bytes::from_static)
+        .into();
+    keys.extend((0..8).map(key));
+    keys.extend((2..6).map(|less| Bytes::from(vec![b'l'; crate::engine::KEY_BYTES_MAX - less])));
+    for seed in 0..4 {
+        let scratch = Scratch::new("apart");
+        let mut engine = scratch.open();
+        let (mut dice, mut model) = (quorate_random::SplitMix64::new(seed), BTreeMap::new());
+        let mut before = (engine.snapshot(), model.clone());
+        for turn in 0..150 {
+            let [key, other] = [(); 2].map(|()| keys[dice.below(keys.len() as u64) as usize].clone());
+            let marker = Bytes::from_static(super::apart::MARKER);
+            let values = [
+                Some(large(turn)),
+                Some(large(turn)),
+                Some(value(turn)),
+                Some(marker),
+                None,
+            ];
+            let value = values[dice.below(5) as usize].clone();
+            match &value {
+                Some(value) => model.insert(key.clone(), value.clone()),
+                None => model.remove(&key),
+            };
+            let changes = vec![(key.clone(), value)];
+            engine.write(WriteBatch { changes }).unwrap();
+            if turn % 20 == 19 {
+                while engine.drop_range(&key, &other, 3).unwrap() {
+                    std::thread::yield_now();
+                }
+                model.retain(|kept, _| !(&key..&other).contains(&kept));
+            }
+            if turn % 5 != 4 {
+                continue;
+            }
+            engine.durability().make_durable().unwrap();
+            let now = (engine.snapshot(), model.clone());
+            for (view, model) in [&before, &now] {
+                let story = format!("seed {seed}, turn {turn}");
+                assert!(
+                    keys.iter()
+                        .all(|key| view.get(key).unwrap().as_ref() == model.get(key)),
+                    "{story}"
+                );
+                assert!(
+                    view.scan(b"", b"").map(Result::unwrap).eq(model.clone()),
+                    "{story}"
+                );
+                let down = model.clone().into_iter().rev().filter(|(found, _)| *found >= key);
+                assert!(
+                    view.scan_reverse(&key, b"").map(Result::unwrap).eq(down),
+                    "{story}"
+                );
+            }
+            let apart = |(key, value): &(&Bytes, &Bytes)| {
+                value.len() == large(0).len() && key.len() + 3 < crate::engine::KEY_BYTES_MAX
+            };
+            let rows = now.0.tables.rows(bounds(b"", b"").unwrap(), false).count();
+            assert_eq!(
+                rows,
+                model.len() + 2 * model.iter().filter(apart).count(),
+                "{seed}, {turn}"
+            );
+            before = now;
+        }
+    }
 }

@@ -62,12 +62,13 @@ pub(super) struct Level {
 }
 
 impl Tables {
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+    /// What is stored under a key. That may be the marker of a large value.
+    pub(super) fn row(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         (self.get)(key)
     }
 
-    /// Pairs of a range, in one direction.
-    pub(super) fn scan(&self, range: Bounds<'_>, is_reverse: bool) -> Pairs<'static> {
+    /// The same for a range, in one direction, with the engine's own keys.
+    pub(super) fn rows(&self, range: Bounds<'_>, is_reverse: bool) -> Pairs<'static> {
         (self.scan)(range, is_reverse)
     }
 
