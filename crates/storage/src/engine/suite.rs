@@ -498,8 +498,8 @@ fn killed_process_loses_no_durable_batch<F: Factory>(factory: &mut F) {
 fn crash_leaves_a_prefix<F: Factory>(factory: &mut F) {
     for seed in 0..12 {
         factory.reset();
-        // Some values longer than a page, so that a page lost lies within one.
-        let value_bytes_max = if seed % 2 == 0 { 100 } else { 20_000 };
+        // Some values longer than a page, so that a page lost lies within one, and some that lie apart from their keys.
+        let value_bytes_max = [100, 20_000, 100, 100_000][seed as usize % 4];
         let script = Script {
             seed,
             keys: 60,
