@@ -70,6 +70,9 @@ while (($line = fgets(STDIN)) !== false) {
     } catch (RedisException $error) {
         // Some refusals are thrown as well.
         $said = ($link->isConnected() ? 'refused ' : 'lost ') . $error->getMessage();
+        if ($link->isConnected()) {
+            $link->clearLastError();
+        }
     }
     echo trim(preg_replace('/\s+/', ' ', $said)), "\n";
 }
