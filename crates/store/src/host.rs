@@ -21,6 +21,7 @@ use crate::io::{Effects, PeerTable, StoreOptions, Times};
 use crate::kv::Spaces;
 use crate::repair::health::Health;
 use crate::replica::{Replica, Waiter};
+use crate::requests::deadlines::Deadlines;
 use crate::requests::lanes::{Routed, Ticket};
 use crate::space::{self, Garbage, SpaceList};
 
@@ -73,6 +74,7 @@ pub(crate) struct Host<E: Engine> {
     pub(crate) engine: E,
     pub(crate) peers: PeerTable,
     pub(crate) health: Health,
+    pub(crate) deadlines: Deadlines,
     pub(crate) version: ClusterVersion,
     pub(crate) counters: Counters,
     pub(crate) started_us: u64,
@@ -122,6 +124,7 @@ impl<E: Engine> Host<E> {
             engine,
             peers: PeerTable::default(),
             health: Health::default(),
+            deadlines: Deadlines::default(),
             counters: Counters::default(),
             started_us: times.mono_us,
             ticks: 0,

@@ -88,7 +88,7 @@ impl Replica {
 
     /// Answers the reads whose deadline has passed.
     pub(crate) fn end_late_reads<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
-        let is_late = |read: &PendingRead| read.deadline_us <= times.mono_us;
+        let is_late = |read: &PendingRead| host.deadlines.is_late(read.deadline_us, times.mono_us);
         for read in self.raft.reads_mut().take_late(is_late) {
             match read.waiter {
                 Waiter::Client(ticket) => {

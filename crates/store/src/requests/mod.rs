@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `gateway` | sends a request to a leader here or on another store, or refuses it |
 //! | `waiting` | sends or answers the requests that wait |
+//! | `deadlines` | says when a request is late |
 //! | `lanes` | keeps the requests of a connection in order |
 //! | `attempts` | answers a request or tries it again after an attempt |
 //! | `no_leader` | finds out whether a shard has a leader that can be reached |
@@ -12,6 +13,7 @@
 //! | `shard_map` | reports shards to the stores that do not hold them |
 
 mod attempts;
+pub(crate) mod deadlines;
 mod gateway;
 pub(crate) mod lanes;
 mod no_leader;

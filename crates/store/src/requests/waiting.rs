@@ -73,7 +73,7 @@ impl Requests {
         for lane in self.lanes.waiting_lanes() {
             let outage = self.outage_of_lane(host, shards, times, lane);
             let is_late = |routed: &Routed| {
-                routed.deadline_us <= times.mono_us
+                host.deadlines.is_late(routed.deadline_us, times.mono_us)
                     || host.is_stopping() && routed.request.id.is_own()
                     || self.has_waited_too_long(host, times, outage, routed)
             };
@@ -102,7 +102,7 @@ impl Requests {
             forward.deposed.is_some_and(|since| since <= before)
         });
         let late = |forward: &&Forward| {
-            forward.routed.deadline_us <= times.mono_us
+            host.deadlines.is_late(forward.routed.deadline_us, times.mono_us)
                 || self.has_waited_too_long(
                     host,
                     times,
@@ -121,7 +121,7 @@ impl Requests {
             };
             let outcome = if !forward.routed.ticket().write {
                 ClientOutcome::NotApplied(shards.why_no_leader(host, forward.shard))
-            } else if forward.routed.deadline_us <= times.mono_us {
+            } else if host.deadlines.is_late(forward.routed.deadline_us, times.mono_us) {
                 ClientOutcome::Unknown(UnknownReason::Timeout)
             } else {
                 ClientOutcome::Unknown(UnknownReason::NoLeader)
@@ -139,7 +139,7 @@ impl Requests {
         routed: &Routed,
     ) -> bool {
         !routed.request.id.is_own()
-            && outage.is_some_and(|outage| outage.ends_wait_of(routed.since_us, &host.options, times.mono_us))
+            && outage.is_some_and(|outage| outage.ends_wait_of(routed.since_us, host, times.mono_us))
     }
 
     /// The outage that the requests of a lane wait for, if there is one. If the shard is not here, a store that holds

@@ -55,6 +55,7 @@ impl<E: Engine> Store<E> {
             self.host.out.log.push(write);
         }
         for write in large {
+            self.host.deadlines.large_write(&write.1, times.mono_us);
             self.host.last_token = write.0;
             self.host.out.log.push(write);
         }

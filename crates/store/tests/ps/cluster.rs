@@ -13,7 +13,7 @@ use quorate_storage::engine::{Durability, ModelDisk, ModelEngine, Pair, View};
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine};
-use quorate_store::{Bootstrap, Counters, FIRST, Input, Store, StoreOptions, Times, kv};
+use quorate_store::{Bootstrap, ClientOutcome, Counters, FIRST, Input, Store, StoreOptions, Times, kv};
 
 /// The shard with data.
 pub(crate) const SHARD: ShardId = ShardId(1);
@@ -73,6 +73,8 @@ pub(crate) struct Node {
     pub(crate) log_stalls: bool,
     /// Responses to the requests of [`Cluster::forward`].
     pub(crate) answers: Vec<Outcome>,
+    /// Outcomes for its own clients.
+    pub(crate) replies: Vec<ClientOutcome>,
 }
 
 pub(crate) struct Cluster {
@@ -350,6 +352,7 @@ impl Node {
             log: Vec::new(),
             log_stalls: false,
             answers: Vec::new(),
+            replies: Vec::new(),
         }
     }
 
@@ -362,7 +365,8 @@ impl Node {
             self.store.validate();
             let effects = self.store.effects();
             sends.append(&mut effects.sends);
-            effects.replies.clear();
+            self.replies
+                .extend(effects.replies.drain(..).map(|(_, outcome)| outcome));
             let mut inputs = Vec::new();
             for (token, batch) in effects.log.extract_if(.., |_| !self.log_stalls) {
                 self.log.extend(batch.ops);

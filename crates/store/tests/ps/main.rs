@@ -7,6 +7,7 @@ mod backups;
 mod clocks;
 mod cluster;
 mod creation;
+mod deadlines;
 mod epochs;
 mod log_size;
 mod snapshots;

@@ -1,0 +1,86 @@
+//! Requests that wait behind a large write.
+
+use quorate_proto::{Answer, Outcome, UnknownReason};
+use quorate_store::{ClientOutcome, ClientRequest, Input, RequestId, RouteMode, StoreOptions, Target};
+
+use crate::cluster::{Cluster, SHARD, put};
+
+const SECOND: usize = 20;
+const LATE: Outcome = Outcome::Unknown(UnknownReason::Timeout);
+
+/// Three stores whose logs stand still after a write of so many MiB, with a small one behind it. Returns the place of
+/// the store that sent them.
+fn stalled_behind(mib: usize) -> (Cluster, usize) {
+    let options = StoreOptions {
+        low_space_bytes: 0,
+        ..StoreOptions::default()
+    };
+    let mut cluster = Cluster::new(3, &options);
+    let leader = cluster.wait_leader();
+    let other = (leader + 1) % 3;
+    stall(&mut cluster, true);
+    let large = put("large", &"x".repeat(mib << 20));
+    cluster.send(other, leader, large, |request| request.timeout_ms = 60_000);
+    cluster.send(other, leader, put("small", "x"), |_| {});
+    (cluster, other)
+}
+
+fn stall(cluster: &mut Cluster, stalls: bool) {
+    for node in &mut cluster.nodes {
+        node.log_stalls = stalls;
+    }
+}
+
+fn client_writes(cluster: &mut Cluster, node: usize) {
+    let request = ClientRequest {
+        id: RequestId(1),
+        stream: 1,
+        target: Target::Shard(SHARD),
+        body: put("forwarded", "x"),
+        session: None,
+        mode: RouteMode::Proxy,
+        timeout_ms: 5_000,
+    };
+    let store = &mut cluster.nodes[node].store;
+    store.handle(cluster.times, Input::Client(request)).unwrap();
+}
+
+#[test]
+fn a_small_write_waits_for_the_large_one_before_it() {
+    let (mut cluster, other) = stalled_behind(32);
+    client_writes(&mut cluster, other);
+    cluster.tick(8 * SECOND);
+    assert_eq!(cluster.nodes[other].answers, []);
+    assert_eq!(cluster.nodes[other].replies, [] as [ClientOutcome; 0]);
+    stall(&mut cluster, false);
+    cluster.tick(SECOND);
+    assert_eq!(
+        cluster.nodes[other].answers,
+        [const { Outcome::Done(Answer::Ok) }; 3]
+    );
+}
+
+#[test]
+fn an_election_behind_a_large_write_is_waited_for_and_a_lost_majority_is_not() {
+    for has_majority in [true, false] {
+        let (mut cluster, other) = stalled_behind(32);
+        cluster.cut((other + 2) % 3);
+        if !has_majority {
+            cluster.cut(other);
+        }
+        client_writes(&mut cluster, other);
+        cluster.tick(8 * SECOND);
+        assert_eq!(cluster.nodes[other].replies.is_empty(), has_majority);
+    }
+}
+
+#[test]
+fn a_disk_that_stands_still_ends_the_wait_all_the_same() {
+    for (mib, seconds) in [(1, 5), (32, 13)] {
+        let (mut cluster, other) = stalled_behind(mib);
+        cluster.tick((seconds - 1) * SECOND);
+        assert_eq!(cluster.nodes[other].answers, [], "{mib} MiB");
+        cluster.tick(SECOND);
+        assert_eq!(cluster.nodes[other].answers, [LATE], "{mib} MiB");
+    }
+}
