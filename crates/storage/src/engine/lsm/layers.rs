@@ -4,6 +4,7 @@
 //! memory meanwhile. Memtables and tables are exchanged together, so no reader misses a change between them.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -358,10 +359,13 @@ impl Shared {
         drop(retired);
         let mut unread = VecDeque::from(unread);
         while let Some(tables) = unread.pop_front() {
+            let others: Vec<_> = held.iter().chain(&unread).cloned().collect();
+            let gone = self.tree.retire(&tables, &others);
             if !self.room.is_short() {
-                let others: Vec<_> = held.iter().chain(&unread).cloned().collect();
-                let files = self.tree.files_only_in(&tables, &others);
-                files.into_iter().for_each(|file| self.shrinker.take(file));
+                let files = gone
+                    .iter()
+                    .flat_map(|path| File::options().write(true).open(path));
+                files.for_each(|file| self.shrinker.take(file));
             }
             drop(tables);
         }

@@ -387,6 +387,26 @@ fn a_small_key_is_read_without_the_large_value_behind_it() {
 }
 
 #[test]
+fn the_cache_keeps_nothing_of_tables_that_are_gone() {
+    let scratch = Scratch::new("cache");
+    let mut engine = scratch.open_without_merges(options());
+    for n in 0..300 {
+        put(&mut engine, n, Some(value(n))).unwrap();
+    }
+    engine.durability().make_durable().unwrap();
+    let shared = Arc::clone(&engine.shared);
+    // First tables of flushes, then those of the last level, whose index and filter have parts.
+    for _ in 0..2 {
+        assert!((0..300).all(|n| engine.get(&key(n)).unwrap() == Some(value(n))));
+        assert!(shared.tree.cached_bytes() > 2 * MIB);
+        assert_eq!(shared.tree.merge_all(MIB).unwrap(), Step::Done);
+        shared.publish(None).unwrap();
+        shared.delete_files().unwrap();
+        assert_eq!(shared.tree.cached_bytes(), 0);
+    }
+}
+
+#[test]
 fn large_values_come_and_go_like_others_and_leave_nothing() {
     // On both sides of the engine's own keys, and too long to lie among them.
     let mut keys: Vec<Bytes> = [&b"\0\0"[..], b"\0\xfd", b"\0\xff", b"\xff"]

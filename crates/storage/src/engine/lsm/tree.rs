@@ -6,6 +6,9 @@
 //! The tree's own reads wait for a lock that is held while a new list of tables is synced: 50 to 180 ms on a busy disk.
 //! [`Tables`] holds a version of the tables instead, from which reads wait for nothing.
 
+mod evict;
+
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::ops::RangeBounds;
@@ -20,7 +23,7 @@ use lsm_tree::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry}
 use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{
     AbstractTree as _, AnyTree, Cache, Config, DescriptorTable, Error, InternalValue, SeqNo,
-    SequenceNumberCounter, Tree as LsmTree,
+    SequenceNumberCounter, Table, Tree as LsmTree,
 };
 
 use super::LsmOptions;
@@ -44,7 +47,7 @@ pub(super) struct Tables {
     get: Box<Get>,
     scan: Box<Scan>,
     pub(super) levels: Vec<Level>,
-    ids: Vec<u64>,
+    files: Vec<Table>,
     /// The directory belongs to this process as long as anybody reads in it.
     _lock: Arc<File>,
 }
@@ -223,7 +226,7 @@ impl Tree {
             get: Box::new(get),
             scan: Box::new(scan),
             levels: levels.collect(),
-            ids: version.iter_tables().map(|table| table.id()).collect(),
+            files: version.iter_tables().cloned().collect(),
             _lock: Arc::clone(&self.lock),
         }
     }
@@ -326,7 +329,7 @@ impl Tree {
         let current = version.iter_tables().map(|table| table.id());
         let used: Vec<_> = held
             .iter()
-            .flat_map(|tables| tables.ids.iter().copied())
+            .flat_map(|tables| tables.files.iter().map(Table::id))
             .chain(current)
             .collect();
         let removed = fs::read_dir(self.path.join(TABLES)).and_then(|mut files| {
@@ -355,13 +358,23 @@ impl Tree {
         self.tree.get_version_history_lock()
     }
 
-    /// Opens the files that go when `tables` does, if `others` are all that stays.
-    pub(super) fn files_only_in(&self, tables: &Tables, others: &[Arc<Tables>]) -> Vec<File> {
-        let stays = |id: &u64| others.iter().any(|other| other.ids.contains(id));
-        let gone = tables.ids.iter().filter(|id| !stays(id));
-        let path = |id: &u64| self.path.join(TABLES).join(id.to_string());
-        gone.filter_map(|id| File::options().write(true).open(path(id)).ok())
-            .collect()
+    /// Takes the files that go when `tables` does out of the cache, and returns their paths. `others` are all that stays.
+    pub(super) fn retire(&self, tables: &Tables, others: &[Arc<Tables>]) -> Vec<PathBuf> {
+        let staying = others.iter().flat_map(|other| &other.files);
+        let staying: BTreeSet<u64> = staying.map(Table::id).collect();
+        let gone = tables.files.iter().filter(|table| !staying.contains(&table.id()));
+        gone.map(|table| {
+            // If it fails, the blocks stay until others push them out.
+            let _ = evict::evict(table, (self.tree.id(), table.id()).into());
+            table.path.to_path_buf()
+        })
+        .collect()
+    }
+
+    /// Bytes of the blocks in the cache.
+    #[cfg(test)]
+    pub(super) fn cached_bytes(&self) -> u64 {
+        self.tree.config.cache.size()
     }
 }
 
