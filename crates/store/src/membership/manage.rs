@@ -1,7 +1,9 @@
 //! Changes the members of a shard, on its leader (rules M). `steps` decides what comes next.
 
 use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, encode_membership};
-use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, ProgressState, ReplicaId, StepError};
+use quorate_raft::{
+    ConfChange, ConfChangeKind, ConfChangeSingle, ProgressState, ReplicaId, StepError, Storage as _,
+};
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 
@@ -16,6 +18,8 @@ use crate::shards::Shards;
 
 /// Election timeouts for which new voters may be away before the change is rolled back (M2).
 const AWAY_TIMEOUTS: u64 = 20;
+/// Election timeouts for which a replica that is to be removed may take to follow a new leader: as long as a request has.
+const REMOVAL_TIMEOUTS: u64 = 10;
 
 /// A configuration change that only sets the wanted voters. It carries them as a membership whose other fields are
 /// ignored.
@@ -141,6 +145,7 @@ pub(crate) fn membership_tick<E: Engine>(
         || is_settled(conf, membership)
     {
         shards[at].changing.away_ticks = 0;
+        shards[at].changing.removal_deadline_us = None;
         return Ok(());
     }
     let own = descriptor.replica;
@@ -151,7 +156,17 @@ pub(crate) fn membership_tick<E: Engine>(
     }
     match step {
         Step::Nothing => Ok(()),
-        Step::Propose(change) => propose_change(host, shards, times, at, change, None),
+        Step::Propose(change) => {
+            if removes_too_early(host, shards, at, &change) {
+                let wait_us = REMOVAL_TIMEOUTS * host.options.election_timeout_us();
+                let deadline_us = &mut shards[at].changing.removal_deadline_us;
+                let deadline_us = *deadline_us.get_or_insert(times.mono_us + wait_us);
+                if !host.deadlines.is_late(deadline_us, times.mono_us) {
+                    return Ok(());
+                }
+            }
+            propose_change(host, shards, times, at, change, None)
+        }
         Step::HandOver(voters) => {
             for target in voters {
                 if is_fit_to_lead(host, shards, at, target) && transfer(host, shards, at, target)? {
@@ -177,6 +192,20 @@ pub(crate) fn membership_tick<E: Engine>(
         }
         Step::Wait(_) => Ok(()),
     }
+}
+
+/// Whether a change removes a replica that has no entry of this leader yet. It may be the former leader, whose clients
+/// wait to hear what became of their writes, and a removed replica hears nothing.
+fn removes_too_early<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, change: &ConfChange) -> bool {
+    let raft = &shards[at].raft;
+    let follows = |id| {
+        let matched = raft.progress(id).map(|progress| progress.matched);
+        matched.is_some_and(|index| raft.log().term(index).is_ok_and(|term| term == raft.term()))
+    };
+    change.changes.iter().any(|single| {
+        let id = single.replica;
+        single.kind == ConfChangeKind::Remove && is_member_up(host, shards, at, id) && !follows(id)
+    })
 }
 
 /// Whether a member has nearly all of the log and is getting the rest.

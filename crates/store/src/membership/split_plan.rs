@@ -43,6 +43,8 @@ pub(crate) struct Changing {
     pub(super) campaign_ticks: u64,
     /// Ticks for which new voters could not be reached (M2).
     pub(super) away_ticks: u64,
+    /// Until when the leader waits for a replica that is to be removed.
+    pub(super) removal_deadline_us: Option<u64>,
 }
 
 impl Changing {

@@ -74,6 +74,12 @@ impl Replica {
         !self.writes.pending.is_empty()
     }
 
+    /// Whether somebody waits for a write that is decided, and only has to be applied here.
+    pub(crate) fn owes_answers(&self) -> bool {
+        let mut decided = self.writes.pending.range(..(self.raft.commit().next(), Term(0)));
+        decided.any(|(_, write)| !matches!(write.waiter, None | Some(Waiter::None)))
+    }
+
     /// Hands the turn's writes to the core, as one proposal.
     pub(crate) fn propose_new<E: Engine>(
         &mut self,

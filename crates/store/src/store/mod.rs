@@ -156,7 +156,10 @@ impl<E: Engine> Store<E> {
             } else if self.to_apply.is_empty() && !self.host.to_remove.is_empty() {
                 // A removal changes the places of replicas, so it waits until no entries are left to apply.
                 for (shard, info) in std::mem::take(&mut self.host.to_remove) {
-                    if let Some(at) = self.shards.find(shard) {
+                    // A replica that owes answers first applies its writes. It is told again within a second.
+                    if let Some(at) = self.shards.find(shard)
+                        && !self.shards[at].owes_answers()
+                    {
                         lifecycle::remove(&mut self.host, &mut self.shards, at, info)?;
                         self.snapshots.forget(&mut self.host, shard);
                         self.requests.retry_parked(&mut self.host, &self.shards, shard);
