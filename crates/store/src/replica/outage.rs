@@ -5,10 +5,8 @@
 //! If a majority can be reached, there will be a leader, but votes wait for busy disks, so the request waits longer.
 //! If the outage lasts, new requests are answered at once.
 
-use quorate_storage::engine::Engine;
-
-use crate::host::Host;
 use crate::io::StoreOptions;
+use crate::requests::deadlines::Deadlines;
 
 /// Election timeouts that a request waits for a majority: 1.5 s at default settings. Common clients give up after 2 s.
 const MAJORITY_TIMEOUTS: u64 = 3;
@@ -59,12 +57,16 @@ impl Outage {
     }
 
     /// Whether a request that came at `came_us` has waited long enough.
-    pub(crate) fn ends_wait_of<E: Engine>(&self, came_us: u64, host: &Host<E>, now_us: u64) -> bool {
-        let is_election_held_up = self.has_majority && host.deadlines.is_held_up(now_us);
-        !is_election_held_up && self.is_too_long_for(came_us, &host.options, now_us)
-    }
-
-    fn is_too_long_for(&self, came_us: u64, options: &StoreOptions, now_us: u64) -> bool {
+    pub(crate) fn ends_wait_of(
+        &self,
+        came_us: u64,
+        options: &StoreOptions,
+        deadlines: &Deadlines,
+        now_us: u64,
+    ) -> bool {
+        if self.has_majority && deadlines.is_held_up(now_us) {
+            return false;
+        }
         let patience_us = self.patience_us(options);
         let (lasted_us, waited_us) = (
             now_us.saturating_sub(self.since_us),
@@ -82,7 +84,12 @@ mod tests {
     const MS: u64 = 1000;
 
     fn is_over(outage: Outage, came_ms: u64, now_ms: u64) -> bool {
-        outage.is_too_long_for(came_ms * MS, &StoreOptions::default(), now_ms * MS)
+        outage.ends_wait_of(
+            came_ms * MS,
+            &StoreOptions::default(),
+            &Deadlines::default(),
+            now_ms * MS,
+        )
     }
 
     #[test]

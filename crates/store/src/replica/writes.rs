@@ -183,7 +183,7 @@ impl Replica {
     pub(crate) fn end_late_writes<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
         for write in self.writes.pending.values_mut() {
             let is_over = |outage: &crate::replica::outage::Outage| {
-                outage.ends_wait_of(write.since_us, host, times.mono_us)
+                outage.ends_wait_of(write.since_us, &host.options, &host.deadlines, times.mono_us)
             };
             let outcome = if host.deadlines.is_late(write.deadline_us, times.mono_us) {
                 Outcome::Unknown(UnknownReason::Timeout)

@@ -139,7 +139,9 @@ impl Requests {
         routed: &Routed,
     ) -> bool {
         !routed.request.id.is_own()
-            && outage.is_some_and(|outage| outage.ends_wait_of(routed.since_us, host, times.mono_us))
+            && outage.is_some_and(|outage| {
+                outage.ends_wait_of(routed.since_us, &host.options, &host.deadlines, times.mono_us)
+            })
     }
 
     /// The outage that the requests of a lane wait for, if there is one. If the shard is not here, a store that holds
