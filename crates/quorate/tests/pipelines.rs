@@ -245,6 +245,28 @@ fn commands_that_are_too_large_get_an_error_and_the_connection_goes_on() {
     assert_eq!(rest, "-ERR Protocol error: invalid bulk length\r\n");
 }
 
+/// A leader with a lease answers reads without waiting for anything. If it stayed with them, it would send no heartbeats
+/// either, and lose its shards.
+#[test]
+fn others_are_served_between_the_long_reads_of_one_client() {
+    const READS: usize = 4000;
+    let cluster = Cluster::alone_with(&["--request-timeout-ms=50000"]);
+    let other = &mut cluster.client(0);
+    let pairs: Vec<String> = (0..10_000).map(|n| format!("{n} v")).collect();
+    ask(other, &format!("MSET {}", pairs.join(" ")));
+    for (read, before) in [("DBSIZE", ":10001"), ("BITCOUNT bits", ":1")] {
+        assert_eq!(ask(other, "SETBIT bits 67108863 1"), Reply::Int(0));
+        let mut stream = connect(&cluster, 0);
+        let pipeline = format!("{read}\r\n").repeat(READS);
+        stream.write_all(pipeline.as_bytes()).unwrap();
+        let mut replies = BufReader::new(stream).lines().take(READS).map(Result::unwrap);
+        assert_eq!(replies.next().unwrap(), before);
+        assert_eq!(ask(other, "DEL bits"), Reply::Int(1));
+        let after = replies.find(|reply| reply != before);
+        assert!(after.is_some_and(|reply| reply.starts_with(':')), "{read}");
+    }
+}
+
 #[test]
 fn nothing_of_a_refused_transaction_runs() {
     for mode in ["proxy", "cluster"] {

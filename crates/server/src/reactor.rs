@@ -7,6 +7,7 @@
 mod clients;
 mod disk;
 mod peers;
+mod slice;
 mod stop;
 mod users;
 
@@ -26,6 +27,7 @@ use quorate_storage::engine::LsmEngine;
 use quorate_store::{ClientOutcome, ClientRequest, Input, Registration, RequestId, Store, StoreError, Times};
 use quorate_transport::{PeerEvent, Peers};
 
+use self::slice::Slice;
 use crate::address_book::AddressBook;
 use crate::certificates::Certificates;
 use crate::client::{Errand, NodeCommand};
@@ -128,6 +130,8 @@ pub(crate) struct Reactor {
     /// Responses with large values that wait until their peer has taken earlier ones, each with the time when its
     /// request expires.
     bulk_responses: Vec<(u64, StoreId, PeerMessage)>,
+    /// Replies that wait for the next poll, because their sessions have had their slice of time.
+    postponed: Vec<(RequestId, ClientOutcome)>,
     // Buffers that keep their allocations. All but `peer_events` are empty between turns.
     requests: Vec<ClientRequest>,
     node_commands: Vec<NodeCommand>,
@@ -199,6 +203,7 @@ impl Reactor {
             stopping_us: None,
             port_closed_us: None,
             bulk_responses: Vec::new(),
+            postponed: Vec::new(),
             requests: Vec::new(),
             node_commands: Vec::new(),
             errands: Vec::new(),
@@ -224,8 +229,11 @@ impl Reactor {
         self.look_at_locks();
         loop {
             // Do not block while there is work that no event will announce.
-            let timeout = if self.connections.unfinished() || self.accept_more || !self.peer_events.is_empty()
-            {
+            let has_work = self.connections.unfinished()
+                || self.accept_more
+                || !self.peer_events.is_empty()
+                || !self.postponed.is_empty();
+            let timeout = if has_work {
                 Duration::ZERO
             } else {
                 Duration::from_micros(self.next_tick_us.saturating_sub(clock::now().mono_us))
@@ -240,6 +248,7 @@ impl Reactor {
             let taken = self.take_events(&events);
             self.events = events;
             taken?;
+            self.resume_replies();
             self.turn()?;
             if self.tick()? {
                 return Ok(());
@@ -317,16 +326,17 @@ impl Reactor {
 
     /// Does everything that need not wait for the log.
     fn work(&mut self) -> Result<(), RunError> {
+        let mut slice = Slice::default();
         while self.store.has_work() {
             self.store.advance(self.times)?;
             // Followers handle the appends while this node applies.
             self.send();
             self.store.apply(self.times)?;
-            self.reply()?;
+            self.reply(&mut slice)?;
         }
         self.follow_users()?;
         self.send();
-        self.reply()?;
+        self.reply(&mut slice)?;
         self.update_addresses()?;
         // Before the sync, because finished replies need not wait for it.
         self.connections.flush(self.poll.registry());

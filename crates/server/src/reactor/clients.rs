@@ -7,6 +7,7 @@ use quorate_store::{ClientOutcome, Input, RequestId};
 use quorate_tls::{Acceptor, Stream};
 
 use super::Reactor;
+use super::slice::Slice;
 use crate::client::{ClientContext, ClientSession};
 use crate::connections::{CONNECTIONS_MAX, tune};
 use crate::node_command;
@@ -101,8 +102,10 @@ impl Reactor {
     }
 
     /// Lets a session parse commands and hands their requests to the store, a few at a time, so that immediate replies
-    /// are delivered before further requests are made.
+    /// are delivered before further requests are made. A session that is still paused afterwards goes on in the next
+    /// turn.
     pub(super) fn process(&mut self, at: usize) -> Result<(), RunError> {
+        let mut slice = Slice::default();
         loop {
             self.with_session(at, |session, context| session.process(context));
             self.submit_requests()?;
@@ -110,10 +113,11 @@ impl Reactor {
                 .connections
                 .get(at)
                 .is_some_and(|connection| connection.session.paused())
+                || slice.is_over()
             {
                 return Ok(());
             }
-            self.reply()?;
+            self.reply(&mut Slice::default())?;
         }
     }
 
@@ -176,8 +180,18 @@ impl Reactor {
         }
     }
 
-    pub(super) fn reply(&mut self) -> Result<(), RunError> {
+    /// Hands the replies that had to wait for another turn back to [`Reactor::reply`].
+    pub(super) fn resume_replies(&mut self) {
+        self.store.effects().replies.append(&mut self.postponed);
+    }
+
+    /// Brings the store's replies to the sessions, as long as the slice lasts.
+    pub(super) fn reply(&mut self, slice: &mut Slice) -> Result<(), RunError> {
         while !self.store.effects().replies.is_empty() {
+            if slice.is_over() {
+                self.postponed.append(&mut self.store.effects().replies);
+                break;
+            }
             // Sessions go on with further commands.
             self.follow_users()?;
             let mut replies = std::mem::take(&mut self.replies);

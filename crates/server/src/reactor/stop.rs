@@ -14,6 +14,7 @@ use quorate_storage::engine::Engine;
 use quorate_store::{Input, StoreError};
 
 use super::Reactor;
+use super::slice::Slice;
 use crate::run::RunError;
 
 /// A transfer takes milliseconds. If it takes longer, no other store can lead, for example because all stop at once.
@@ -86,7 +87,8 @@ impl Reactor {
         // Clients that still wait get an error instead of a closed connection.
         self.store.abandon();
         self.send();
-        self.reply()?;
+        self.resume_replies();
+        self.reply(&mut Slice::default())?;
         self.connections.flush_all(self.poll.registry());
         // The next start then has nothing to replay, and tools that read the directory see everything that was applied.
         self.store

@@ -1,0 +1,21 @@
+//! How long the reactor goes on with reads that follow from one another.
+//!
+//! A leader that has a lease, or is the only replica, answers a read without waiting for anybody. So without a limit the
+//! pages of one DBSIZE would keep it from other clients, and from its heartbeats, for seconds.
+
+use crate::clock;
+
+const SLICE_US: u64 = 2_000;
+
+/// A slice of time. It begins with the first look at it, so the first step always fits.
+#[derive(Default)]
+pub(super) struct Slice {
+    ends_us: Option<u64>,
+}
+
+impl Slice {
+    pub(super) fn is_over(&mut self) -> bool {
+        let now_us = clock::now().mono_us;
+        now_us >= *self.ends_us.get_or_insert(now_us + SLICE_US)
+    }
+}
