@@ -79,6 +79,26 @@ fn a_log_at_rest_takes_the_same_space_wherever_the_load_ended() {
 }
 
 #[test]
+fn a_log_at_rest_gives_up_a_segment_that_a_large_batch_made_longer() {
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, SEGMENT);
+    let batches = [
+        batch([append(1, 1, 100, 1), hard_state(1, 5, 1, 100)]),
+        batch([compact(1, 99, 1)]),
+    ];
+    for batch in &batches {
+        log.write(batch).unwrap();
+        log.sync().unwrap();
+        maintain_all(&mut log);
+    }
+    assert!(log.bytes_on_disk() > 2 * SEGMENT, "a busy log keeps it");
+    log.rest().unwrap();
+    maintain_all(&mut log);
+    assert_eq!(log.bytes_on_disk(), SEGMENT);
+    assert_eq!(model_of(&open(&disk, SEGMENT).1), model_after(&batches));
+}
+
+#[test]
 fn a_straggler_does_not_pin_segments() {
     let disk = SimDisk::new(1);
     let (mut log, _) = open(&disk, SEGMENT);

@@ -190,7 +190,6 @@ impl<D: Disk> RaftLog<D> {
             self.write_frame(Place { offset: end, ..place })?;
             debug_assert_eq!(self.current().end, place.offset, "the gap is filled");
         }
-        self.written_since_pass = self.written_since_pass.saturating_add(ahead.encoder.len());
         self.index_batch(batch, &ahead.encoder, place)?;
         let len = ahead.encoder.len();
         let head = head.min(len as usize);

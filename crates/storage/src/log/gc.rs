@@ -65,16 +65,23 @@ impl<D: Disk> RaftLog<D> {
         self.poisoned_by(result)
     }
 
-    /// For a log that is hardly written to: removes the spares that only a busy one needs, so that it takes the same
-    /// space after every load.
+    /// For a log that is hardly written to: removes the spares that only a busy one needs, and lets
+    /// [`RaftLog::maintain`] give up a segment that was made longer for a large batch. So it takes the same space after
+    /// every load.
     ///
     /// # Errors
     /// As [`RaftLog::maintain`].
     pub fn rest(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
-        let in_use = self.segments.len() + usize::from(self.next.is_some());
+        self.is_at_rest = true;
+        let staying = self.segments.iter().filter(|segment| !self.is_long(segment));
+        let in_use = staying.count() + usize::from(self.next.is_some());
         let result = self.pool.trim(FILES_AT_REST.saturating_sub(in_use));
         self.poisoned_by(result)
+    }
+
+    fn is_long(&self, segment: &Segment<D::File>) -> bool {
+        segment.len > self.pool.options.segment_bytes
     }
 
     fn maintain_step(&mut self) -> Result<bool, LogError> {
@@ -175,7 +182,10 @@ impl<D: Disk> RaftLog<D> {
             .skip(1)
             .map(|segment| segment.len)
             .sum();
-        self.segments.len() >= MOVE_SEGMENTS_MIN && 2 * self.index.live_total() < closed + self.current().end
+        // A busy log soon frees a long segment by itself, without reading its large batch once more.
+        let is_long_at_rest = self.is_at_rest && closed > 0 && self.is_long(&self.segments[0]);
+        (self.segments.len() >= MOVE_SEGMENTS_MIN || is_long_at_rest)
+            && 2 * self.index.live_total() < closed + self.current().end
     }
 
     fn move_states(&mut self, states: &[ShardId], unlisted: bool) -> Result<(), LogError> {

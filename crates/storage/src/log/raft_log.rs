@@ -37,6 +37,8 @@ pub struct RaftLog<D: Disk> {
     pub(super) pass: Option<Pass>,
     /// Bytes that the callers wrote since the last pass of moving began.
     pub(super) written_since_pass: u64,
+    /// The callers have written nothing since [`RaftLog::rest`].
+    pub(super) is_at_rest: bool,
     /// What failed first (P2).
     pub(super) failed: Option<(String, &'static str)>,
     pub(super) disk_full: bool,
@@ -93,9 +95,7 @@ impl<D: Disk> RaftLog<D> {
         self.encoder
             .batch(batch)
             .map_err(failing(sequence, "encoding a batch"))?;
-        let len = self.encoder.len();
-        self.written_since_pass = self.written_since_pass.saturating_add(len);
-        let place = self.reserve(len)?;
+        let place = self.reserve(self.encoder.len())?;
         let encoder = std::mem::take(&mut self.encoder);
         let indexed = self.index_batch(batch, &encoder, place);
         self.encoder = encoder;
@@ -103,13 +103,15 @@ impl<D: Disk> RaftLog<D> {
         self.write_frame(place)
     }
 
-    /// Enters the operations of a batch, which are encoded, at their place.
+    /// Counts a caller's batch, and enters its operations, which are encoded, at their place.
     pub(super) fn index_batch(
         &mut self,
         batch: &LogBatch,
         encoder: &Encoder,
         place: Place,
     ) -> Result<(), LogError> {
+        self.written_since_pass = self.written_since_pass.saturating_add(encoder.len());
+        self.is_at_rest = false;
         for (n, op) in batch.ops.iter().enumerate() {
             let end = if n + 1 < batch.ops.len() {
                 encoder.start_of(n + 1)

@@ -120,6 +120,7 @@ pub(super) fn open<D: Disk>(
         pass: None,
         // Processes before this one have written what there is: one pass is paid for.
         written_since_pass: u64::MAX,
+        is_at_rest: false,
         failed: None,
         disk_full: false,
     };
