@@ -140,12 +140,33 @@ def check_too_large(client):
     expect(client.exists("big"), 0, "EXISTS after a SET that was too large")
 
 
-def check_scan(client):
+def scan_once(client, **options):
+    return set(client.scan_iter(**options))
+
+
+def scan_while_leaders_stay(client, **options):
+    """Each node scans the shards that it leads, so one whose leader changes may be missed. A new cluster is still
+    spreading its leaders."""
+    def leaders():
+        asked = (client.cluster_slots(target_nodes=node) for node in client.get_nodes())
+        return {tuple(sorted((slots, owners["primary"]) for slots, owners in told.items())) for told in asked}
+
+    for _ in range(100):
+        before = leaders()
+        client.nodes_manager.initialize()
+        found = scan_once(client, **options)
+        if len(before) == 1 and leaders() == before:
+            return found
+        time.sleep(0.1)
+    sys.exit("the leaders never stay")
+
+
+def check_scan(client, scan):
     want = {f"pipe-{n}".encode() for n in range(100)}
-    expect(set(client.scan_iter(match="pipe-*", count=7)), want, "SCAN")
+    expect(scan(client, match="pipe-*", count=7), want, "SCAN")
     for key in want:
         client.delete(key)
-    expect(set(client.scan_iter(match="pipe-*")), set(), "SCAN after DEL")
+    expect(scan(client, match="pipe-*"), set(), "SCAN after DEL")
 
 
 def plain(endpoints):
@@ -169,7 +190,7 @@ def plain(endpoints):
     expect(on().mget("c", "b", "absent", "a"), [b"3", b"2", None, b"1"], "MGET over shards")
     expect(on().delete("a", "b", "c", "absent"), 3, "DEL over shards")
     check_pipeline(clients[0])
-    check_scan(clients[-1])
+    check_scan(clients[-1], scan_once)
     check_long_pipeline(clients[0])
     check_transaction(clients[0])
     check_too_large(clients[0])
@@ -184,7 +205,7 @@ def cluster(endpoints):
     check_single_keys(lambda: client)
     check_many_keys(lambda: client)
     check_pipeline(client)
-    check_scan(client)
+    check_scan(client, scan_while_leaders_stay)
     expect_error(lambda: client.mset({"a": "1", "b": "2"}), "slot", "MSET over slots")
     # Known to be elsewhere: the plain client is told so.
     host, port = endpoints[0]
