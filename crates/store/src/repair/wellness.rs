@@ -122,6 +122,8 @@ fn frees_space(op: &Op) -> bool {
         | Op::ForgetSessions { .. }
         | Op::Split(_)
         | Op::Noop
+        // Small, and without it a write that was sent twice could not be told why it is refused.
+        | Op::Settle { .. }
         // These are small, and something that frees space may wait for them.
         | Op::Control(_) => true,
         Op::Run(run) => kv::commands::frees_space(run),
@@ -136,7 +138,6 @@ fn frees_space(op: &Op) -> bool {
         | Op::Persist { .. }
         | Op::SetAllIfAbsent { .. }
         | Op::CompareAndSet { .. }
-        | Op::Load { .. }
-        | Op::Settle { .. } => false,
+        | Op::Load { .. } => false,
     }
 }

@@ -71,6 +71,7 @@ impl Requests {
                 self.release_session(&routed);
                 self.lanes.never_ran(routed);
             }
+            Outcome::Done(_) if self.is_premature(&routed) => self.lanes.returned(routed, None),
             Outcome::Done(answer) => self.conclude(host, &routed, ClientOutcome::Done(answer)),
             // Certainly not proposed, so it is tried again: at once if the answer names another leader.
             Outcome::NotLeader { leader } => {
@@ -87,7 +88,9 @@ impl Requests {
             Outcome::DiskFull if routed.unsure.is_none() => {
                 self.conclude(host, &routed, ClientOutcome::NotApplied(Refusal::DiskFull));
             }
-            Outcome::DiskFull | Outcome::Superseded => self.lanes.returned(routed, None),
+            // An earlier attempt may have run. If the shard says that it did not, the next one is refused with the reason.
+            Outcome::DiskFull => self.lanes.returned_as_question(routed),
+            Outcome::Superseded => self.lanes.returned(routed, None),
             Outcome::Session(refusal) => self.session_refused(host, routed, refusal),
             Outcome::Unknown(UnknownReason::Forgotten) if routed.may_change_session() => {
                 // There was no other attempt, and this one did not run.
@@ -188,6 +191,11 @@ impl Requests {
         let shard = shards.shard_of(routed.request.target);
         let leader = shard.and_then(|shard| shards.leader_of(shard));
         self.lanes.returned(routed, leader);
+    }
+
+    /// Whether this is a read that must not be answered, because an earlier request of its connection has come back.
+    pub(crate) fn is_premature(&self, routed: &Routed) -> bool {
+        self.lanes.is_premature(&routed.ticket())
     }
 
     /// Tries a request again that was not proposed, once something has changed.

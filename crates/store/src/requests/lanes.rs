@@ -2,7 +2,7 @@
 //!
 //! The requests of one stream (a connection) for one target (a slot) form a **lane**. They take effect in the order in
 //! which they came, whichever route they take. Several may be under way at once, because a leader takes the requests of
-//! one connection in order. Where that is not enough, four rules keep the order:
+//! one connection in order. Where that is not enough, five rules keep the order:
 //!
 //! 1. All requests under way are at one store. A request for another store waits until they have ended, because neither
 //!    store would know of the other's requests.
@@ -13,9 +13,9 @@
 //!    last one first, so that the writes which ran are the earliest. When all are answered, the others are sent anew.
 //! 3. A new request waits behind those that already wait.
 //! 4. A write waits for the reads before it. A read takes effect when it is answered, which may be after the next
-//!    write.
-//!
-//! A read needs no such rule: the leader takes it `in_order`, behind the earlier requests.
+//!    write. A read need not wait: the leader takes it `in_order`, behind the earlier requests.
+//! 5. A read is not answered while an earlier request waits that came back. It is made again behind that one, which
+//!    rule 2 would otherwise have to refuse.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -238,6 +238,15 @@ impl Lanes {
         self.lanes.get(&key)?.waiting.front()
     }
 
+    /// Whether this is a read under way that must be made again (rule 5).
+    pub(crate) fn is_premature(&self, ticket: &Ticket) -> bool {
+        !ticket.write
+            && !self.with_waiting.is_empty()
+            && self
+                .first(ticket.lane)
+                .is_some_and(|first| first.order < ticket.order)
+    }
+
     /// The waiting requests of a lane.
     pub(crate) fn waiting(&self, key: LaneKey) -> impl Iterator<Item = &Routed> {
         self.lanes.get(&key).into_iter().flat_map(|lane| &lane.waiting)
@@ -318,16 +327,25 @@ impl Lanes {
     }
 
     /// Takes back a request that was under way, to try it again. `hint` is the leader, if the answer named it.
-    pub(crate) fn returned(&mut self, mut routed: Routed, hint: Option<StoreId>) {
-        let ticket = routed.ticket();
-        let has_company = self.lanes.get(&ticket.lane).is_some_and(|lane| {
+    pub(crate) fn returned(&mut self, routed: Routed, hint: Option<StoreId>) {
+        let has_company = self.lanes.get(&routed.ticket().lane).is_some_and(|lane| {
             lane.writes > 1
                 || lane
                     .waiting
                     .front()
                     .is_some_and(|first| first.turn() < routed.turn())
         });
-        if has_company {
+        self.take_back(routed, hint, has_company);
+    }
+
+    /// Takes back a write that may have run and would be refused now, to ask whether it did.
+    pub(crate) fn returned_as_question(&mut self, routed: Routed) {
+        self.take_back(routed, None, true);
+    }
+
+    fn take_back(&mut self, mut routed: Routed, hint: Option<StoreId>, asks: bool) {
+        let ticket = routed.ticket();
+        if asks {
             routed.settle();
         }
         // If it may have taken effect, earlier requests must not run after it. A question holds them back until it knows.

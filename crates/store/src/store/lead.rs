@@ -166,6 +166,11 @@ impl<E: Engine> Store<E> {
     ) -> Result<(), StoreError> {
         let replica = &self.shards[at];
         let descriptor = &replica.descriptor;
+        let request = read.request.as_deref();
+        if request.is_some_and(|routed| self.requests.is_premature(routed)) {
+            replica.retry_read(&mut self.host, read);
+            return Ok(());
+        }
         // R2: the shard may have been split since the read came.
         let slot = kv::slot_of_query(&read.query);
         if let Some(slot) = slot.filter(|slot| !descriptor.has_slot(*slot)) {

@@ -13,7 +13,10 @@ use quorate_storage::engine::{Durability, ModelDisk, ModelEngine, Pair, View};
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine};
-use quorate_store::{Bootstrap, ClientOutcome, Counters, FIRST, Input, Store, StoreOptions, Times, kv};
+use quorate_store::{
+    Bootstrap, ClientOutcome, ClientRequest, Counters, FIRST, Input, RequestId, RouteMode, Store,
+    StoreOptions, Target, Times, kv,
+};
 
 /// The shard with data.
 pub(crate) const SHARD: ShardId = ShardId(1);
@@ -85,6 +88,8 @@ pub(crate) struct Cluster {
     pub(crate) versions: Vec<u16>,
     /// Gets each message on its way, and may change it.
     pub(crate) tap: Box<dyn FnMut(&mut PeerMessage)>,
+    /// Whether responses reach the stores, and not [`Node::answers`].
+    pub(crate) delivers_responses: bool,
     last_request: u64,
 }
 
@@ -115,6 +120,7 @@ impl Cluster {
             away: BTreeSet::new(),
             versions: versions.to_vec(),
             tap: Box::new(|_| {}),
+            delivers_responses: false,
             last_request: 0,
         };
         for from in 0..count as usize {
@@ -190,8 +196,10 @@ impl Cluster {
             if self.away.contains(&from) || self.away.contains(&to) {
                 continue;
             }
-            if let PeerMessage::Response(response) = message {
-                self.nodes[to].answers.push(response.outcome);
+            if let PeerMessage::Response(response) = &message
+                && !self.delivers_responses
+            {
+                self.nodes[to].answers.push(response.outcome.clone());
                 continue;
             }
             (self.tap)(&mut message);
@@ -278,6 +286,22 @@ impl Cluster {
         };
         change(&mut request);
         self.peer(to, from as u64 + 1, PeerMessage::Request(request));
+    }
+
+    /// A request of a client of the node. The stores run with the next tick.
+    pub(crate) fn ask(&mut self, node: usize, stream: u64, body: ForwardBody) {
+        self.last_request += 1;
+        let request = ClientRequest {
+            id: RequestId(self.last_request),
+            stream,
+            target: Target::Shard(SHARD),
+            body,
+            session: None,
+            mode: RouteMode::Proxy,
+            timeout_ms: 5_000,
+        };
+        let store = &mut self.nodes[node].store;
+        store.handle(self.times, Input::Client(request)).unwrap();
     }
 
     pub(crate) fn put(&mut self, from: usize, to: usize, key: &str, value: &str) {

@@ -1,9 +1,9 @@
 //! Requests that wait behind a large write.
 
 use quorate_proto::{Answer, Outcome, UnknownReason};
-use quorate_store::{ClientOutcome, ClientRequest, Input, RequestId, RouteMode, StoreOptions, Target};
+use quorate_store::{ClientOutcome, StoreOptions};
 
-use crate::cluster::{Cluster, SHARD, put};
+use crate::cluster::{Cluster, put};
 
 const SECOND: usize = 20;
 const LATE: Outcome = Outcome::Unknown(UnknownReason::Timeout);
@@ -31,24 +31,10 @@ fn stall(cluster: &mut Cluster, stalls: bool) {
     }
 }
 
-fn client_writes(cluster: &mut Cluster, node: usize) {
-    let request = ClientRequest {
-        id: RequestId(1),
-        stream: 1,
-        target: Target::Shard(SHARD),
-        body: put("forwarded", "x"),
-        session: None,
-        mode: RouteMode::Proxy,
-        timeout_ms: 5_000,
-    };
-    let store = &mut cluster.nodes[node].store;
-    store.handle(cluster.times, Input::Client(request)).unwrap();
-}
-
 #[test]
 fn a_small_write_waits_for_the_large_one_before_it() {
     let (mut cluster, other) = stalled_behind(32);
-    client_writes(&mut cluster, other);
+    cluster.ask(other, 1, put("forwarded", "x"));
     cluster.tick(8 * SECOND);
     assert_eq!(cluster.nodes[other].answers, []);
     assert_eq!(cluster.nodes[other].replies, [] as [ClientOutcome; 0]);
@@ -68,7 +54,7 @@ fn an_election_behind_a_large_write_is_waited_for_and_a_lost_majority_is_not() {
         if !has_majority {
             cluster.cut(other);
         }
-        client_writes(&mut cluster, other);
+        cluster.ask(other, 1, put("forwarded", "x"));
         cluster.tick(8 * SECOND);
         assert_eq!(cluster.nodes[other].replies.is_empty(), has_majority);
     }
