@@ -7,6 +7,9 @@ use std::collections::VecDeque;
 
 use quorate_raft::{ConfState, Entry, HardState, Index, Snapshot, SnapshotMeta, Storage, StorageError, Term};
 
+/// Room for so many entries stays when the log is compacted.
+const ENTRIES_KEPT: usize = 1024;
+
 /// Bytes that an entry takes in memory beside its payload.
 const ENTRY_OVERHEAD: u64 = 64;
 
@@ -151,6 +154,10 @@ impl Log {
         {
             self.payload_bytes -= entry.payload.len() as u64;
             self.base = (entry.index, entry.term);
+        }
+        // Otherwise each group would keep the room of its busiest moment for ever.
+        if self.entries.capacity() > ENTRIES_KEPT.max(8 * self.entries.len()) {
+            self.entries.shrink_to(ENTRIES_KEPT.max(2 * self.entries.len()));
         }
         self.base
     }

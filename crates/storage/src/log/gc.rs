@@ -17,7 +17,7 @@
 use std::io;
 
 use super::LogError;
-use super::encoder::RelocatedRun;
+use super::encoder::{Encoder, RelocatedRun};
 use super::frame::{self, FIXED_LEN, Frame, Parsed};
 use super::index::Place;
 use super::op::{self, DamageNote, Op};
@@ -65,7 +65,7 @@ impl<D: Disk> RaftLog<D> {
         self.poisoned_by(result)
     }
 
-    /// For a log that is hardly written to: removes the spares that only a busy one needs, and lets
+    /// For a log that is hardly written to: removes the spares and the buffer that only a busy one needs, and lets
     /// [`RaftLog::maintain`] give up a segment that was made longer for a large batch. So it takes the same space after
     /// every load.
     ///
@@ -74,6 +74,7 @@ impl<D: Disk> RaftLog<D> {
     pub fn rest(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
         self.is_at_rest = true;
+        self.encoder = Encoder::default();
         let staying = self.segments.iter().filter(|segment| !self.is_long(segment));
         let in_use = staying.count() + usize::from(self.next.is_some());
         let result = self.pool.trim(FILES_AT_REST.saturating_sub(in_use));
