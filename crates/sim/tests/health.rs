@@ -105,10 +105,10 @@ fn x_08_a_store_that_is_nearly_full_leads_nothing_and_resumes_by_itself() {
 
         let other = 3 - full - leader;
         world.crash(other);
-        // Clients give up what was under way then.
-        world.run_until(11 * SECOND).unwrap();
-        let before = world.outcomes();
+        // Clients give up what was under way then, some only after five seconds.
         world.run_until(14 * SECOND).unwrap();
+        let before = world.outcomes();
+        world.run_until(17 * SECOND).unwrap();
         let after = world.outcomes();
         let (done, refused) = (
             after.writes_done - before.writes_done,
@@ -128,7 +128,7 @@ fn x_08_a_store_that_is_nearly_full_leads_nothing_and_resumes_by_itself() {
         );
 
         world.set_space_left(full, 1_000_000);
-        world.run_until(17 * SECOND).unwrap();
+        world.run_until(20 * SECOND).unwrap();
         assert!(
             world.outcomes().writes_done > after.writes_done + 100,
             "seed {seed}: writes resume: {:?}",
