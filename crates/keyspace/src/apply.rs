@@ -13,6 +13,7 @@ use crate::collections::{Generations, sweep_buried};
 use crate::commands::{self, Stop};
 use crate::databases;
 use crate::home::Home;
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::Space;
 use crate::times::EntryTime;
@@ -61,6 +62,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::SweepDatabases { .. }
         | Op::Load { .. }
         | Op::ForgetSessions { .. }
+        | Op::Ran(_)
         | Op::Split(_) => {}
     }
     op
@@ -94,8 +96,12 @@ pub fn apply(
     apply_to(&mut Keys::for_write(txn, space, time, generations, 0), op)
 }
 
-/// Likewise, in a transaction with other commands.
-pub(crate) fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError> {
+/// Like [`apply`], for a caller that wants what the write publishes.
+///
+/// # Errors
+///
+/// As [`apply`].
+pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError> {
     match op {
         Op::Set {
             key,
@@ -138,7 +144,13 @@ pub(crate) fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, Engi
             expiry: Some(expiry),
         } => shard.get_expire(key, *expiry),
         Op::GetExpire { key, expiry: None } => shard.get_persist(key),
-        Op::Delete { key } => shard.delete(key).map(one_if),
+        Op::Delete { key } => {
+            let was_there = shard.delete(key)?;
+            if was_there {
+                shard.notify(Class::Generic, "del", key);
+            }
+            Ok(one_if(was_there))
+        }
         Op::Expire {
             key,
             expiry,
@@ -190,6 +202,7 @@ pub(crate) fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, Engi
         | Op::Control(_)
         | Op::Load { .. }
         | Op::ForgetSessions { .. }
+        | Op::Ran(_)
         | Op::Split(_) => Ok(Answer::Ok),
     }
 }

@@ -12,6 +12,7 @@ use quorate_storage::engine::{EngineError, Pair, View};
 use crate::collections::{Generations, MARKS_SWEPT, ROWS_SWEPT, generation_of, remove_marked};
 use crate::frontier::Frontier;
 use crate::home::{self, Home};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::{HEADER_BYTES, Space, range_of};
 use crate::txn::{Order, Txn};
@@ -57,6 +58,11 @@ impl Databases {
         Home::Together(self.space, self.generations[place(database)])
     }
 
+    /// The database whose keys lie under a generation. There is none if they were flushed.
+    fn under(&self, generation: u64) -> Option<u8> {
+        (1..DATABASES).find(|database| self.generations[place(*database)] == generation)
+    }
+
     /// Empties a database.
     pub(crate) fn flush(
         &mut self,
@@ -95,6 +101,11 @@ impl Databases {
             .collect();
         txn.put(home::table_key(self.space), row);
     }
+}
+
+/// Where the texts of scripts lie: like one more database, which is never flushed nor swapped.
+pub(crate) fn home_of_scripts(space: Space) -> Home {
+    Home::Together(space, FIRST - TOGETHER as u64)
 }
 
 fn place(database: u8) -> usize {
@@ -152,12 +163,23 @@ pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> 
     start.extend_from_slice(from);
     let due = keys.txn.range(&start, &end, Order::Ascending).take(ROWS_SWEPT);
     let due: Vec<Pair> = due.collect::<Result<_, _>>()?;
+    let databases = keys
+        .key_events
+        .has(Class::Expired)
+        .then(|| Databases::load(keys.txn, space))
+        .transpose()?;
+    let mut expired = Vec::new();
     for (entry, _) in &due {
         let (deadline_ms, generation, key) =
             home::split_expiry(entry).ok_or_else(|| malformed("expiry key is too short"))?;
         keys.home = Home::Together(space, generation);
-        keys.sweep(&[(deadline_ms, key)])?;
+        if let Some(ended_ms) = keys.sweep_key(deadline_ms, &key)?
+            && let Some(database) = databases.as_ref().and_then(|all| all.under(generation))
+        {
+            expired.push((ended_ms, database, key));
+        }
     }
+    keys.notify_swept(expired);
     Ok(due.len())
 }
 

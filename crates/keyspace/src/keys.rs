@@ -1,7 +1,7 @@
 //! The keys of a shard, as they are at the time of a command.
 
 use bytes::Bytes;
-use quorate_proto::Expiry;
+use quorate_proto::{Expiry, Publication};
 use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 use siphasher::sip128::SipHasher13;
@@ -10,6 +10,7 @@ use crate::collections::{Collection, Generations, generation_of};
 use crate::commands::{Failure, Stop};
 use crate::databases::Databases;
 use crate::home::Home;
+use crate::key_events::KeyEvents;
 use crate::layout::{Space, slot_of};
 use crate::times::{EntryTime, ReadTime};
 use crate::txn::Txn;
@@ -34,8 +35,12 @@ pub struct Keys<'t, 'v> {
     pub(crate) generations: &'t mut Generations,
     /// Random numbers for commands that need some. They are the same on every replica.
     pub(crate) random: Rng,
-    /// The expired keys that the current command has removed.
-    pub(crate) expired: Vec<(Home, Bytes)>,
+    /// The expired keys that the current command has removed, with their databases.
+    pub(crate) expired: Vec<(u8, Home, Bytes)>,
+    /// The events of keys that are to be published.
+    pub key_events: KeyEvents,
+    /// What the commands have published, in order.
+    pub publications: Vec<Publication>,
 }
 
 /// A collection that a command reads and changes. [`Keys::close`] writes it back.
@@ -70,6 +75,8 @@ impl<'t, 'v> Keys<'t, 'v> {
             generations,
             random: Rng::new(seed),
             expired: Vec::new(),
+            key_events: KeyEvents::default(),
+            publications: Vec::new(),
         }
     }
 
@@ -89,6 +96,8 @@ impl<'t, 'v> Keys<'t, 'v> {
             generations,
             random: Rng::new(seed),
             expired: Vec::new(),
+            key_events: KeyEvents::default(),
+            publications: Vec::new(),
         }
     }
 
@@ -154,6 +163,8 @@ impl<'t, 'v> Keys<'t, 'v> {
             self.txn.put(self.home.expiry_key(deadline_ms, key), Bytes::new());
         }
         self.txn.put(at, stored.encode());
+        // For Redis such a key is new even if it replaces one.
+        self.notify_new(key);
         Ok(())
     }
 
@@ -210,7 +221,15 @@ impl<'t, 'v> Keys<'t, 'v> {
             }
             return;
         }
-        let (deadline_ms, clock) = before.as_ref().map_or((None, Clock::default()), |before| {
+        if before.is_none() {
+            self.notify_new(key);
+        }
+        self.write_collection(key, &value, before.as_ref());
+    }
+
+    /// Writes the value of a collection that is not empty. It keeps the deadline that it had.
+    pub(crate) fn write_collection<T: Collection>(&mut self, key: &[u8], value: &T, before: Option<&Stored>) {
+        let (deadline_ms, clock) = before.map_or((None, Clock::default()), |before| {
             (before.deadline_ms, before.clock)
         });
         let mut payload = Vec::new();
@@ -246,7 +265,9 @@ impl<'t, 'v> Keys<'t, 'v> {
         };
         if stored.has_ended(self.read_time()) {
             self.erase(key, at.clone(), &stored);
-            self.expired.push((self.home, Bytes::copy_from_slice(key)));
+            self.expired
+                .push((self.database, self.home, Bytes::copy_from_slice(key)));
+            self.notify_expired(key);
             return Ok(None);
         }
         Ok(Some(stored))
@@ -254,12 +275,12 @@ impl<'t, 'v> Keys<'t, 'v> {
 
     /// After a command was rolled back: its error may have told that a key is gone, so the key must not return (T2).
     pub(crate) fn remove_expired_again(&mut self) -> Result<(), EngineError> {
-        let selected = self.home;
-        for (home, key) in std::mem::take(&mut self.expired) {
-            self.home = home;
+        let selected = (self.database, self.home);
+        for (database, home, key) in std::mem::take(&mut self.expired) {
+            (self.database, self.home) = (database, home);
             self.load(&key, &self.at(&key))?;
         }
-        self.home = selected;
+        (self.database, self.home) = selected;
         Ok(())
     }
 
@@ -279,6 +300,9 @@ impl<'t, 'v> Keys<'t, 'v> {
         self.move_deadline(key, old.and_then(|old| old.deadline_ms), deadline_ms);
         self.bury_elements(key, old);
         self.txn.put(at, encoded);
+        if old.is_none() {
+            self.notify_new(key);
+        }
     }
 
     /// Gives a value that was read another deadline.

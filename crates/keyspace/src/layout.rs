@@ -77,6 +77,7 @@ pub fn longest_key(body: &ForwardBody) -> usize {
         ForwardBody::Read(Query::Run(run) | Query::RunIn(RunIn { run, .. })) => {
             run.keys.iter().map(Bytes::len).max().unwrap_or(0)
         }
+        ForwardBody::Read(Query::Wait(wait)) => wait.run.keys.iter().map(Bytes::len).max().unwrap_or(0),
         ForwardBody::Read(query) => key_of_query(query).map_or(0, Bytes::len),
     }
 }
@@ -87,6 +88,7 @@ pub fn slot_of_op(op: &Op) -> Option<u16> {
     match op {
         Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(DATABASES_SLOT),
         Op::Load { slot, .. } | Op::ForgetSessions { slot } => Some(*slot),
+        Op::Ran(ran) => Some(ran.slot),
         Op::Sweep { .. } | Op::SweepElements { .. } => None,
         op => op.keys().next().map(|key| slot_of(key)),
     }
@@ -110,6 +112,8 @@ pub fn slot_of_query(query: &Query) -> Option<u16> {
         Query::ScanIn(scan) if scan.database == 0 => Some(scan.from.slot),
         Query::RunIn(_) | Query::ScanIn(_) => Some(DATABASES_SLOT),
         Query::Rest(rest) => Some(rest.slot),
+        Query::Wait(wait) if wait.database > 0 => Some(DATABASES_SLOT),
+        Query::Leave { slot, .. } => Some(*slot),
         Query::Backup(backup) => Some(backup.slot),
         query => key_of_query(query).map(|key| slot_of(key)),
     }
@@ -125,12 +129,16 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Deadline { key } => Some(key),
         Query::Run(run) => run.keys.first(),
         Query::RunIn(run_in) => run_in.run.keys.first(),
+        Query::Wait(wait) => wait.run.keys.first(),
         Query::Scan { .. }
         | Query::ScanIn(_)
         | Query::Rest(_)
         | Query::Backup(_)
         | Query::Control(_)
         | Query::Timestamps { .. }
+        | Query::Leave { .. }
+        | Query::Replicas { .. }
+        | Query::KillScript
         | Query::Barrier => None,
     }
 }

@@ -50,18 +50,21 @@ mod frontier;
 mod glob;
 mod home;
 mod integer;
+mod key_events;
 mod keys;
 mod layout;
 mod meter;
 mod query;
 mod scan;
+pub mod scripts;
 pub mod sessions;
 mod times;
 mod transfer;
 mod txn;
 mod value;
+pub mod waits;
 
-pub use apply::{apply, removal_of, resolve};
+pub use apply::{apply, apply_to, removal_of, resolve};
 pub use collections::{Generations, element_sweeps};
 pub use commands::{Part, part};
 pub use databases::{DATABASES, database_sweep};
@@ -70,6 +73,7 @@ pub use expiry::{Due, due, first_deadline, needs_sweep};
 pub use frontier::Frontier;
 pub use glob::glob_match;
 pub use home::ranges as database_ranges;
+pub use key_events::KeyEvents;
 pub use keys::Keys;
 pub use layout::{
     DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, answer_range, buried_range, control_key, control_range,

@@ -85,6 +85,10 @@ pub fn query(
         }
         // The store that keeps the view answers these.
         Query::Rest(_) | Query::Backup(_) => Ok(Read::Answer(Answer::Nil)),
+        // The leader answers these from what it keeps in memory.
+        Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {
+            Ok(Read::Answer(Answer::Nil))
+        }
         Query::Barrier => Ok(Read::Answer(Answer::Ok)),
     }
 }

@@ -55,11 +55,15 @@ pub fn fingerprint(op: &Op) -> u64 {
 
 /// The commands without what the node adds to them, which differs when they are repeated.
 fn as_sent(run: &Run) -> Run {
-    Run {
+    let mut sent = Run {
         watched: Vec::new(),
         seed: 0,
         ..run.clone()
+    };
+    for command in &mut sent.commands {
+        crate::scripts::strip(command);
     }
+    sent
 }
 
 /// The totals as they are stored; all zero if no session ever wrote.

@@ -233,7 +233,7 @@ impl<'a> Txn<'a> {
         old
     }
 
-    fn change(&mut self, key: Bytes, value: Option<Bytes>) {
+    pub(crate) fn change(&mut self, key: Bytes, value: Option<Bytes>) {
         if let Some(meter) = &mut self.meter {
             meter.add(&key, length(value.as_ref()));
         }
@@ -253,6 +253,21 @@ impl<'a> Txn<'a> {
         }
         self.bytes += key.len() + length(value.as_ref());
         self.changes.push((key, value));
+    }
+}
+
+/// So another transaction can lie on top of this one.
+impl View for Txn<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Txn::get(self, key)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.range(start, end, Order::Ascending)
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.range(start, end, Order::Descending)
     }
 }
 

@@ -41,11 +41,20 @@ pub enum Kind {
     SortedSet = 3,
     /// Fields with values.
     Hash = 4,
+    /// Entries in the order of their ids, and groups that read them.
+    Stream = 5,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash];
+    pub const ALL: [Self; 6] = [
+        Self::String,
+        Self::List,
+        Self::Set,
+        Self::SortedSet,
+        Self::Hash,
+        Self::Stream,
+    ];
 
     /// What TYPE answers.
     #[must_use]
@@ -56,6 +65,7 @@ impl Kind {
             Kind::Set => "set",
             Kind::SortedSet => "zset",
             Kind::Hash => "hash",
+            Kind::Stream => "stream",
         }
     }
 }
@@ -176,6 +186,9 @@ pub(super) fn encode_header(clock: Clock, deadline_ms: Option<u64>, payload_byte
 #[must_use]
 pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
     let kind = *key.first()?;
+    if [DATA, home::KEY].contains(&kind) && is_stream(value) {
+        return Some(Feature::Queues);
+    }
     if home::KINDS.contains(&kind) {
         return Some(Feature::Databases);
     }
@@ -187,6 +200,17 @@ pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
     } else {
         None
     }
+}
+
+fn is_stream(value: &[u8]) -> bool {
+    value.split_first().is_some_and(|(flags, rest)| {
+        let type_at = if flags & HAS_DEADLINE == 0 {
+            0
+        } else {
+            DEADLINE_BYTES
+        };
+        flags & HAS_TYPE != 0 && rest.get(type_at) == Some(&(Kind::Stream as u8))
+    })
 }
 
 /// The error for damaged data in the engine. It stops the replica, and never becomes an answer.
@@ -229,7 +253,7 @@ mod tests {
             b"\x05deadline",
             b"\x04",
             b"\x04\x00",
-            b"\x04\x05",
+            b"\x04\x06",
             b"\x08v",
             b"\xff",
         ] {

@@ -178,6 +178,7 @@ impl Model {
             | Op::FlushDatabases
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
+            | Op::Ran(_)
             | Op::SweepDatabases { .. } => unreachable!("not generated"),
         }
     }

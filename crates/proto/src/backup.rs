@@ -93,6 +93,8 @@ wire! {
         SortedSet(Vec<(Bytes, f64)> as AtMost<PAGE_ROWS_MAX>) = 3,
         /// Fields of a hash, with their values.
         Hash(Vec<(Bytes, Bytes)> as AtMost<PAGE_ROWS_MAX>) = 4,
+        /// Pieces of a stream, in their order. Each says itself what it is.
+        Stream(Vec<Bytes> as AtMost<PAGE_ROWS_MAX>) = 5,
     }
 }
 
@@ -107,6 +109,12 @@ impl Record {
         let mut row = Row { source, at: 0 };
         std::iter::from_fn(move || row.next("record"))
     }
+
+    /// Whether any of these records is of a stream, which older versions cannot read.
+    pub(crate) fn has_streams(source: &Bytes) -> bool {
+        let mut records = Self::decode_all(source.clone()).map_while(Result::ok);
+        records.any(|record| matches!(record.content, Content::Stream(_)))
+    }
 }
 
 impl Content {
@@ -115,7 +123,7 @@ impl Content {
     pub fn rows(&self) -> usize {
         match self {
             Content::String(_) => 1,
-            Content::List(elements) | Content::Set(elements) => elements.len(),
+            Content::List(elements) | Content::Set(elements) | Content::Stream(elements) => elements.len(),
             Content::SortedSet(members) => members.len(),
             Content::Hash(fields) => fields.len(),
         }

@@ -6,7 +6,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest version of a cluster that this build supports. It is also the newest version of the peers' protocol
 /// that this build speaks, which tells other nodes that it supports it.
-pub const CLUSTER_VERSION_MAX: u16 = 6;
+pub const CLUSTER_VERSION_MAX: u16 = 7;
 
 /// A feature that needs a version of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,6 +21,8 @@ pub enum Feature {
     Users,
     /// Shards can be read for a backup, and written by a restore.
     Backups,
+    /// Scripts, blocking commands, publish/subscribe and streams.
+    Queues,
 }
 
 impl Feature {
@@ -33,6 +35,7 @@ impl Feature {
             Feature::Databases => 4,
             Feature::Users => 5,
             Feature::Backups => 6,
+            Feature::Queues => 7,
         }
     }
 }

@@ -21,6 +21,7 @@ mod node;
 mod op;
 mod peer;
 mod placement;
+mod pubsub;
 mod query;
 mod recovery;
 mod registration;
@@ -53,14 +54,15 @@ pub use messages::{
     NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, encode_element, encode_pair,
 };
 pub use node::{NodeMessage, NodeSnapshotAck, NodeSnapshotChunk};
-pub use op::{ExpireCondition, Op, Run, RunIn, Split};
+pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
 pub use peer::{
     ForwardBody, Outcome, PeerMessage, RaftEnvelope, Request, Response, SessionRefusal, SnapshotAck,
     SnapshotChunk, SnapshotHeader, SnapshotReport, SnapshotRequest, SnapshotState, StoreHealth, TermAnswer,
     TermQuery, UnknownReason,
 };
 pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCommand, PlannedMove};
-pub use query::{Query, Rest, ScanIn, ScanPosition, Tally};
+pub use pubsub::{KeyEventsSetting, PubSubMessage, Publication, Published, Topic, TopicKind};
+pub use query::{Query, Rest, ScanIn, ScanPosition, Tally, Wait};
 pub use recovery::{Left, LossRow, RECOVERY_STRIDE, RUNS_MAX, Recovery, SURVIVORS_MAX, Survivor};
 pub use registration::{
     ADDRESS_BYTES_MAX, Admission, LABEL_BYTES_MAX, LABELS_MAX, Labels, Registered, Service, StoreRecord,

@@ -6,7 +6,9 @@ use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
 use crate::set::{self, compare_and_set};
-use crate::{ControlCommand, Epoch, Expiry, Feature, SetCondition, SetExpiry};
+use crate::{
+    ControlCommand, Epoch, Expiry, Feature, ForwardBody, Publication, Query, Reply, SetCondition, SetExpiry,
+};
 
 /// What the bytes of an [`Op::Split`] begin with.
 pub(crate) const TAG_SPLIT: u8 = 16;
@@ -172,6 +174,9 @@ wire! {
             /// A slot of the shard.
             slot: u16,
         } = 25,
+        /// What commands with scripts have done, which the leader has run. Answers their reply. Proposed by the shard's leader
+        /// only.
+        Ran(Box<Ran>) = 26,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
         Split(Box<Split>) = TAG_SPLIT,
     }
@@ -198,6 +203,19 @@ wire! {
         pub database: u8,
         /// The commands.
         pub run: Run,
+    }
+
+    /// The effects of commands that the leader has run on the state behind all entries before this one.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Ran {
+        /// The slot by which they were routed.
+        pub slot: u16,
+        /// Rows, by their keys without the space, in the order in which they are written. `None` removes one.
+        pub changes: Vec<(Bytes, Option<Bytes>)>,
+        /// What they publish.
+        pub publications: Vec<Publication>,
+        /// What they reply.
+        pub reply: Reply,
     }
 
     /// A split of a shard: the shard keeps the slots below `slot`, and a new shard gets the others.
@@ -233,13 +251,26 @@ wire! {
 }
 
 impl Op {
+    /// The database and the commands of an [`Op::Run`] or an [`Op::RunIn`].
+    #[must_use]
+    #[inline]
+    pub fn commands(&self) -> Option<(u8, &Run)> {
+        match self {
+            Op::Run(run) => Some((0, run)),
+            Op::RunIn(run_in) => Some((run_in.database, &run_in.run)),
+            _ => None,
+        }
+    }
+
     /// The feature without which a cluster must not have it.
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
+            Op::Load { records, .. } if crate::Record::has_streams(records) => Some(Feature::Queues),
             Op::Load { .. } | Op::ForgetSessions { .. } => Some(Feature::Backups),
+            Op::Ran(_) => Some(Feature::Queues),
             Op::Control(command) if matches!(**command, ControlCommand::SetUsers { .. }) => {
                 Some(Feature::Users)
             }
@@ -280,10 +311,24 @@ impl Op {
             | Op::SweepElements { .. }
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
+            | Op::Ran(_)
             | Op::Split(_) => (None, &[], &[]),
         };
         let pairs = pairs.iter().map(|(key, _)| key);
         let due = due.iter().map(|(_, key)| key);
         key.into_iter().chain(pairs).chain(due).chain(keys)
+    }
+}
+
+impl Run {
+    /// The request that runs these commands in a database. One that `writes` goes through the log.
+    #[must_use]
+    pub fn into_body(self, database: u8, writes: bool) -> ForwardBody {
+        match (database, writes) {
+            (0, true) => ForwardBody::Write(Op::Run(Box::new(self))),
+            (0, false) => ForwardBody::Read(Query::Run(self)),
+            (_, true) => ForwardBody::Write(Op::RunIn(Box::new(RunIn { database, run: self }))),
+            (_, false) => ForwardBody::Read(Query::RunIn(RunIn { database, run: self })),
+        }
     }
 }

@@ -6,8 +6,8 @@ use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{AtMost, Fixed, wire};
 use crate::{
-    Answer, Epoch, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, Query, Recovery, SURVIVORS_MAX,
-    Session, ShardInfo, Survivor, UsersMessage,
+    Answer, Epoch, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, PubSubMessage, Query, Recovery,
+    SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
 };
 
 wire! {
@@ -53,6 +53,8 @@ wire! {
         Recover(Box<Recovery>) = 16,
         /// About the cluster's users.
         Users(Box<UsersMessage>) = 17,
+        /// About publish/subscribe.
+        PubSub(Box<PubSubMessage>) = 18,
     }
 
     /// A Raft message of one shard.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::codec::{Fixed, wire};
-use crate::{BackupQuery, ControlQuery, Feature, Run, RunIn};
+use crate::{BackupQuery, ControlQuery, Feature, Run, RunIn, Session};
 
 wire! {
     /// A read.
@@ -71,8 +71,39 @@ wire! {
         Rest(Rest) = 11,
         /// A step of a backup.
         Backup(BackupQuery) = 12,
+        /// Waits until a blocking command may find something. Answers Ok then, and Nil if it is left, or
+        /// [`Wait::GRACE_MS`] before the request's deadline.
+        Wait(Box<Wait>) = 13,
+        /// Ends a [`Query::Wait`], or gives up the turn that it has got. Answers Ok.
+        Leave {
+            /// The slot by which the wait was routed.
+            slot: u16,
+            /// The seed of its command.
+            seed: u64 as Fixed,
+        } = 14,
+        /// Waits until so many other replicas have all that is committed now, or as long as a [`Query::Wait`]. Answers how
+        /// many have it.
+        Replicas {
+            /// How many.
+            wanted: u32,
+        } = 15,
+        /// Cuts off the script that holds up the shard. Answers 1 if there is one, else 0.
+        KillScript = 16,
         /// Reads nothing, but confirms that the shard answers, for barriers. Answers Ok.
         Barrier = 7,
+    }
+
+    /// A client that is blocked.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Wait {
+        /// The database.
+        pub database: u8,
+        /// The command that it will send when its turn has come. The seed stands for the client.
+        pub run: Run,
+        /// When it began to wait, by its node's wall clock.
+        pub since_ms: u64 as Fixed,
+        /// The identity under which it will send the command, if that came with ONCE. It may have an answer already.
+        pub session: Option<Session>,
     }
 
     /// What follows of a long reply.
@@ -115,6 +146,11 @@ wire! {
     }
 }
 
+impl Wait {
+    /// The time that the answer has to get back to the client's node.
+    pub const GRACE_MS: u32 = 2_000;
+}
+
 impl Query {
     /// The feature without which a cluster must not be asked this.
     #[must_use]
@@ -124,6 +160,9 @@ impl Query {
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),
             Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),
             Query::Backup(_) => Some(Feature::Backups),
+            Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {
+                Some(Feature::Queues)
+            }
             _ => None,
         }
     }

@@ -40,17 +40,26 @@ wire! {
         Pairs(u32 as Fixed) = 11,
         /// A floating-point number with the digits that its command chooses.
         Number(Bytes) = 12,
+        /// So many keys, each followed by its value. A map in RESP3, an array of arrays of two in RESP2.
+        Keyed(u32 as Fixed) = 13,
+        /// A truth value. A number in RESP2.
+        Bool(bool) = 14,
+        /// The digits of an integer of any size. A string in RESP2.
+        BigNumber(Bytes) = 15,
+        /// Three letters for a format, a colon, and a text. In RESP2 the text alone.
+        Verbatim(Bytes) = 16,
     }
 }
 
 impl Token {
-    /// How many replies follow that are part of this one, and whether they are pairs.
-    fn follow(&self) -> (u64, bool) {
+    /// How many replies follow that are part of this one, and the version in which each pair of them is an array.
+    fn follow(&self) -> (u64, Option<Resp>) {
         match self {
-            Token::Array(count) | Token::Set(count) => ((*count).into(), false),
-            Token::Map(count) => (2 * u64::from(*count), false),
-            Token::Pairs(count) => (2 * u64::from(*count), true),
-            _ => (0, false),
+            Token::Array(count) | Token::Set(count) => ((*count).into(), None),
+            Token::Map(count) => (2 * u64::from(*count), None),
+            Token::Pairs(count) => (2 * u64::from(*count), Some(Resp::Three)),
+            Token::Keyed(count) => (2 * u64::from(*count), Some(Resp::Two)),
+            _ => (0, None),
         }
     }
 }
@@ -110,6 +119,19 @@ impl Reply {
         &self.0
     }
 
+    /// Whether it says that there is nothing.
+    #[must_use]
+    pub fn is_nil(&self) -> bool {
+        matches!(self.tokens().next(), Some(Token::Nil | Token::NilArray))
+    }
+
+    /// The reply that `write` writes.
+    pub fn of(write: impl FnOnce(&mut ReplyWriter)) -> Self {
+        let mut writer = ReplyWriter::default();
+        write(&mut writer);
+        writer.finish()
+    }
+
     /// The tokens, in order.
     pub fn tokens(&self) -> impl Iterator<Item = Token> {
         let mut reader = Reader::new(&self.0);
@@ -124,14 +146,14 @@ impl Reply {
         let mut open: Vec<(u64, bool)> = Vec::new();
         for token in self.tokens() {
             if let Some((left, is_pairs)) = open.last_mut() {
-                if is_three && *is_pairs && *left % 2 == 0 {
+                if *is_pairs && *left % 2 == 0 {
                     out.put_slice(b"*2\r\n");
                 }
                 *left -= 1;
             }
-            let (replies, is_pairs) = token.follow();
+            let (replies, paired_in) = token.follow();
             if replies > 0 {
-                open.push((replies, is_pairs));
+                open.push((replies, paired_in == Some(version)));
             }
             while open.last().is_some_and(|(left, _)| *left == 0) {
                 open.pop();
@@ -141,16 +163,24 @@ impl Reply {
                 Token::Error(text) => line(out, b'-', &text),
                 Token::Int(number) => line(out, b':', number.to_string().as_bytes()),
                 Token::Number(digits) if is_three => line(out, b',', &digits),
-                Token::Bulk(bytes) | Token::Number(bytes) => bulk(out, &bytes),
+                Token::BigNumber(digits) if is_three => line(out, b'(', &digits),
+                Token::Bulk(bytes) | Token::Number(bytes) | Token::BigNumber(bytes) => {
+                    string(out, b'$', &bytes)
+                }
+                Token::Verbatim(text) if is_three => string(out, b'=', &text),
+                Token::Verbatim(text) => string(out, b'$', text.get(4..).unwrap_or_default()),
+                Token::Bool(is_true) if is_three => line(out, b'#', if is_true { b"t" } else { b"f" }),
+                Token::Bool(is_true) => header(out, b':', is_true.into()),
                 Token::Nil if is_three => out.put_slice(b"_\r\n"),
                 Token::NilArray if is_three => out.put_slice(b"_\r\n"),
                 Token::Nil => out.put_slice(b"$-1\r\n"),
                 Token::NilArray => out.put_slice(b"*-1\r\n"),
                 Token::Double(number) if is_three => line(out, b',', double(number).as_bytes()),
-                Token::Double(number) => bulk(out, double(number).as_bytes()),
+                Token::Double(number) => string(out, b'$', double(number).as_bytes()),
                 Token::Array(count) => header(out, b'*', count.into()),
                 Token::Set(count) => header(out, if is_three { b'~' } else { b'*' }, count.into()),
                 Token::Map(count) if is_three => header(out, b'%', count.into()),
+                Token::Keyed(count) => header(out, if is_three { b'%' } else { b'*' }, count.into()),
                 Token::Pairs(count) if is_three => header(out, b'*', count.into()),
                 Token::Map(count) | Token::Pairs(count) => header(out, b'*', 2 * u64::from(count)),
             }
@@ -168,8 +198,8 @@ fn header(out: &mut impl BufMut, kind: u8, count: u64) {
     line(out, kind, count.to_string().as_bytes());
 }
 
-fn bulk(out: &mut impl BufMut, bytes: &[u8]) {
-    header(out, b'$', bytes.len() as u64);
+fn string(out: &mut impl BufMut, kind: u8, bytes: &[u8]) {
+    header(out, kind, bytes.len() as u64);
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
 }
@@ -294,6 +324,12 @@ impl ReplyWriter {
         self.token(&Token::Pairs(count as u32));
     }
 
+    /// Begins keys, each followed by its value, that are pairs in RESP2. [`ReplyWriter::close`] tells their number.
+    pub fn open_keyed(&mut self) -> OpenArray {
+        self.token(&Token::Keyed(0));
+        OpenArray(self.0.len())
+    }
+
     /// Begins an array whose length [`ReplyWriter::close`] tells.
     pub fn open_array(&mut self) -> OpenArray {
         self.array(0);
@@ -328,7 +364,13 @@ impl ReplyWriter {
         Reply(self.0.into())
     }
 
-    fn token(&mut self, token: &Token) {
+    /// A whole reply.
+    pub fn reply(&mut self, reply: &Reply) {
+        self.0.extend_from_slice(&reply.0);
+    }
+
+    /// Any token.
+    pub fn token(&mut self, token: &Token) {
         token.put(&mut self.0);
     }
 }
@@ -388,6 +430,27 @@ mod tests {
             text(Resp::Three),
             "*4 *2 *2 $1 a ,1.5 *2 $1 b ,1.5 %1 :7 _ ~1 +OK _ "
         );
+    }
+
+    #[test]
+    fn keyed_replies_are_a_map_or_pairs() {
+        let mut writer = ReplyWriter::default();
+        let keyed = writer.open_keyed();
+        for key in [b"a", b"b"] {
+            writer.bulk(key);
+            writer.array(1);
+            writer.int(7);
+        }
+        writer.close(keyed, 2);
+        let reply = Reply::decode(writer.0.into()).unwrap();
+        for (version, text) in [
+            (Resp::Two, "*2 *2 $1 a *1 :7 *2 $1 b *1 :7 "),
+            (Resp::Three, "%2 $1 a *1 :7 $1 b *1 :7 "),
+        ] {
+            let mut out = Vec::new();
+            reply.write(version, &mut out);
+            assert_eq!(out, text.replace(' ', "\r\n").as_bytes());
+        }
     }
 
     #[test]

@@ -9,7 +9,8 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use common::{
-    BODIES, CONTROL_COMMANDS, CONTROL_QUERIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, compare_golden,
+    BODIES, CONTROL_COMMANDS, CONTROL_QUERIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, QUEUE_MESSAGES,
+    compare_golden,
 };
 use quorate_proto::*;
 
@@ -205,6 +206,33 @@ fn recoveries() {
     let mut g = Gen::new(34);
     let cases = peer_cases((0..8u64).map(|kind| (format!("recovery {kind}"), g.recovery_message(kind))));
     check("recovery.hex", &cases, decode_peer);
+}
+
+#[test]
+fn effects_of_scripts() {
+    let mut g = Gen::new(38);
+    let cases: Vec<_> = (0..4)
+        .map(|number| {
+            let mut command = Command::new(g.u64(), g.option(Gen::session_write), g.ran());
+            command.behind_ms = Some(g.u64());
+            Case {
+                name: format!("command {number}"),
+                bytes: command.encode_to_bytes().to_vec(),
+                shown: format!("{command:?}"),
+            }
+        })
+        .collect();
+    check("ran.hex", &cases, |bytes| {
+        Command::decode(&bytes).map(|c| format!("{c:?}"))
+    });
+}
+
+#[test]
+fn waits_and_subscriptions() {
+    let mut g = Gen::new(39);
+    let cases =
+        peer_cases((0..QUEUE_MESSAGES * 3).map(|kind| (format!("queue {kind}"), g.queue_message(kind))));
+    check("queue.hex", &cases, decode_peer);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 mod common;
 
 use bytes::Bytes;
-use common::{BODIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, plain_set};
+use common::{BODIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, QUEUE_MESSAGES, plain_set};
 use quorate_proto::*;
 use quorate_raft::{Index, ReplicaId, Term};
 use quorate_storage::{ShardId, StoreId};
@@ -82,6 +82,7 @@ fn peer_messages_of_every_kind() {
         (0..3).for_each(|kind| peer_round_trip(&g.health(kind)));
         (0..2).for_each(|kind| peer_round_trip(&g.heartbeat(kind)));
         (0..2).for_each(|kind| peer_round_trip(&g.recovery_message(kind)));
+        (0..QUEUE_MESSAGES).for_each(|kind| peer_round_trip(&g.queue_message(kind)));
         let (op, query) = (g.recover(), g.losses_query());
         peer_round_trip(&g.request(ForwardBody::Write(op)));
         peer_round_trip(&g.request(ForwardBody::Read(query)));
@@ -311,6 +312,23 @@ fn commands_of_a_restore_have_a_version_of_their_own() {
         assert_eq!((bytes[0], &bytes[11..]), (6, end));
         assert_eq!(feature_of(&bytes), Some(Feature::Backups));
         assert_eq!(Command::decode(&bytes).unwrap(), command);
+    }
+}
+
+#[test]
+fn scripts_and_waits_need_version_7() {
+    let mut g = Gen::new(9);
+    for kind in 0..ROUNDS {
+        assert_eq!(g.queue_query(kind).feature(), Some(Feature::Queues));
+        let mut command = Command::new(5, None, g.ran());
+        command.behind_ms = Some(0);
+        let bytes = command.encode_to_bytes();
+        assert_eq!((bytes[0], bytes[11]), (7, 26));
+        assert_eq!(feature_of(&bytes).map(Feature::since), Some(7));
+        assert_eq!(Command::decode(&bytes), Ok(command));
+        let mut older = bytes.to_vec();
+        older[0] = 6;
+        assert!(Command::decode(&older.into()).is_err());
     }
 }
 

@@ -22,6 +22,7 @@ use std::time::Duration;
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use quorate_proto::Topic;
 use quorate_store::RouteMode;
 use quorate_tls::Stream;
 
@@ -77,6 +78,8 @@ pub(crate) struct Connection {
     refused: bool,
     /// Bytes that it held when they were last counted.
     held: usize,
+    /// Whether a command blocked it then.
+    waits: bool,
     stall: Stall,
 }
 
@@ -97,6 +100,10 @@ pub(crate) struct Connections {
     /// Reads of this turn that may have worked on a handshake.
     handshakes: usize,
     pub(crate) handshakes_failed: u64,
+    /// Connections that a command blocks.
+    pub(crate) blocked_clients: usize,
+    /// The subscriptions of connections that were closed, until the reactor takes them.
+    pub(crate) unsubscribed: Vec<(u32, Topic)>,
     open: usize,
     /// See [`Connections::drain`].
     draining: bool,
@@ -126,6 +133,8 @@ impl Connections {
             newcomers: BTreeMap::new(),
             handshakes: 0,
             handshakes_failed: 0,
+            blocked_clients: 0,
+            unsubscribed: Vec::new(),
             open: 0,
             draining: false,
             refused: 0,
@@ -172,6 +181,7 @@ impl Connections {
             queued: false,
             refused: false,
             held: 0,
+            waits: false,
             stall: Stall::default(),
         }));
         self.newcomers.insert(self.opened, (at, None));
@@ -224,6 +234,16 @@ impl Connections {
             .map(|_| at)
     }
 
+    /// The place of the connection with this answer to CLIENT ID.
+    pub(crate) fn place_of_number(&self, number: u64) -> Option<usize> {
+        let has_it = |place: &Option<Box<Connection>>| {
+            place
+                .as_ref()
+                .is_some_and(|connection| connection.number == number)
+        };
+        self.places.iter().position(has_it)
+    }
+
     pub(crate) fn get(&mut self, at: usize) -> Option<&mut Connection> {
         self.places.get_mut(at)?.as_deref_mut()
     }
@@ -237,6 +257,9 @@ impl Connections {
         if event.is_readable() || event.is_read_closed() || event.is_error() {
             connection.readable = true;
             connection.ending |= event.is_read_closed() || event.is_error();
+            if connection.ending {
+                connection.session.hang_up();
+            }
             self.queue(at);
         }
         if event.is_writable()
@@ -308,7 +331,10 @@ impl Connections {
                 break;
             }
             match connection.socket.read(&mut self.scratch) {
-                Ok(0) => connection.ended = true,
+                Ok(0) => {
+                    connection.ended = true;
+                    connection.session.hang_up();
+                }
                 Ok(n) => {
                     self.bytes_in += n as u64;
                     if connection.session.ended() {
@@ -368,6 +394,9 @@ impl Connections {
             }
             let goes_on = resumes || session.paused() || session.can_release_ahead();
             let held = session.held();
+            let waits = session.is_blocked();
+            self.blocked_clients = self.blocked_clients + usize::from(waits)
+                - usize::from(std::mem::replace(&mut connection.waits, waits));
             self.held = self.held + held - std::mem::replace(&mut connection.held, held);
             if over {
                 connection.close_write();
@@ -401,7 +430,7 @@ impl Connections {
         connection.is_some_and(|connection| connection.wants_read(ahead_max))
     }
 
-    fn close(&mut self, at: usize, registry: &Registry) {
+    pub(crate) fn close(&mut self, at: usize, registry: &Registry) {
         if let Some(mut connection) = self.places.get_mut(at).and_then(Option::take) {
             // Dropping the socket closes it, which also ends its registration.
             let _ = registry.deregister(connection.socket.socket());
@@ -411,6 +440,13 @@ impl Connections {
             self.open -= 1;
             self.refused -= usize::from(connection.refused);
             self.held -= connection.held;
+            self.blocked_clients -= usize::from(connection.waits);
+            self.unsubscribed.extend(
+                connection
+                    .session
+                    .topics()
+                    .map(|topic| (connection.id, topic.clone())),
+            );
         }
     }
 }

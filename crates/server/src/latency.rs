@@ -6,7 +6,7 @@
 use crate::histogram::Histogram;
 
 /// Redis's groups of commands.
-const FAMILIES: [&str; 13] = [
+const FAMILIES: [&str; 16] = [
     "server",
     "bitmap",
     "cluster",
@@ -16,8 +16,11 @@ const FAMILIES: [&str; 13] = [
     "hash",
     "hyperloglog",
     "list",
+    "pubsub",
+    "scripting",
     "set",
     "sorted-set",
+    "stream",
     "string",
     "transactions",
 ];

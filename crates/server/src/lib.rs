@@ -64,6 +64,7 @@ mod publish;
 mod rates;
 mod reactor;
 mod run;
+mod script_workers;
 mod users;
 mod view;
 

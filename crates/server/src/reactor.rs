@@ -6,6 +6,7 @@
 
 mod clients;
 mod disk;
+mod messages;
 mod peers;
 mod slice;
 mod stop;
@@ -37,6 +38,7 @@ use crate::engine_worker::EngineWorker;
 use crate::latency::{Answered, Latencies};
 use crate::log_writer::LogWriter;
 use crate::run::RunError;
+use crate::script_workers::ScriptWorkers;
 use crate::status::{Counters, Shared};
 use crate::users::changes::Changes;
 use crate::users::hasher::Hasher;
@@ -76,6 +78,7 @@ pub(crate) struct Parts {
     pub(crate) peers: Peers,
     pub(crate) log: LogWriter,
     pub(crate) engine: EngineWorker,
+    pub(crate) scripts: ScriptWorkers,
     pub(crate) shared: Arc<Shared>,
     pub(crate) shutdown: Arc<AtomicBool>,
     pub(crate) view: ViewKeeper,
@@ -104,6 +107,8 @@ pub(crate) struct Reactor {
     pub(crate) connections: Connections,
     pub(crate) log: LogWriter,
     engine: EngineWorker,
+    scripts: ScriptWorkers,
+    subscribers: messages::Subscribers,
     pub(crate) shared: Arc<Shared>,
     shutdown: Arc<AtomicBool>,
     pub(crate) view: ViewKeeper,
@@ -155,6 +160,7 @@ impl Reactor {
             peers,
             log,
             engine,
+            scripts,
             shared,
             shutdown,
             view,
@@ -185,6 +191,8 @@ impl Reactor {
             connections: Connections::new(FIRST_CLIENT_TOKEN, clients_bytes_max),
             log,
             engine,
+            scripts,
+            subscribers: messages::Subscribers::default(),
             shared,
             shutdown,
             view,
@@ -297,6 +305,9 @@ impl Reactor {
         self.follow_users()?;
         if is_woken {
             self.take_hashes()?;
+            while let Some(rounded) = self.scripts.completed() {
+                self.store.round_ended(self.times, rounded)?;
+            }
             self.accept_from_http();
         }
         if self.accept_more {
@@ -321,6 +332,7 @@ impl Reactor {
             }
         }
         self.view.update_routes(&self.store);
+        self.view.count_connections(&self.connections, &self.counters);
         Ok(())
     }
 
@@ -336,11 +348,20 @@ impl Reactor {
         }
         self.follow_users()?;
         self.send();
+        for round in self.store.effects().rounds.drain(..) {
+            let users = Arc::clone(&self.view.view().access.users);
+            self.scripts
+                .begin(round, users)
+                .map_err(RunError::os("starting a thread for scripts"))?;
+        }
+        if !self.store.effects().published.is_empty() {
+            self.deliver();
+        }
         self.reply(&mut slice)?;
         self.update_addresses()?;
         // Before the sync, because finished replies need not wait for it.
         self.connections.flush(self.poll.registry());
-        Ok(())
+        self.unsubscribe_closed()
     }
 
     /// If several entries wait for the next sync, polls for more that can share it: nodes on the same cores are about

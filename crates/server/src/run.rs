@@ -22,6 +22,7 @@ use crate::engine_worker::EngineWorker;
 use crate::held_store::HeldStore;
 use crate::log_writer::LogWriter;
 use crate::reactor::{FIRST_PEER_TOKEN, Parts, Reactor, WAKE};
+use crate::script_workers::ScriptWorkers;
 use crate::status::Shared;
 use crate::users::hasher::Hasher;
 use crate::view::ViewKeeper;
@@ -259,6 +260,7 @@ pub fn run_and_tell(
     })?;
     let log = LogWriter::spawn(log, config.log_sync, wake.clone())
         .map_err(RunError::os("starting the log thread"))?;
+    let scripts = ScriptWorkers::new(&config, wake.clone());
     let engine_worker =
         EngineWorker::spawn(durability, wake).map_err(RunError::os("starting the engine thread"))?;
     tracing::info!(
@@ -280,6 +282,7 @@ pub fn run_and_tell(
         peers,
         log,
         engine: engine_worker,
+        scripts,
         shared,
         shutdown,
         view,

@@ -72,6 +72,7 @@ counters! {
         "quorate_client_" {
             connections_accepted: "Client connections accepted.",
             connections_refused: "Client connections refused, too many.",
+            subscribers_cut_off: "Connections closed because their client did not read its messages.",
             commands: "Commands answered, errors included.",
             handshakes_failed: "Handshakes of TLS that failed or took too long.",
             logins_failed: "Logins with a wrong user or password.",

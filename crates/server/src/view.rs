@@ -11,7 +11,7 @@ use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 use quorate_store::{RouteMode, SLOTS, Store};
 
-use crate::client::{Access, ClientLimits, NodeStats, NodeView, Numbering, StoreInfo};
+use crate::client::{Access, ClientLimits, NodeStats, NodeView, Numbering, ScriptTexts, StoreInfo};
 use crate::config::{HostPort, RedisMode, ServerConfig};
 use crate::connections::Connections;
 use crate::resp::Limits;
@@ -109,6 +109,8 @@ impl ViewKeeper {
                 needs_token: config.security.locks_peers(),
                 ..Access::default()
             },
+            key_events: store.key_events(),
+            scripts: ScriptTexts::default(),
             cluster_version: store.version(),
             version: env!("CARGO_PKG_VERSION"),
             pid: std::process::id(),
@@ -213,6 +215,7 @@ impl ViewKeeper {
     pub(crate) fn update_routes<E: Engine>(&mut self, store: &Store<E>) {
         self.view.stats.replicas_wanted = store.replicas();
         self.view.cluster_version = store.version();
+        self.view.key_events = store.key_events();
         let version = store.routes_version();
         if version != self.routes_version {
             self.routes_version = version;
@@ -232,6 +235,7 @@ impl ViewKeeper {
     pub(crate) fn count_connections(&mut self, connections: &Connections, counters: &Counters) {
         let stats = &mut self.view.stats;
         stats.connections = connections.open() as u64;
+        stats.blocked_clients = connections.blocked_clients as u64;
         stats.connections_total = counters.connections_accepted;
         stats.connections_rejected = counters.connections_refused;
     }

@@ -590,7 +590,8 @@ fn command_tables_are_those_of_redis() {
     assert!(page.contains(&row), "docs/commands.md lacks\n{row}");
     // Containers have fewer subcommands here, or another order, and some commands exist only here.
     let containers = [
-        "acl", "cas", "client", "cluster", "command", "config", "object", "once", "quorate",
+        "acl", "cas", "client", "cluster", "command", "config", "object", "once", "quorate", "pubsub",
+        "script", "xgroup", "xinfo",
     ];
     let names: Vec<&str> = list
         .split("\r\n")

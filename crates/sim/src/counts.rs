@@ -44,6 +44,8 @@ counts! {
         spread: u64,
         /// What was judged of groups of keys.
         groups: GroupCounts,
+        /// What was judged of scripts, waits and messages.
+        queues: QueueCounts,
         /// Times that a disk was found to be nearly full.
         filled: u64,
         /// What became of the placement.
@@ -66,6 +68,28 @@ counts! {
         watches_broken: u64,
         /// Whole groups for which the checker's budget did not suffice.
         unjudged: u64,
+    }
+}
+
+counts! {
+    /// What was judged of scripts, waits and messages, in numbers.
+    QueueCounts {
+        /// Writes with scripts that ran.
+        scripts: u64,
+        /// Writes with a script that was cut off.
+        cut_off: u64,
+        /// Blocking commands that found something.
+        pops: u64,
+        /// Writes that got their answer by a repeat, after an attempt without an outcome.
+        repeated: u64,
+        /// Entries whose messages were delivered.
+        messages: u64,
+        /// Times that a node got messages only when they were sent again.
+        late: u64,
+        /// Keys whose expiry was delivered.
+        expired: u64,
+        /// Lines of waits that were served in order in the last phase.
+        lines: u64,
     }
 }
 

@@ -18,6 +18,7 @@
 //! | `cluster` | machines, the processes on them and the network between them, on virtual time |
 //! | `workload`, `load` | clients: what they ask, and when |
 //! | `judge` | what clients may see |
+//! | `queues` | clients with scripts, waits, streams and messages, and what they may see |
 //! | `operators` | requests that are no client's |
 //! | `oracle` | what must hold after every step |
 //! | `faults` | the first phase: what strikes |
@@ -38,6 +39,7 @@ mod operators;
 mod oracle;
 mod panics;
 mod plan;
+mod queues;
 mod run;
 pub mod script;
 mod shrink;
@@ -51,10 +53,11 @@ use quorate_random as rng;
 
 pub use batch::{Batch, Summary};
 pub use cluster::Traffic;
-pub use counts::{Counts, GroupCounts, PlacementCounts};
+pub use counts::{Counts, GroupCounts, PlacementCounts, QueueCounts};
 pub use heal::Recovery;
 pub use plan::{
-    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, Plan, Profile, Size,
+    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, Plan, Profile, QueuePlan,
+    Size,
 };
 pub use run::{Failure, Report, run, run_recorded};
 pub use script::{Call, Ended, Retry, SECOND, Setup};

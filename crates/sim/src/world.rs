@@ -12,6 +12,7 @@ use crate::load::Load;
 use crate::operators::{self, Operators};
 use crate::oracle::Oracles;
 use crate::plan::{Plan, Schedule};
+use crate::queues::{self, Queues};
 use crate::rng::Rng;
 use crate::script::{self, Callers};
 use crate::trace::{Sink, Trace};
@@ -26,6 +27,7 @@ pub struct World {
     pub(crate) load: Load,
     /// The clients of a script.
     pub(crate) callers: Callers,
+    pub(crate) queues: Queues,
     pub(crate) operators: Operators,
     pub(crate) faults: Faults,
     /// Where virtual time ends.
@@ -59,6 +61,7 @@ impl World {
         operators.users.plan(&mut cluster);
         faults.plan_next(&mut cluster);
         Self {
+            queues: Queues::new(seed, &mut cluster),
             cluster,
             oracles,
             load,
@@ -135,9 +138,10 @@ impl World {
             self.oracles.stopped(node);
             self.callers.lost(&mut self.cluster.sim, node);
             self.operators.lost(node);
+            self.queues.lost(node);
             self.load.lost(&mut self.cluster, node)?;
         }
-        Ok(())
+        self.queues.hand_on(&mut self.cluster)
     }
 
     fn happen(&mut self, event: Event) -> Result<(), Violation> {
@@ -187,6 +191,7 @@ impl World {
             Event::Ask(asker) => self.load.ask(cluster, asker),
             Event::Command { command } => return self.load.go_on(cluster, command),
             Event::Call(step) => self.callers.go_on(cluster, step),
+            Event::Queues(step) => self.queues.go_on(cluster, step),
             Event::TakeIds => operators.ids.take(cluster),
             Event::ChangeUsers => operators.users.change(cluster),
             Event::Placement(step) => operators.placement.go_on(cluster, step),
@@ -216,6 +221,7 @@ impl World {
             match id.0 {
                 operators::FIRST.. => {}
                 script::FIRST.. => self.callers.taken(*id, turn.mono_us),
+                queues::FIRST.. => self.queues.connections.taken(*id, turn.mono_us),
                 _ => self.load.workload.taken(*id, turn.mono_us),
             }
         }
@@ -223,6 +229,7 @@ impl World {
             .turned(cluster, &mut self.load.workload, node, &turn)?;
         self.faults
             .turned(cluster, node, &turn.log, self.oracles.configs.newest().num);
+        self.queues.turned(cluster, node, &mut turn)?;
         for (to, message) in turn.sends.drain(..) {
             cluster.network.send(&mut cluster.sim, node, node_of(to), message);
         }
@@ -239,6 +246,7 @@ impl World {
             let tick_us = cluster.sim.plan.store.tick_us;
             self.load.workload.ticked(node, turn.mono_us, tick_us)?;
             self.callers.ticked(node, turn.mono_us, tick_us)?;
+            self.queues.connections.ticked(node, turn.mono_us, tick_us)?;
             self.oracles.ticked(cluster, node)?;
         }
         cluster.end_shutdown(node);
@@ -259,6 +267,7 @@ impl World {
         match id.0 {
             operators::FIRST.. => self.operators.answered(&mut self.cluster, node, id, outcome),
             script::FIRST.. => self.callers.answered(sim, node, id, outcome),
+            queues::FIRST.. => self.queues.answered(&mut self.cluster, node, id, outcome),
             _ => self.load.answered(&mut self.cluster, node, id, outcome),
         }
     }

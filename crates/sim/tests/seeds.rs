@@ -15,6 +15,9 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
     }
     if summary.runs > 1 {
         assert_groups_are_judged(&summary);
+        if matches!(profile, Profile::Queues | Profile::Everything) {
+            assert_queues_are_judged(&summary);
+        }
     }
 }
 
@@ -37,6 +40,23 @@ fn assert_groups_are_judged(summary: &Summary) {
         spread,
     ];
     assert!(kinds.iter().all(|count| *count > summary.runs / 4), "{seen}");
+}
+
+/// Nor would any notice that no script ever runs.
+fn assert_queues_are_judged(summary: &Summary) {
+    let seen = summary.counts.queues;
+    println!("{seen:?}");
+    let kinds = [
+        seen.scripts,
+        seen.cut_off,
+        seen.pops,
+        seen.repeated,
+        seen.messages,
+        seen.late,
+        seen.expired,
+        seen.lines,
+    ];
+    assert!(kinds.iter().all(|count| *count > summary.runs / 8), "{seen:?}");
 }
 
 /// Short enough for every test run.
@@ -92,6 +112,11 @@ fn everything_seeds() {
     simulate(Profile::Everything, 0..40, &short());
 }
 
+#[test]
+fn queues_seeds() {
+    simulate(Profile::Queues, 0..40, &Options::short());
+}
+
 /// A store had all chunks of a snapshot, its core had taken it and was about to say so, and the first chunk of a newer one
 /// came from another sender in the same turn: what was staged was thrown away, and the process stopped because the core
 /// had seen a snapshot whose data is not there.
@@ -105,6 +130,13 @@ fn a_complete_snapshot_stays_until_the_core_has_spoken() {
 #[test]
 fn reordering_ends_with_the_other_faults() {
     simulate(Profile::Everything, 7_001_323..7_001_324, &Options::default());
+}
+
+/// A leader that had not heard of the cluster's version yet got a script from a node that had. Its entry had no wall clock, so it
+/// was applied at the shard's time, which was ahead of the time that the script had seen.
+#[test]
+fn a_script_tells_its_leader_of_the_version() {
+    simulate(Profile::Everything, 1148..1149, &Options::default());
 }
 
 /// Whole seeds of a profile: minutes in release.
@@ -130,4 +162,5 @@ whole_seeds! {
     splits_whole_seeds Splits
     placement_whole_seeds Placement
     everything_whole_seeds Everything
+    queues_whole_seeds Queues
 }

@@ -71,6 +71,8 @@ counters! {
             reads_by_round: "Linearizable reads by ReadIndex.",
             forwards: "Requests sent on to a shard's leader.",
             proposals: "Entries proposed here.",
+            scripts: "Commands and transactions with scripts that shards led here have run.",
+            script_rounds: "Rounds of scripts begun here.",
             elections: "Elections begun here.",
             orders_taken: "Orders of the schedulers that shards led here took.",
             orders_void: "Orders of the schedulers that came too late here.",

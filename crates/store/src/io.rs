@@ -4,13 +4,15 @@ use quorate_member::LogToken;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::{ControlCommand, Labels, PeerMessage, Roles, StoreRecord};
+use quorate_proto::{ControlCommand, Labels, PeerMessage, Published, Roles, StoreRecord, Topic};
 use quorate_storage::engine::BatchSeq;
 use quorate_storage::log::LogBatch;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientOutcome, ClientRequest, RequestId};
 use crate::control::rsm::Policy;
+use crate::kv::KeyEvents;
+use crate::round::Round;
 
 /// Ticks between two heartbeats to the controller's leader: one second at default settings.
 pub const HEARTBEAT_EVERY_TICKS: u64 = 20;
@@ -94,6 +96,15 @@ pub enum Input {
         /// The new table.
         table: Bytes,
     },
+    /// So many clients of this node subscribe to a topic now.
+    Subscribers {
+        /// The topic.
+        topic: Topic,
+        /// How many.
+        count: u32,
+    },
+    /// A client of this node sets which events of keys the cluster publishes.
+    KeyEvents(KeyEvents),
     /// The driver has checked the space on the disk of the Raft log (H1).
     DiskSpace {
         /// Bytes left.
@@ -133,6 +144,10 @@ pub struct Effects {
     pub make_durable: Option<BatchSeq>,
     /// New addresses of the stores from the controller, for the driver's connections.
     pub stores: Option<Vec<StoreRecord>>,
+    /// Scripts to run. The driver passes the result of each to [`crate::Store::round_ended`].
+    pub rounds: Vec<Round>,
+    /// Messages for this node's subscribers, in order.
+    pub published: Vec<Published>,
 }
 
 impl Effects {
@@ -144,6 +159,8 @@ impl Effects {
             && self.replies.is_empty()
             && self.make_durable.is_none()
             && self.stores.is_none()
+            && self.rounds.is_empty()
+            && self.published.is_empty()
     }
 }
 

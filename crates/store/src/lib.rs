@@ -14,6 +14,7 @@
 //! | `repair` | replicas with damaged data, shards that lost their majority, full and slow disks (P3, rules H) |
 //! | `control` | the controller's state machine, and the messages to and from the controller |
 //! | `users` | the copy of the cluster's users, and whether it is the newest (rules U) |
+//! | `round`, `blocked`, `pubsub` | scripts (rules X), blocked clients (rules W), messages (rules E) |
 //! | `start` | the first state of a cluster |
 //! | [`kv`] | the key-value state machine |
 //!
@@ -21,6 +22,7 @@
 //! slot) and `durability` (steps that wait until something is durable).
 
 mod api;
+mod blocked;
 mod control;
 mod counters;
 mod durability;
@@ -29,9 +31,11 @@ pub mod error_replies;
 mod host;
 mod io;
 mod membership;
+mod pubsub;
 mod repair;
 mod replica;
 mod requests;
+mod round;
 mod shards;
 mod snapshots;
 mod space;
@@ -40,10 +44,12 @@ mod store;
 mod users;
 
 pub use api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, ShardRoute, Target};
+pub use blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub use control::rsm;
 pub use counters::{Counter, Counters};
 pub use error::StoreError;
 pub use io::{Effects, HEARTBEAT_EVERY_TICKS, Input, Registration, StoreOptions, Times};
+pub use pubsub::Audience;
 pub use quorate_keyspace as kv;
 pub use quorate_member::LogToken;
 pub use quorate_request::SLOTS;
@@ -51,6 +57,7 @@ pub use repair::health::HealthStatus;
 pub use repair::rebuild::RebuildStatus;
 pub use repair::{inspect, recovery_offline};
 pub use replica::descriptor::{Applied, Descriptor};
+pub use round::{Round, Rounded};
 pub use snapshots::log_held_max;
 pub use start::bootstrap::{Bootstrap, FIRST, first_slots};
 pub use store::{ReplicaStatus, Store, replicas_wanted};

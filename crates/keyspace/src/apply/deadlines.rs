@@ -5,6 +5,7 @@ use quorate_proto::{Answer, ExpireCondition, Expiry};
 use quorate_storage::engine::EngineError;
 
 use super::{WRONG_TYPE, absolute_ms, bulk_or_nil, one_if};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::value::{Kind, Stored};
 
@@ -52,7 +53,7 @@ impl Keys<'_, '_> {
         let Some(stored) = self.load(key, &at)?.filter(|stored| stored.deadline_ms.is_some()) else {
             return Ok(one_if(false));
         };
-        self.put_deadline(key, at, &stored, None);
+        self.remove_deadline(key, at, &stored);
         Ok(one_if(true))
     }
 
@@ -61,39 +62,71 @@ impl Keys<'_, '_> {
         let stored = self.load(key, &at)?;
         match &stored {
             Some(stored) if stored.kind != Kind::String => return Ok(WRONG_TYPE),
-            Some(stored) if stored.deadline_ms.is_some() => self.put_deadline(key, at, stored, None),
+            Some(stored) if stored.deadline_ms.is_some() => self.remove_deadline(key, at, stored),
             _ => {}
         }
         Ok(bulk_or_nil(stored.map(|stored| stored.payload)))
     }
 
-    /// Removes the keys of `due` that have expired, and their entries in the expiry index, which may be stale (T3). An
-    /// entry whose time has not come stays, because without it nothing would remove its key.
-    pub(crate) fn sweep(&mut self, due: &[(u64, Bytes)]) -> Result<Answer, EngineError> {
-        let mut removed = 0;
+    /// Removes the keys of `due` that have expired, and their entries in the expiry index, which may be stale (T3).
+    pub(super) fn sweep(&mut self, due: &[(u64, Bytes)]) -> Result<Answer, EngineError> {
+        let (mut removed, mut expired) = (0, Vec::new());
         for (deadline_ms, key) in due {
-            if *deadline_ms > self.now_ms() {
-                continue;
-            }
-            self.txn.delete(self.home.expiry_key(*deadline_ms, key));
-            let at = self.at(key);
-            // The key may have been written since, with a later deadline or none.
-            if let Some(stored) = self.load_even_expired(&at)?
-                && stored.has_ended(self.read_time())
-            {
-                self.erase(key, at, &stored);
+            if let Some(ended_ms) = self.sweep_key(*deadline_ms, key)? {
                 removed += 1;
+                if self.key_events.has(Class::Expired) {
+                    expired.push((ended_ms, self.database, key.clone()));
+                }
             }
         }
+        self.notify_swept(expired);
         Ok(Answer::Int(removed))
+    }
+
+    /// Removes an entry of the expiry index, and its key if that has expired; returns the key's own deadline then. An
+    /// entry whose time has not come stays, because without it nothing would remove its key.
+    pub(crate) fn sweep_key(&mut self, deadline_ms: u64, key: &[u8]) -> Result<Option<u64>, EngineError> {
+        if deadline_ms > self.now_ms() {
+            return Ok(None);
+        }
+        self.txn.delete(self.home.expiry_key(deadline_ms, key));
+        let at = self.at(key);
+        // The key may have been written since, with a later deadline or none.
+        let ended = self
+            .load_even_expired(&at)?
+            .filter(|stored| stored.has_ended(self.read_time()));
+        Ok(ended.and_then(|stored| {
+            self.erase(key, at, &stored);
+            stored.deadline_ms
+        }))
+    }
+
+    /// Publishes the keys that a sweep has removed, given with their deadlines and databases. They are sorted, since a
+    /// stale entry of the index finds a key before its turn.
+    pub(crate) fn notify_swept(&mut self, mut expired: Vec<(u64, u8, Bytes)>) {
+        expired.sort_by_key(|(deadline_ms, ..)| *deadline_ms);
+        let selected = self.database;
+        for (_, database, key) in expired {
+            self.database = database;
+            self.notify_expired(&key);
+        }
+        self.database = selected;
     }
 
     /// The deadline is part of the value, so the value is written again.
     fn set_deadline(&mut self, key: &[u8], at: Bytes, stored: &Stored, expiry: Expiry) {
-        match self.future_ms(expiry) {
+        let deadline = self.future_ms(expiry);
+        match deadline {
             None => self.erase(key, at, stored),
-            deadline if deadline == stored.deadline_ms && stored.clock == self.clock() => {}
-            deadline => self.put_deadline(key, at, stored, deadline),
+            _ if deadline == stored.deadline_ms && stored.clock == self.clock() => {}
+            _ => self.put_deadline(key, at, stored, deadline),
         }
+        let event = if deadline.is_some() { "expire" } else { "del" };
+        self.notify(Class::Generic, event, key);
+    }
+
+    fn remove_deadline(&mut self, key: &[u8], at: Bytes, stored: &Stored) {
+        self.put_deadline(key, at, stored, None);
+        self.notify(Class::Generic, "persist", key);
     }
 }

@@ -7,6 +7,7 @@ use quorate_proto::{Answer, CommandError};
 use quorate_storage::engine::EngineError;
 
 use super::WRONG_TYPE;
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::value::Kind;
 use crate::{decimal, integer};
@@ -33,6 +34,7 @@ impl Keys<'_, '_> {
         // Writing to a vector cannot fail.
         let _ = write!(encoded, "{sum}");
         self.replace(key, at, old.as_ref(), deadline_ms, encoded);
+        self.notify(Class::String, "incrby", key);
         Ok(Answer::Int(sum))
     }
 
@@ -49,6 +51,7 @@ impl Keys<'_, '_> {
             Ok(sum) => {
                 let encoded = self.encode(deadline_ms, sum.as_bytes());
                 self.replace(key, at, old.as_ref(), deadline_ms, encoded);
+                self.notify(Class::String, "incrbyfloat", key);
                 Ok(Answer::Bulk(Bytes::from(sum)))
             }
         }

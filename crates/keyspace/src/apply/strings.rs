@@ -5,6 +5,7 @@ use quorate_proto::{Answer, CommandError, Expiry, SetCondition, SetExpiry};
 use quorate_storage::engine::EngineError;
 
 use super::{WRONG_TYPE, bulk_or_nil};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::value::{Kind, Stored, VALUE_BYTES_MAX};
 
@@ -26,17 +27,23 @@ impl Keys<'_, '_> {
             let expiry = expiry.map_or(SetExpiry::Clear, SetExpiry::Set);
             return Ok(self.set(key, value, expiry, SetCondition::Always)?.0);
         }
+        self.notify_unread(key)?;
         let at = self.home.data_key(key);
         let Some(expiry) = expiry else {
             self.txn.put(at, self.encode(None, value));
+            self.notify_set(key, false);
             return Ok(Answer::Ok);
         };
+        self.notify_set(key, true);
         match self.future_ms(expiry) {
             Some(deadline) => {
                 self.txn.put(self.home.expiry_key(deadline, key), Bytes::new());
                 self.txn.put(at, self.encode(Some(deadline), value));
             }
-            None => self.txn.delete(at),
+            None => {
+                self.txn.delete(at);
+                self.notify_expired(key);
+            }
         }
         Ok(Answer::Ok)
     }
@@ -90,7 +97,10 @@ impl Keys<'_, '_> {
         let found = self.load(key, &at)?;
         match &found {
             Some(stored) if stored.kind != Kind::String => return Ok(WRONG_TYPE),
-            Some(stored) => self.erase(key, at, stored),
+            Some(stored) => {
+                self.erase(key, at, stored);
+                self.notify(Class::Generic, "del", key);
+            }
             None => {}
         }
         Ok(bulk_or_nil(found.map(|stored| stored.payload)))
@@ -104,16 +114,27 @@ impl Keys<'_, '_> {
             SetExpiry::Set(expiry) => match self.future_ms(expiry) {
                 Some(deadline) => Some(deadline),
                 None => {
-                    // The new deadline has already passed.
-                    if let Some(old) = old {
-                        self.erase(key, at, old);
+                    // The new deadline has already passed. Redis would store the key and let it expire.
+                    match old {
+                        Some(old) => self.erase(key, at, old),
+                        None => self.notify_new(key),
                     }
+                    self.notify_set(key, true);
+                    self.notify_expired(key);
                     return;
                 }
             },
         };
         let encoded = self.encode(deadline_ms, value);
         self.replace(key, at, old, deadline_ms, encoded);
+        self.notify_set(key, matches!(expiry, SetExpiry::Set(_)));
+    }
+
+    fn notify_set(&mut self, key: &[u8], gives_deadline: bool) {
+        self.notify(Class::String, "set", key);
+        if gives_deadline {
+            self.notify(Class::Generic, "expire", key);
+        }
     }
 
     pub(super) fn compare_and_set(
@@ -154,6 +175,7 @@ impl Keys<'_, '_> {
         encoded.extend_from_slice(old);
         encoded.extend_from_slice(value);
         self.replace(key, at, stored.as_ref(), deadline_ms, encoded);
+        self.notify(Class::String, "append", key);
         Ok(Answer::Int(length as i64))
     }
 
@@ -180,6 +202,7 @@ impl Keys<'_, '_> {
         encoded.extend_from_slice(value);
         encoded.extend_from_slice(old.get(end..).unwrap_or_default());
         self.replace(key, at, stored.as_ref(), deadline_ms, encoded);
+        self.notify(Class::String, "setrange", key);
         Ok(Answer::Int(length as i64))
     }
 
@@ -194,7 +217,10 @@ impl Keys<'_, '_> {
             }
         }
         for (key, value) in pairs {
+            // A key may be named twice.
+            self.notify_unread(key)?;
             self.txn.put(self.home.data_key(key), self.encode(None, value));
+            self.notify_set(key, false);
         }
         Ok(Answer::Int(1))
     }

@@ -10,8 +10,9 @@ use quorate_storage::engine::EngineError;
 
 use super::{decode, slot_of_record};
 use crate::apply::apply_to;
+use crate::collections::stream::{Piece, Stream};
 use crate::collections::{Collection, End, Hash, List, Set, SortedSet};
-use crate::commands::Stop;
+use crate::commands::{Failure, Stop};
 use crate::keys::Keys;
 use crate::layout::slot_of;
 
@@ -75,6 +76,7 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
         Content::Hash(fields) => extend(keys, place, fields, |keys, hash: &mut Hash, slot, field| {
             hash.0.insert(keys, slot, &field.0, field.1).map(drop)
         })?,
+        Content::Stream(pieces) => extend_stream(keys, place, &pieces)?,
     }
     // With an earlier deadline, the first elements could expire and the others stay.
     if let Some(expiry) = expiry.filter(|_| record.is_last) {
@@ -89,6 +91,28 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
         )?;
     }
     Ok(())
+}
+
+/// Adds pieces to a stream, up to one that does not fit.
+fn extend_stream(
+    keys: &mut Keys<'_, '_>,
+    (key, is_first): (&Bytes, bool),
+    pieces: &[Bytes],
+) -> Result<(), Stop> {
+    if is_first {
+        keys.delete(key)?;
+    }
+    let (mut opened, mut fits) = (keys.open::<Stream>(key)?, true);
+    for piece in pieces.iter().filter_map(Piece::decode) {
+        fits = fits && opened.value.add(keys, piece)?;
+    }
+    // Nothing takes back the rows that were written, so the key must count them.
+    keys.close_stream(key, opened)?;
+    if fits {
+        Ok(())
+    } else {
+        Err(Failure::WRONG_TYPE.into())
+    }
 }
 
 /// Adds elements to a collection. The first ones replace what the key holds.

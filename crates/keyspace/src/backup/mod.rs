@@ -10,6 +10,7 @@ use quorate_proto::{Content, PAGE_ROWS_MAX, Record};
 pub use load::load;
 pub use read::{Cursor, Page, page};
 
+use crate::collections::stream::Piece;
 use crate::{DATABASES, DATABASES_SLOT, KEY_BYTES_MAX, VALUE_BYTES_MAX, slot_of};
 
 /// The slot whose shard has the record's key.
@@ -52,6 +53,9 @@ fn flaw_of(record: &Record) -> Option<&'static str> {
         Content::String(value) if value.len() as u64 > VALUE_BYTES_MAX => "a string that is too long",
         Content::SortedSet(members) if members.iter().any(|(_, score)| score.is_nan()) => {
             "a score that is not a number"
+        }
+        Content::Stream(pieces) if pieces.iter().any(|piece| Piece::decode(piece).is_none()) => {
+            "a piece of a stream that cannot be read"
         }
         _ => return None,
     })

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_proto::{Content, PAGE_ROWS_MAX, Record, ScanPosition};
 use quorate_storage::engine::{EngineError, View};
 
+use crate::collections::stream::Stream;
 use crate::collections::{Collection, Generations, List, Members, SortedSet, score_of};
 use crate::databases::DATABASES;
 use crate::home::Home;
@@ -27,8 +28,17 @@ pub struct Cursor {
     database: u8,
     /// The engine's key of the next key; `None` at the beginning of the database.
     row: Option<Bytes>,
-    /// The index or position of that key's next element, if an earlier page had some.
-    element: Option<u64>,
+    /// That key's next element, if an earlier page had some.
+    element: Option<Element>,
+}
+
+/// Where an element is in its collection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Element {
+    /// An index or a position.
+    At(u64),
+    /// The place of a piece of a stream.
+    Piece(Bytes),
 }
 
 impl Cursor {
@@ -121,7 +131,7 @@ fn read_database(
     };
     let (start, end) = keys.home.scan_range(first, slots.end);
     let start = from.row.as_deref().unwrap_or(&start);
-    let (database, mut element) = (from.database, from.element);
+    let (database, mut element) = (from.database, from.element.clone());
     for pair in keys.txn.range(start, &end, Order::Ascending) {
         let (row, value) = pair?;
         let (_, key) = keys
@@ -140,7 +150,7 @@ fn read_database(
             }
             continue;
         }
-        let Some((content, next)) = content_of(keys, &key, &stored, element, taken)? else {
+        let Some((content, next)) = content_of(keys, &key, &stored, element.as_ref(), taken)? else {
             return Ok(Some(cursor(element)));
         };
         let record = Record {
@@ -164,10 +174,15 @@ fn content_of(
     keys: &Keys<'_, '_>,
     key: &[u8],
     stored: &Stored,
-    from: Option<u64>,
+    element: Option<&Element>,
     taken: &mut Taken,
-) -> Result<Option<(Content, Option<u64>)>, EngineError> {
-    let (payload, from) = (&stored.payload, from.unwrap_or(0));
+) -> Result<Option<(Content, Option<Element>)>, EngineError> {
+    let payload = &stored.payload;
+    let (from, place) = match element {
+        None => (0, &[][..]),
+        Some(Element::At(from)) => (*from, &[][..]),
+        Some(Element::Piece(place)) => (0, &place[..]),
+    };
     // The key counts once, with the first of its rows.
     let mut key_bytes = key.len();
     let mut admit = |rows, bytes| taken.admit(rows, bytes + std::mem::take(&mut key_bytes));
@@ -181,7 +196,7 @@ fn content_of(
             for (index, element) in (from..).zip(list.range(keys, from..list.len(), Order::Ascending)) {
                 let element = element?;
                 if !admit(1, element.len()) {
-                    next = Some(index);
+                    next = Some(Element::At(index));
                     break;
                 }
                 elements.push(element);
@@ -206,8 +221,22 @@ fn content_of(
             let scored = scored.collect::<Result<_, EngineError>>()?;
             (Content::SortedSet(scored), next)
         }
+        Kind::Stream => {
+            let stream = Stream::decode(payload, slot_of(key))?;
+            let (mut pieces, mut next) = (Vec::new(), None);
+            for piece in stream.pieces(keys, place) {
+                let (place, piece) = piece?;
+                let piece = piece.encode();
+                if !admit(1, piece.len()) {
+                    next = Some(Element::Piece(place));
+                    break;
+                }
+                pieces.push(piece);
+            }
+            (Content::Stream(pieces), next)
+        }
     };
-    match (content.rows(), next) {
+    match (content.rows(), &next) {
         (0, None) => Err(malformed("collection without elements")),
         (0, Some(_)) => Ok(None),
         _ => Ok(Some((content, next))),
@@ -215,7 +244,7 @@ fn content_of(
 }
 
 /// Members with their values, and the position of those that follow.
-type Found = (Vec<(Bytes, Bytes)>, Option<u64>);
+type Found = (Vec<(Bytes, Bytes)>, Option<Element>);
 
 fn members_of(
     keys: &Keys<'_, '_>,
@@ -229,7 +258,7 @@ fn members_of(
         let bytes = members.iter().map(|(member, value)| member.len() + value.len());
         // Members at one position are never parted, because the next page begins at a position.
         if !admit(members.len(), bytes.sum()) && last != Some(position) {
-            return Ok((found, Some(position)));
+            return Ok((found, Some(Element::At(position))));
         }
         last = Some(position);
         found.extend(members);

@@ -1,4 +1,4 @@
-//! Collections: lists, sets, sorted sets, hashes.
+//! Collections: lists, sets, sorted sets, hashes, streams.
 //!
 //! A small collection lies whole in its key's value. A larger one is spread: each element has a row of its own, under a
 //! number that no other collection of the shard ever had, its generation; the key's value holds that and what must be
@@ -15,6 +15,7 @@ mod list;
 mod members;
 mod rows;
 mod sorted_set;
+pub(crate) mod stream;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -52,7 +53,7 @@ pub(crate) trait Collection: Default {
     /// Appends the value of its key.
     fn encode(&self, out: &mut Vec<u8>);
 
-    /// Whether it has no element.
+    /// Whether it has nothing for which its key would stay.
     fn is_empty(&self) -> bool;
 }
 

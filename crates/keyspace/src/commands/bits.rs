@@ -9,6 +9,7 @@ use quorate_proto::ReplyWriter;
 use super::string::value;
 use super::{Args, Done, Failure, Spec, limits, read, write};
 use crate::integer;
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::value::{Stored, VALUE_BYTES_MAX};
 
@@ -83,6 +84,7 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         edit(keys, key, old.as_ref(), at + 1, |bytes| {
             bytes[at] = bytes[at] & !bit | wanted;
         })?;
+        keys.notify(Class::String, "setbit", key);
     }
     reply.int((before != 0).into());
     Ok(())
@@ -158,11 +160,16 @@ fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     }
     let result = operation.apply(&sources);
     let target = args.get(2)?;
-    keys.delete(target)?;
+    let was_there = keys.delete(target)?;
     if !result.is_empty() {
         let (at, encoded) = (keys.at(target), keys.encode(None, &result));
         keys.txn.put(at, encoded);
     }
+    keys.notify_stored(
+        target,
+        was_there,
+        (!result.is_empty()).then_some((Class::String, "set")),
+    );
     reply.length(result.len() as u64);
     Ok(())
 }

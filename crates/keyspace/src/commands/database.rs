@@ -5,6 +5,7 @@ use quorate_proto::ReplyWriter;
 use super::{Args, Done, Failure, Spec, write};
 use crate::databases::{DATABASES, Databases};
 use crate::integer;
+use crate::key_events::Class;
 use crate::keys::Keys;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -82,6 +83,10 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     keys.enter(from)?;
     if is_free {
         keys.release(key, &stored);
+        keys.notify(Class::Generic, "move_from", key);
+        keys.database = to;
+        keys.notify(Class::Generic, "move_to", key);
+        keys.database = from;
     }
     reply.int(is_free.into());
     Ok(())

@@ -7,6 +7,7 @@ use super::limits::check_reply;
 use super::parts::whole;
 use super::{Args, Done, Failure, Spec, read, scan, write};
 use crate::collections::Hash;
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::{decimal, integer};
@@ -39,7 +40,7 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         let before = hash.value.0.insert(keys, slot_of(key), field, value.clone())?;
         added += i64::from(before.is_none());
     }
-    keys.close(key, hash);
+    keys.close_with(key, hash, Class::Hash, "hset");
     if args.is(0, "hmset") {
         reply.ok();
     } else {
@@ -55,7 +56,7 @@ fn set_if_absent(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrit
     if is_new {
         let value = args.get(3)?.clone();
         hash.value.0.insert(keys, slot_of(key), field, value)?;
-        keys.close(key, hash);
+        keys.close_with(key, hash, Class::Hash, "hset");
     }
     reply.int(is_new.into());
     Ok(())
@@ -69,7 +70,7 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
         removed += i64::from(hash.value.0.remove(keys, field)?.is_some());
     }
     if removed > 0 {
-        keys.close(key, hash);
+        keys.close_with(key, hash, Class::Hash, "hdel");
     }
     reply.int(removed);
     Ok(())
@@ -85,7 +86,7 @@ fn increment(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
     let sum = before.checked_add(delta).ok_or(Failure::OVERFLOW)?;
     let text = Bytes::from(sum.to_string());
     hash.value.0.insert(keys, slot_of(key), field, text)?;
-    keys.close(key, hash);
+    keys.close_with(key, hash, Class::Hash, "hincrby");
     reply.int(sum);
     Ok(())
 }
@@ -104,7 +105,7 @@ fn increment_float(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWr
     })?;
     reply.bulk(sum.as_bytes());
     hash.value.0.insert(keys, slot_of(key), field, sum.into())?;
-    keys.close(key, hash);
+    keys.close_with(key, hash, Class::Hash, "hincrbyfloat");
     Ok(())
 }
 

@@ -11,6 +11,7 @@ use quorate_proto::ReplyWriter;
 use sketch::{REGISTERS, Sketch, estimate};
 
 use super::{Args, Done, Failure, Spec, Stop, read, write};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::value::Stored;
 
@@ -37,6 +38,8 @@ fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sket
     let encoded = keys.encode(deadline_ms, &sketch.into_changed());
     let at = keys.at(key);
     keys.replace(key, at, old, deadline_ms, encoded);
+    // Also of PFMERGE.
+    keys.notify(Class::String, "pfadd", key);
 }
 
 /// The registers of several, each with its largest value, and whether one of them is dense.

@@ -7,8 +7,10 @@ use super::database::copy_target;
 use super::string::put;
 use super::time::Unit;
 use super::{Args, Done, FINGERPRINT, Failure, Spec, Stop, read, write};
+use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
 use crate::integer;
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::txn::Order;
@@ -39,7 +41,10 @@ pub(super) const COMMANDS: &[Spec] = &[
 fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let mut removed = 0;
     for key in args.from(1) {
-        removed += i64::from(keys.delete(key)?);
+        if keys.delete(key)? {
+            keys.notify(Class::Generic, "del", key);
+            removed += 1;
+        }
     }
     reply.int(removed);
     Ok(())
@@ -180,7 +185,7 @@ fn rename(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     let (from, to) = (args.get(1)?, args.get(2)?);
     let stored = keys.find(from)?.ok_or(Failure::NO_SUCH_KEY)?;
     if from != to {
-        keys.rename(from, to, &stored)?;
+        give_name(keys, from, to, &stored)?;
     }
     reply.ok();
     Ok(())
@@ -191,9 +196,16 @@ fn rename_if_free(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
     let stored = keys.find(from)?.ok_or(Failure::NO_SUCH_KEY)?;
     let is_free = keys.find(to)?.is_none();
     if is_free {
-        keys.rename(from, to, &stored)?;
+        give_name(keys, from, to, &stored)?;
     }
     reply.int(is_free.into());
+    Ok(())
+}
+
+fn give_name(keys: &mut Keys<'_, '_>, from: &[u8], to: &[u8], stored: &Stored) -> Done {
+    keys.rename(from, to, stored)?;
+    keys.notify(Class::Generic, "rename_from", from);
+    keys.notify(Class::Generic, "rename_to", to);
     Ok(())
 }
 
@@ -226,6 +238,7 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     let is_free = replace || keys.find(to)?.is_none();
     if is_free {
         put_copy(keys, to, slot_of(from), &stored)?;
+        keys.notify(Class::Generic, "copy_to", to);
     }
     if target != database {
         keys.enter(database)?;
@@ -267,6 +280,15 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
             for (member, score) in members {
                 copy.insert(keys, slot_of(to), &member, score)?;
             }
+            put_collection(keys, to, copy, stored)
+        }
+        Kind::Stream => {
+            let (stream, mut copy) = (Stream::decode(&stored.payload, slot)?, Stream::default());
+            let pieces: Vec<_> = stream.pieces(keys, b"").collect::<Result<_, _>>()?;
+            for (_, piece) in pieces {
+                copy.add(keys, piece)?;
+            }
+            copy.spread_if_large(keys, to)?;
             put_collection(keys, to, copy, stored)
         }
     }
@@ -344,6 +366,7 @@ fn encoding(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<&'st
         Kind::String if stored.payload.len() <= 44 => "embstr",
         Kind::String => "raw",
         Kind::List => "quicklist",
+        Kind::Stream => "stream",
         Kind::Hash => {
             let hash = Hash::decode(&stored.payload, slot_of(key))?;
             if is_compact(&hash.0, 512)? {

@@ -9,6 +9,7 @@ use super::limits::check_reply;
 use super::parts::whole;
 use super::{Args, Done, Failure, Spec, Stop, read, write};
 use crate::collections::{End, List};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::txn::Order;
@@ -47,13 +48,27 @@ fn end_of(args: &Args<'_>) -> End {
     }
 }
 
-fn end_at(args: &Args<'_>, at: usize) -> Result<End, Failure> {
+pub(super) fn end_at(args: &Args<'_>, at: usize) -> Result<End, Failure> {
     if args.is(at, "left") {
         Ok(End::Left)
     } else if args.is(at, "right") {
         Ok(End::Right)
     } else {
         Err(Failure::SYNTAX)
+    }
+}
+
+fn push_event(end: End) -> &'static str {
+    match end {
+        End::Left => "lpush",
+        End::Right => "rpush",
+    }
+}
+
+pub(super) fn pop_event(end: End) -> &'static str {
+    match end {
+        End::Left => "lpop",
+        End::Right => "rpop",
     }
 }
 
@@ -65,7 +80,7 @@ fn push(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
             .push(keys, slot_of(key), end_of(args), element.clone())?;
     }
     reply.length(list.value.len());
-    keys.close(key, list);
+    keys.close_with(key, list, Class::List, push_event(end_of(args)));
     Ok(())
 }
 
@@ -97,7 +112,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         Some(count) => pop_many(keys, &mut list.value, end_of(args), count, reply)?,
     }
     if count != Some(0) {
-        keys.close(key, list);
+        keys.close_with(key, list, Class::List, pop_event(end_of(args)));
     }
     Ok(())
 }
@@ -119,18 +134,22 @@ fn pop_many(
     Ok(())
 }
 
-/// LMPOP: from the first of the lists that is not empty.
-fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+/// The lists, the end and the count of LMPOP.
+pub(super) fn asked_of_first<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], End, u64), Failure> {
     let (lists, at) = args.counted_keys(1)?;
-    let end = end_at(args, at)?;
-    let count = args.count_option(at + 1)?;
+    Ok((lists, end_at(args, at)?, args.count_option(at + 1)?))
+}
+
+/// LMPOP: from the first of the lists that is not empty.
+pub(super) fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let (lists, end, count) = asked_of_first(args)?;
     for key in lists {
         let mut list = keys.open::<List>(key)?;
         if list.was_there() {
             reply.array(2);
             reply.bulk(key);
             pop_many(keys, &mut list.value, end, count, reply)?;
-            keys.close(key, list);
+            keys.close_with(key, list, Class::List, pop_event(end));
             return Ok(());
         }
     }
@@ -138,12 +157,12 @@ fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
     Ok(())
 }
 
-fn move_between(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+pub(super) fn move_between(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let ends = (end_at(args, 3)?, end_at(args, 4)?);
     move_element(keys, args, ends, reply)
 }
 
-fn move_right_to_left(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+pub(super) fn move_right_to_left(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     move_element(keys, args, (End::Right, End::Left), reply)
 }
 
@@ -163,13 +182,14 @@ fn move_element(
     reply.bulk(&element);
     if from == to {
         source.value.push(keys, slot_of(to), to_end, element)?;
-        keys.close(from, source);
+        keys.notify(Class::List, push_event(to_end), to);
+        keys.close_with(from, source, Class::List, pop_event(from_end));
         return Ok(());
     }
     let mut target = keys.open::<List>(to)?;
     target.value.push(keys, slot_of(to), to_end, element)?;
-    keys.close(from, source);
-    keys.close(to, target);
+    keys.close_with(to, target, Class::List, push_event(to_end));
+    keys.close_with(from, source, Class::List, pop_event(from_end));
     Ok(())
 }
 
@@ -181,7 +201,7 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     }
     let index = place(args.int(2)?, list.value.len()).ok_or(Failure::OUT_OF_RANGE)?;
     list.value.set(keys, slot_of(key), index, args.get(3)?.clone())?;
-    keys.close(key, list);
+    keys.close_with(key, list, Class::List, "lset");
     reply.ok();
     Ok(())
 }
@@ -208,7 +228,7 @@ fn insert(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     let element = args.get(4)?.clone();
     list.value.insert(keys, slot_of(key), pivot + behind, element)?;
     reply.length(length + 1);
-    keys.close(key, list);
+    keys.close_with(key, list, Class::List, "linsert");
     Ok(())
 }
 
@@ -251,7 +271,7 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     list.value.remove(keys, &found)?;
     reply.length(found.len() as u64);
     if !found.is_empty() {
-        keys.close(key, list);
+        keys.close_with(key, list, Class::List, "lrem");
     }
     Ok(())
 }
@@ -262,7 +282,7 @@ fn trim(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     if list.was_there() {
         let range = span(start, end, list.value.len());
         list.value.keep(keys, range)?;
-        keys.close(key, list);
+        keys.close_with(key, list, Class::List, "ltrim");
     }
     reply.ok();
     Ok(())

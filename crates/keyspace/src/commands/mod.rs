@@ -5,6 +5,7 @@
 
 mod args;
 mod bits;
+mod blocking;
 mod connection;
 mod database;
 pub mod dump;
@@ -17,10 +18,13 @@ mod lcs;
 mod limits;
 mod list;
 mod parts;
+mod publish;
 mod scan;
+mod scripts;
 mod set;
 mod sort;
 mod sorted_set;
+mod stream;
 mod string;
 mod time;
 
@@ -31,8 +35,13 @@ use quorate_proto::{Answer, Feature, ReplyWriter, Run};
 use quorate_storage::engine::EngineError;
 
 pub(crate) use args::Args;
+pub use blocking::timeout_ms;
 pub use failure::Failure;
 pub use parts::{Part, part};
+pub use publish::{CHANNEL_BYTES_MAX, Receivers, count_receivers};
+pub use scripts::{FAIL, FIND_SCRIPT, FORGET_SCRIPTS, RUN_SCRIPT, SCRIPTS_EXIST};
+pub(crate) use scripts::{keep_script, use_script};
+pub use stream::{LAST_IDS, StreamRead, stream_read};
 
 use crate::keys::Keys;
 use crate::meter::Meter;
@@ -128,6 +137,16 @@ const FAMILIES: &[(Feature, &[&[Spec]])] = &[
             string::LATER,
         ],
     ),
+    (
+        Feature::Queues,
+        &[
+            blocking::COMMANDS,
+            dump::LATER,
+            publish::COMMANDS,
+            scripts::COMMANDS,
+            stream::COMMANDS,
+        ],
+    ),
 ];
 
 /// All commands, by name.
@@ -196,6 +215,10 @@ pub fn run_all(keys: &mut Keys<'_, '_>, run: &Run) -> Result<Answer, Stop> {
 #[must_use]
 pub fn frees_space(run: &Run) -> bool {
     const FREEING: &[&str] = &[
+        "blpop",
+        "brpop",
+        "bzpopmax",
+        "bzpopmin",
         "del",
         "flushdb",
         "getdel",
@@ -207,6 +230,9 @@ pub fn frees_space(run: &Run) -> bool {
         "spop",
         "srem",
         "unlink",
+        "xack",
+        "xdel",
+        "xtrim",
         "zpopmax",
         "zpopmin",
         "zrem",
@@ -232,6 +258,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     let generations = keys.generations.clone();
     let home = (keys.database, keys.home);
     let written = reply.len();
+    let published = keys.publications.len();
     let Some(spec) = args.first().and_then(|name| find(name)) else {
         reply.error(Failure::UNKNOWN_COMMAND.text());
         return Ok(());
@@ -255,6 +282,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     match done {
         Err(Stop::Refused(failure)) => {
             keys.txn.roll_back(savepoint);
+            keys.publications.truncate(published);
             *keys.generations = generations;
             (keys.database, keys.home) = home;
             keys.remove_expired_again()?;

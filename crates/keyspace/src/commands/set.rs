@@ -6,6 +6,7 @@ use quorate_proto::ReplyWriter;
 use super::parts::whole;
 use super::{Args, Done, Failure, Spec, Stop, read, scan, write};
 use crate::collections::Set;
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 
@@ -40,7 +41,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         }
     }
     if added > 0 {
-        keys.close(key, set);
+        keys.close_with(key, set, Class::Set, "sadd");
     }
     reply.int(added);
     Ok(())
@@ -54,7 +55,7 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
         removed += i64::from(set.value.0.remove(keys, member)?.is_some());
     }
     if removed > 0 {
-        keys.close(key, set);
+        keys.close_with(key, set, Class::Set, "srem");
     }
     reply.int(removed);
     Ok(())
@@ -72,11 +73,11 @@ fn move_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
     reply.int(is_there.into());
     if is_there && from != to {
         source.value.0.remove(keys, member)?;
-        keys.close(from, source);
+        keys.close_with(from, source, Class::Set, "srem");
         // Otherwise WATCH would see a change.
         if target.value.0.get(keys, member)?.is_none() {
             target.value.0.insert(keys, slot_of(to), member, Bytes::new())?;
-            keys.close(to, target);
+            keys.close_with(to, target, Class::Set, "sadd");
         }
     }
     Ok(())
@@ -96,7 +97,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         reply.bulk_or_nil(member.as_deref());
         if let Some(member) = member {
             set.value.0.remove(keys, &member)?;
-            keys.close(key, set);
+            keys.close_with(key, set, Class::Set, "spop");
         }
         return Ok(());
     };
@@ -107,7 +108,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         set.value.0.remove(keys, member)?;
     }
     if !picked.is_empty() {
-        keys.close(key, set);
+        keys.close_with(key, set, Class::Set, "spop");
     }
     Ok(())
 }
@@ -229,7 +230,13 @@ fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, ho
     Ok(())
 }
 
-fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: Combine) -> Done {
+fn store(
+    keys: &mut Keys<'_, '_>,
+    args: &Args<'_>,
+    reply: &mut ReplyWriter,
+    how: Combine,
+    event: &'static str,
+) -> Done {
     let target = args.get(1)?;
     let sets = read_all(keys, args.from(2))?;
     let mut set = Set::default();
@@ -237,7 +244,7 @@ fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how:
         set.0.insert(keys, slot_of(target), &member, Bytes::new())?;
     }
     reply.length(set.0.len());
-    keys.put(target, set)
+    keys.store(target, set, Class::Set, event)
 }
 
 fn intersection(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -253,15 +260,15 @@ fn difference(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
 }
 
 fn store_intersection(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    store(keys, args, reply, intersect)
+    store(keys, args, reply, intersect, "sinterstore")
 }
 
 fn store_union(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    store(keys, args, reply, unite)
+    store(keys, args, reply, unite, "sunionstore")
 }
 
 fn store_difference(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    store(keys, args, reply, subtract)
+    store(keys, args, reply, subtract, "sdiffstore")
 }
 
 fn count_intersection(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {

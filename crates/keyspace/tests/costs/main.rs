@@ -5,4 +5,5 @@
 mod collections;
 mod limits;
 mod shard;
+mod streams;
 mod sweeps;

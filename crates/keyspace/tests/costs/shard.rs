@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_keyspace::commands::FINGERPRINT;
 use quorate_keyspace::{Frontier, Generations, Space, Txn, apply, database_sweep, element_sweeps};
 use quorate_proto::{Answer, Op, Run, RunIn, Token};
 use quorate_storage::engine::{EngineError, Pair, Pairs, View};
@@ -66,10 +67,19 @@ impl Shard {
     /// Runs commands, parted by semicolons, as one entry. Returns their replies.
     pub(crate) fn ask(&mut self, lines: &str) -> Vec<Token> {
         let words = |line: &str| line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+        self.send(lines.split(';').map(words).collect())
+    }
+
+    /// What WATCH compares.
+    pub(crate) fn fingerprint(&mut self, key: &'static str) -> Vec<Token> {
+        self.send(vec![vec![FINGERPRINT.into(), key.into()]])
+    }
+
+    fn send(&mut self, commands: Vec<Vec<Bytes>>) -> Vec<Token> {
         self.seed += 1;
         let run = Run {
             keys: Vec::new(),
-            commands: lines.split(';').map(words).collect(),
+            commands,
             is_transaction: false,
             watched: Vec::new(),
             seed: self.seed,

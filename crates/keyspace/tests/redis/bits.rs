@@ -5,7 +5,7 @@ use quorate_random::Rng;
 
 use crate::{command, compare, key, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     // One bit.
     "setbit b 7 1",
     "setbit b 7 1",
@@ -188,7 +188,7 @@ const CASES: &[&str] = &[
     "get f",
 ];
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let key = key(rng);
     let other = crate::key(rng);
     let place = word(rng, &["0", "1", "-1", "-2", "3", "9", "-30", "17", "40"]);

@@ -7,7 +7,7 @@ use quorate_random::Rng;
 use super::peer::Ours;
 use super::{command, compare, key, line, word};
 
-const TABLE: &[&str] = &[
+pub(crate) const TABLE: &[&str] = &[
     "select 1",
     "set {k}0 one",
     "select 2",
@@ -55,7 +55,7 @@ const TABLE: &[&str] = &[
     "exists {k}0",
 ];
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (one, other) = (key(rng), key(rng));
     let database = (1 + rng.below(4)).to_string();
     let element = rng.below(400).to_string();

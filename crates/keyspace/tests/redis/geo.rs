@@ -6,7 +6,7 @@ use quorate_random::Rng;
 
 use crate::{Beside, COMMANDS, command, compare, key, line, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     "geoadd g 13.361389 38.115556 palermo 15.087269 37.502669 catania",
     "geoadd g 13.361389 38.115556",
     "geoadd g nx",
@@ -188,7 +188,7 @@ fn words(first: &[&str], rest: &[String]) -> Vec<Bytes> {
     command(&first.iter().copied().chain(rest).collect::<Vec<_>>())
 }
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (key, one) = (key(rng), member(rng));
     match rng.below(16) {
         0..=3 => {

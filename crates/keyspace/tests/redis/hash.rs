@@ -5,7 +5,7 @@ use quorate_random::Rng;
 
 use crate::{command, compare, key, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     "hset h a 1 b 2 a 3",
     "hset h a",
     "hset h a 1 b",
@@ -50,7 +50,7 @@ fn field(rng: &mut Rng) -> String {
     format!("f{}", rng.range_log(1, 400))
 }
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (key, name) = (key(rng), field(rng));
     let number = word(rng, &["1", "-7", "100", "0", "x"]);
     match rng.below(24) {

@@ -7,7 +7,7 @@ use quorate_random::Rng;
 
 use crate::{command, compare, key, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     "pfadd h",
     "pfadd h",
     "get h",
@@ -100,7 +100,7 @@ fn add(rng: &mut Rng, key: &str) -> Vec<Bytes> {
     command(&words.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (key, other) = (key(rng), key(rng));
     match rng.below(20) {
         0..=10 => add(rng, &key),

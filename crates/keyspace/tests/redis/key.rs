@@ -5,7 +5,7 @@ use quorate_random::Rng;
 
 use crate::{command, compare, key, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     "set s 12",
     "set t text",
     "set u 12345678901234567890123",
@@ -78,7 +78,7 @@ const CASES: &[&str] = &[
     "exists h2",
 ];
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (key, other) = (key(rng), key(rng));
     match rng.below(24) {
         0..=1 => command(&["set", &key, "1"]),

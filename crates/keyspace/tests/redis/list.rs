@@ -5,7 +5,7 @@ use quorate_random::Rng;
 
 use crate::{command, compare, key, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     "rpush l a b c a b c a",
     "lpop l x",
     "lpop l -1",
@@ -81,7 +81,7 @@ fn index(rng: &mut Rng) -> String {
     (if rng.one_in(2) { -far } else { far - 1 }).to_string()
 }
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (key, one) = (key(rng), element(rng));
     let end = word(rng, &["left", "right"]);
     match rng.below(30) {

@@ -7,8 +7,10 @@
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
 mod bits;
+mod blocking;
 mod databases;
 mod dump;
+mod events;
 mod geo;
 mod hash;
 mod hyperloglog;
@@ -20,6 +22,7 @@ mod reply;
 mod set;
 mod sort;
 mod sorted_set;
+mod stream;
 mod string;
 
 use std::fmt::Write as _;
@@ -84,10 +87,18 @@ impl Beside {
             let _ = write!(text, "{} ", short(arg));
         }
         self.sent.push(text);
-        let theirs = self.redis.run(args);
+        let theirs = if blocking::may_block(&args[0])
+            || quorate_keyspace::commands::stream_read(args).is_some_and(|read| read.block_ms.is_some())
+        {
+            self.redis.run_in_transaction(args)
+        } else {
+            self.redis.run(args)
+        };
         let ours = self.ours.run(args, self.version);
         let name = String::from_utf8_lossy(&args[0]);
-        if !reply::are_bytes_alike(&name, &ours, &theirs, self.begin.elapsed()) {
+        if !reply::are_bytes_alike(&name, &ours, &theirs, self.begin.elapsed())
+            && !stream::are_alike(&name, &ours, &theirs)
+        {
             let from = self.sent.len().saturating_sub(30);
             let same = theirs.iter().zip(&ours).take_while(|(a, b)| a == b).count();
             let shown = same.saturating_sub(60);

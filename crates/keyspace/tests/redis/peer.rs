@@ -9,9 +9,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_keyspace::{
-    EntryTime, Frontier, Generations, Keys, ReadTime, Space, Txn, apply, commands, database_sweep,
+    EntryTime, Frontier, Generations, KeyEvents, Keys, ReadTime, Space, Txn, apply, commands, database_sweep,
 };
-use quorate_proto::{ReplyWriter, Resp};
+use quorate_proto::{Publication, ReplyWriter, Resp};
 use quorate_storage::engine::{EngineError, Pairs, View};
 
 const SPACE: Space = Space(3);
@@ -60,6 +60,19 @@ impl Redis {
             redis.run(&crate::line("hello 3"));
         }
         Some(redis)
+    }
+
+    /// Another connection.
+    pub(crate) fn connect(&self) -> UnixStream {
+        UnixStream::connect(self.directory.join("socket")).unwrap()
+    }
+
+    /// The reply of a command that is alone between MULTI and EXEC.
+    pub(crate) fn run_in_transaction(&mut self, args: &[Bytes]) -> Vec<u8> {
+        self.run(&crate::line("multi"));
+        assert_eq!(self.run(args), b"+QUEUED\r\n");
+        let replies = self.run(&crate::line("exec"));
+        replies.strip_prefix(b"*1\r\n").unwrap().to_vec()
     }
 
     /// The reply as it came.
@@ -111,6 +124,8 @@ pub(crate) struct Ours {
     generations: Generations,
     commands: u64,
     database: u8,
+    pub(crate) key_events: KeyEvents,
+    pub(crate) published: Vec<Publication>,
 }
 
 impl Ours {
@@ -126,6 +141,8 @@ impl Ours {
             return b"+OK\r\n".to_vec();
         }
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+        let args = &mut args.to_vec();
+        commands::dump::name_restore(args);
         let mut reply = ReplyWriter::default();
         let mut txn = Txn::new(&self.rows);
         let writes = commands::find(&args[0]).is_some_and(|spec| spec.writes);
@@ -145,7 +162,9 @@ impl Ours {
         if self.database > 0 {
             keys.enter(self.database).unwrap();
         }
+        keys.key_events = self.key_events;
         commands::run(&mut keys, args, &mut reply).unwrap();
+        self.published.append(&mut keys.publications);
         let changes = txn.into_batch().changes;
         assert!(writes || changes.is_empty(), "a read has changed something");
         self.rows.change(changes);

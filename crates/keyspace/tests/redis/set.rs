@@ -5,7 +5,7 @@ use quorate_random::Rng;
 
 use crate::{command, compare, key, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     "sadd s a b c a",
     "sadd t b c d",
     "sadd",
@@ -55,7 +55,7 @@ fn member(rng: &mut Rng) -> String {
     rng.range_log(1, 400).to_string()
 }
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (key, other, one) = (key(rng), key(rng), member(rng));
     match rng.below(24) {
         0..=3 => command(&["sadd", &key, &one, &member(rng)]),

@@ -5,7 +5,7 @@ use quorate_random::Rng;
 
 use crate::{command, compare, key, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     "zadd z 1 a 2 b 3 c 3.1 d",
     "zadd z 1",
     "zadd z 1 a 2",
@@ -144,7 +144,7 @@ fn rank(rng: &mut Rng) -> String {
     (if rng.one_in(2) { -far } else { far - 1 }).to_string()
 }
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (key, other, one) = (key(rng), key(rng), member(rng));
     let (low, high) = (bound(rng), bound(rng));
     match rng.below(34) {

@@ -5,7 +5,7 @@ use quorate_random::Rng;
 
 use crate::{command, compare, key, word};
 
-const CASES: &[&str] = &[
+pub(crate) const CASES: &[&str] = &[
     "set s value",
     "set s",
     "set s v nx",
@@ -75,7 +75,7 @@ const CASES: &[&str] = &[
     "type l",
 ];
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (key, number) = (key(rng), word(rng, &["1", "-7", "1000", "0.5", "text", ""]));
     match rng.below(26) {
         0..=2 => command(&["set", &key, &number]),

@@ -41,6 +41,9 @@ mod properties;
 #[path = "../../../raft/tests/behaviour/rng.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod rng;
+#[path = "../../../sim/tests/queues/main.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod scenes;
 #[path = "../../../sim/tests/lab/schedulers.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod schedulers;
@@ -87,10 +90,11 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             log_power_loss::run(seed);
         }),
         "sessions" => component(&mut || session_streams::run(seed)),
-        "recovery" | "schedulers" => {
+        "recovery" | "scenes" | "schedulers" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
+                    _ if suite == "scenes" => scenes::run(seed),
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
                     0 => left_behind::run(seed, &Judged::default()),
                     2 => lost_majority::run(seed, TWO_OF_FIVE, &Seen::default()),

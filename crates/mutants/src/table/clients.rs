@@ -174,7 +174,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/store/src/store/apply.rs",
-        original: "if !work.is_empty() { ``self.apply_entries(&work)?;",
+        original: "if !work.is_empty() { ``self.apply_entries(times, &work)?;",
         replacement: "for (at, _) in &work {
                 let stamp_ms = &mut self.shards[*at].applied.stamp_ms;
                 *stamp_ms = times.wall_ms.max(*stamp_ms);
@@ -207,7 +207,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "clients see a linearizable history",
         file: "crates/keyspace/src/apply/deadlines.rs",
-        original: "&& `stored.has_ended(self.read_time())` {",
+        original: ".filter(|stored| `stored.has_ended(self.read_time())`);",
         replacement: "true",
     },
     Mutant {
@@ -217,7 +217,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "sessions",
         check: "a reply is not that of its command",
         file: "crates/server/src/client/transaction.rs",
-        original: "if `spec.is_ok_and(ends)` {",
+        original: "|| `spec.is_ok_and(ends)` {",
         replacement: "true",
     },
     Mutant {

@@ -5,6 +5,7 @@ mod clients;
 mod consensus;
 mod persistence;
 mod placement;
+mod queues;
 mod recovery;
 mod shards;
 mod types;
@@ -15,9 +16,10 @@ mod users;
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
 /// - `log`: the Raft log on a disk that loses power, `crates/storage/tests/log_power_loss.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
+/// - `scenes`: races of scripts, waits and messages, `crates/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/sim/tests/lab/schedulers.rs`
 /// - `sessions`: clients' sessions without sockets, `crates/server/tests/session_streams.rs`
-pub const COMPONENT_SUITES: [&str; 5] = ["core", "log", "recovery", "schedulers", "sessions"];
+pub const COMPONENT_SUITES: [&str; 6] = ["core", "log", "recovery", "scenes", "schedulers", "sessions"];
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +56,7 @@ pub fn mutants() -> Vec<Mutant> {
         recovery::MUTANTS,
         types::MUTANTS,
         users::MUTANTS,
+        queues::MUTANTS,
     ]
     .concat()
 }

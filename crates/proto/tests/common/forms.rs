@@ -120,6 +120,22 @@ pub(crate) const FORMS: &[Form] = &[
         again: peer_again,
     },
     Form {
+        name: "effects of a script",
+        generate: |g| {
+            let op = g.ran();
+            command(g, op)
+        },
+        again: command_again,
+    },
+    Form {
+        name: "message of waits and subscriptions",
+        generate: |g| {
+            let kind = g.next();
+            peer(&g.queue_message(kind))
+        },
+        again: peer_again,
+    },
+    Form {
         name: "node message",
         generate: |g| {
             let kind = g.next();

@@ -18,6 +18,7 @@ use quorate_random::SplitMix64;
 use quorate_storage::{Incarnation, ShardId, StoreId};
 
 mod control;
+mod queues;
 mod recovery;
 mod session;
 
@@ -64,6 +65,7 @@ pub(crate) const BODIES: u64 = 14;
 pub(crate) const PEER_MESSAGES: u64 = 11;
 pub(crate) const CONTROL_COMMANDS: u64 = 15;
 pub(crate) const CONTROL_QUERIES: u64 = 11;
+pub(crate) const QUEUE_MESSAGES: u64 = 7;
 /// Kinds of node messages.
 pub(crate) const NODE_MESSAGES: u64 = 4;
 

@@ -152,6 +152,7 @@ fn hash_of_key(record: &Record) -> u64 {
         Content::Set(_) => Kind::Set,
         Content::SortedSet(_) => Kind::SortedSet,
         Content::Hash(_) => Kind::Hash,
+        Content::Stream(_) => Kind::Stream,
     };
     let deadline_ms = record.deadline_ms.unwrap_or(u64::MAX);
     hash(&record.key, hash(&[record.database, kind as u8], deadline_ms))
@@ -167,7 +168,9 @@ fn digest(content: &Content, key: u64, before: u64) -> u64 {
                 .zip(elements)
                 .map(|(at, element)| pair(&at.to_le_bytes(), element)),
         ),
-        Content::Set(members) => wrapping_sum(members.iter().map(|member| hash(member, key))),
+        Content::Set(members) | Content::Stream(members) => {
+            wrapping_sum(members.iter().map(|member| hash(member, key)))
+        }
         Content::SortedSet(members) => wrapping_sum(
             members
                 .iter()

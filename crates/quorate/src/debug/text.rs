@@ -364,6 +364,11 @@ fn op(of: &Op) -> String {
         Op::Load { slot, records } => {
             format!("(restore: {} bytes of keys from slot {slot} on)", records.len())
         }
+        Op::Ran(ran) => format!(
+            "(a script has changed {} rows and published {} messages)",
+            ran.changes.len(),
+            ran.publications.len()
+        ),
         Op::ForgetSessions { .. } => "(restore: all sessions until now are forgotten)".to_owned(),
         Op::SweepElements { slot, generation } => {
             format!("(elements of collection {generation} of slot {slot} are removed)")

@@ -22,6 +22,7 @@ pub(super) enum Type {
     Set,
     Zset,
     Hash,
+    Stream,
 }
 
 impl From<Kind> for Type {
@@ -32,6 +33,7 @@ impl From<Kind> for Type {
             Kind::Set => Type::Set,
             Kind::SortedSet => Type::Zset,
             Kind::Hash => Type::Hash,
+            Kind::Stream => Type::Stream,
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use quorate_access::{Change, Denial, Digest, Login, SlowHash, Table};
+use quorate_proto::Topic;
+use quorate_store::kv::KeyEvents;
 use quorate_store::{RequestId, Standing};
 
 use super::failure::Text;
@@ -53,6 +55,22 @@ pub enum Errand {
     Log { id: RequestId, most: usize },
     /// Forget them.
     ResetLog,
+    /// Call [`ClientSession::unblock`] of the session with this number, and reply whether it was blocked.
+    Unblock {
+        id: RequestId,
+        client: u64,
+        with_error: bool,
+    },
+    /// A connection's subscription begins or ends.
+    Subscription {
+        connection: u32,
+        topic: Topic,
+        is_on: bool,
+    },
+    /// Reply by [`describe_audience`](super::describe_audience).
+    Audience { id: RequestId, args: Args },
+    /// Set `notify-keyspace-events`, and reply OK.
+    KeyEvents { id: RequestId, events: KeyEvents },
 }
 
 /// An entry of `ACL LOG`.
@@ -121,8 +139,8 @@ impl ClientSession {
             self.visitor.login = before.under(&access.users);
             match &self.visitor.login {
                 Some(now) if now.user() == before.user() => {}
-                Some(_) => self.doubt_transaction(),
-                None => {
+                Some(_) if self.may_listen() => self.doubt_transaction(),
+                _ => {
                     (self.waiting, self.ended_by_server) = (None, true);
                     self.end();
                 }

@@ -277,7 +277,7 @@ fn dryrun(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     let judged = match table::look_up(&args) {
         Ok(spec) if !spec.arity_fits(args.len()) => return Err(Failure::Arity(spec.name)),
         Ok(spec) => Some(rights::judge(user, spec, &args)),
-        Err(_) => rights::judge_channels(user, &args),
+        Err(_) => None,
     };
     session.reply(|writer| match judged {
         None => writer.error(&failure::quoting("ERR Command '", args.get(0), "' not found")),

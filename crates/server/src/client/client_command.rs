@@ -5,6 +5,7 @@
 use std::fmt::{Display, Write as _};
 
 use bytes::Bytes;
+use quorate_proto::TopicKind;
 
 use super::connection::{check_name, is_plain};
 use super::failure::{self, Failure};
@@ -129,11 +130,18 @@ pub(super) fn describe(session: &ClientSession, args: &Args, ctx: &ClientContext
         ("name", &text(&session.name)),
         ("age", &age_s),
         ("idle", &0),
-        ("flags", &"N"),
+        (
+            "flags",
+            &(if session.subscriptions.is_empty() {
+                "N"
+            } else {
+                "P"
+            }),
+        ),
         ("db", &session.numbering.shown(session.database)),
-        ("sub", &0),
-        ("psub", &0),
-        ("ssub", &0),
+        ("sub", &session.subscriptions.count(TopicKind::Channel)),
+        ("psub", &session.subscriptions.count(TopicKind::Pattern)),
+        ("ssub", &session.subscriptions.count(TopicKind::Sharded)),
         ("multi", &-1),
         ("qbuf", &session.input.len()),
         ("qbuf-free", &(input - session.input.len())),
@@ -214,6 +222,10 @@ pub(super) fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientC
             (
                 "SETNAME <name>",
                 "Assign the name <name> to the current connection.",
+            ),
+            (
+                "UNBLOCK <clientid> [TIMEOUT|ERROR]",
+                "End the wait of a blocked client of this node.",
             ),
         ],
     );

@@ -2,7 +2,9 @@
 
 mod data_syntax;
 pub(super) mod manual;
+mod queue_syntax;
 mod special_syntax;
+mod stream_syntax;
 mod syntax;
 
 use quorate_store::kv::glob_match;
@@ -77,6 +79,7 @@ fn write_info(spec: &CommandSpec, writer: &mut Writer<'_>) {
             let (kind, numbers) = match keys.find {
                 Find::One | Find::Behind(_) => ("range", [("lastkey", 0), ("keystep", 1), ("limit", 0)]),
                 Find::Rest => ("range", [("lastkey", -1), ("keystep", 1), ("limit", 0)]),
+                Find::Streams => ("range", [("lastkey", -1), ("keystep", 1), ("limit", 2)]),
                 Find::Counted => ("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
                 Find::Unknown(_) => {
                     write_key_flags((keys.flags, keys.notes), writer);
@@ -122,7 +125,12 @@ fn write_key_flags((flags, notes): (&str, &str), writer: &mut Writer<'_>) {
 /// Where the search for keys begins.
 fn write_begin(keys: &KeySpec, writer: &mut Writer<'_>) {
     writer.bulk(b"begin_search");
-    if let Find::Behind(word) = keys.find {
+    let find = if keys.find == Find::Streams {
+        Find::Behind("STREAMS")
+    } else {
+        keys.find
+    };
+    if let Find::Behind(word) = find {
         write_search("keyword", 2, writer);
         writer.bulk(b"keyword");
         writer.bulk(word.as_bytes());

@@ -3,7 +3,8 @@
 use super::subcommand_list::{CLIENT, CLUSTER, COMMAND, CONFIG};
 use super::table::{CommandSpec, container};
 use super::{
-    cluster, command_info, connection, keys, multi, once, quorate, scan, server_info, strings, transaction,
+    blocking, cluster, command_info, connection, keys, multi, once, quorate, scan, server_info, strings,
+    transaction,
 };
 
 /// Every command, sorted by name.
@@ -221,6 +222,7 @@ pub(super) static COMMANDS: [CommandSpec; 67] = [
         .acl("@fast @transaction")
         .about("transactions", "1.2.0", "Mark the start of a transaction block"),
     CommandSpec::new("once", -2, once::once)
+        .may_be_put_off()
         .flags("write denyoom movablekeys")
         .acl("@write @slow")
         .about("generic", "1.0.0", "Open a session, run a write in it at most once, or tell whether one ran"),
@@ -369,7 +371,8 @@ pub(super) static COMMANDS: [CommandSpec; 67] = [
         .flags("noscript loading stale fast allow_busy")
         .acl("@fast @transaction")
         .about("transactions", "2.2.0", "Forget about all watched keys"),
-    CommandSpec::new("wait", 3, server_info::wait)
+    CommandSpec::new("wait", 3, blocking::wait)
+        .alone()
         .flags("noscript")
         .acl("@slow @connection")
         .tips("request_policy:all_shards response_policy:agg_min")

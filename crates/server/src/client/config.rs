@@ -1,11 +1,10 @@
 //! CONFIG, for clients that read settings when they start. Quorate itself is configured by flags and a file.
 
 use quorate_proto::Feature;
-use quorate_store::kv::DATABASES;
-use quorate_store::kv::glob_match;
+use quorate_store::kv::{DATABASES, KeyEvents, glob_match};
 
 use super::failure::{self, Failure};
-use super::{ClientContext, ClientSession, Handled};
+use super::{ClientContext, ClientSession, Errand, Handled};
 use crate::resp::Args;
 
 /// The settings that clients ask for. Redis's durability settings have the values that come closest to the truth: every
@@ -48,7 +47,7 @@ fn settings(ctx: &ClientContext<'_>) -> [(&'static str, String); 27] {
             "min-replicas-to-write",
             ctx.node.replicas_of_acknowledged().to_string(),
         ),
-        ("notify-keyspace-events", String::new()),
+        ("notify-keyspace-events", ctx.node.key_events.to_string()),
         ("port", ctx.node.tcp_port.to_string()),
         ("proto-max-bulk-len", config.wire.argument_bytes_max().to_string()),
         // Every node accepts writes, whatever role cluster clients see.
@@ -84,13 +83,23 @@ pub(super) fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientCont
     Ok(())
 }
 
-/// `CONFIG SET parameter value [parameter value ...]`: only `requirepass` can be set, by itself.
+/// `CONFIG SET parameter value [parameter value ...]`: only `requirepass` and `notify-keyspace-events` can be set, each
+/// by itself.
 pub(super) fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !args.len().is_multiple_of(2) {
         return Err(Failure::Syntax);
     }
     if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"requirepass") {
         return super::acl::require_password(session, args.get(3), ctx);
+    }
+    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"notify-keyspace-events") && ctx.node.has_queues()
+    {
+        let events = KeyEvents::parse(args.get(3)).ok_or(Failure::Fixed(
+            "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. \
+             Use 'Ag$lshzxeKEtmdn'.",
+        ))?;
+        session.send_errand(|id| Errand::KeyEvents { id, events });
+        return Ok(());
     }
     let known = |name: &[u8]| {
         settings(ctx)
@@ -135,7 +144,7 @@ pub(super) fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientC
             ),
             (
                 "SET <directive> <value>",
-                "Set requirepass. All else is configured by flags and file.",
+                "Set requirepass or notify-keyspace-events. All else is configured by flags and file.",
             ),
             ("RESETSTAT", "Refused: the counters are also the monitoring's."),
             ("REWRITE", "Refused: there is no configuration to write back."),

@@ -12,6 +12,11 @@ use crate::resp::{Args, Protocol, parse_i64};
 /// `PING [message]`
 pub(super) fn ping(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
     match args.len() {
+        1 | 2 if session.only_listens() => session.reply(|writer| {
+            writer.array(2);
+            writer.bulk(b"pong");
+            writer.bulk(args.iter().nth(1).unwrap_or_default());
+        }),
         1 => session.reply(|writer| writer.simple("PONG")),
         2 => session.reply(|writer| writer.bulk(args.get(1))),
         _ => return Err(Failure::Arity("ping")),
@@ -165,6 +170,7 @@ pub(super) fn reset(session: &mut ClientSession, _args: &Args, ctx: &mut ClientC
     session.mode = ctx.node.mode_default;
     session.count_databases(ctx.node.numbering);
     session.end_transaction();
+    session.unsubscribe_all();
     session.set_name(b"");
     session.visitor.login = None;
     session.reply(|writer| writer.simple("RESET"));

@@ -77,6 +77,15 @@ pub(super) fn unknown_subcommand(container: &str, subcommand: &[u8]) -> Text {
     )
 }
 
+/// Redis's reply to a subcommand with more arguments than it takes.
+pub(super) fn malformed_subcommand(container: &str, subcommand: &[u8]) -> Text {
+    quoting(
+        "ERR unknown subcommand or wrong number of arguments for '",
+        subcommand,
+        &format!("'. Try {} HELP.", container.to_ascii_uppercase()),
+    )
+}
+
 /// The error for a write of several keys, of which some were written and at least one was not.
 pub(super) fn partial(reason: &str) -> Text {
     format!("UNKNOWN {reason}; some of the keys were written and some were not").into_bytes()

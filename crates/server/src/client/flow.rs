@@ -99,7 +99,12 @@ impl ClientSession {
     /// Bytes in memory for this connection.
     #[must_use]
     pub fn held(&self) -> usize {
-        self.input.len() + self.ahead.bytes + self.ring.bytes() + self.output.len() + self.queued_bytes()
+        self.input.len()
+            + self.ahead.bytes
+            + self.ring.bytes()
+            + self.output.len()
+            + self.queued_bytes()
+            + self.subscriptions.bytes
     }
 
     /// Whether [`ClientSession::process`] may find something to do.
@@ -157,6 +162,7 @@ impl ClientSession {
     /// Ends the input.
     pub(crate) fn end(&mut self) {
         self.ended = true;
+        self.is_hung_up = true;
         self.input = BytesMut::new();
         self.ahead = Ahead::default();
     }

@@ -24,6 +24,8 @@ pub(super) enum Gather {
     AllOk,
     /// The sum of the answers (DEL, EXISTS).
     Sum(i64),
+    /// OK if the sum is not 0 (SCRIPT KILL).
+    Killed(i64),
     /// An array in the order of the parts (MGET).
     Array(Vec<Answer>),
     /// A state and an answer for each key (ONCE STATUS). `None` if the shard has forgotten the write.
@@ -176,7 +178,7 @@ impl Group {
             ClientOutcome::Done(answer) => {
                 self.done += 1;
                 match (&mut self.gather, answer) {
-                    (Gather::Sum(sum), Answer::Int(number)) => *sum += number,
+                    (Gather::Sum(sum) | Gather::Killed(sum), Answer::Int(number)) => *sum += number,
                     (Gather::Array(answers), answer) => answers[part] = answer,
                     _ => {}
                 }
@@ -227,7 +229,8 @@ impl Group {
             return;
         }
         match &self.gather {
-            Gather::AllOk | Gather::AddReplicas(_) => writer.ok(),
+            Gather::Killed(0) => writer.error(super::scripts::NOT_BUSY.as_bytes()),
+            Gather::AllOk | Gather::AddReplicas(_) | Gather::Killed(_) => writer.ok(),
             Gather::Sum(sum) => writer.int(*sum),
             Gather::Array(answers) => {
                 writer.array(answers.len());

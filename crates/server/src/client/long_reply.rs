@@ -41,7 +41,7 @@ impl ClientSession {
     /// it that.
     pub(super) fn break_off(&mut self) {
         self.ring = Ring::default();
-        self.waiting = None;
+        (self.waiting, self.blocking) = (None, None);
         self.end();
     }
 

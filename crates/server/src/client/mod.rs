@@ -19,6 +19,7 @@ mod access;
 mod acl;
 mod add_replicas;
 mod backup;
+mod blocking;
 mod client_command;
 mod cluster;
 mod command_info;
@@ -41,12 +42,16 @@ mod numbers;
 mod once;
 mod output;
 mod overview;
+mod pubsub;
 mod quorate;
 mod recover;
 mod reply;
 mod rights;
 mod ring;
 mod scan;
+mod script_calls;
+mod script_texts;
+mod scripts;
 mod sending;
 mod server_info;
 mod strings;
@@ -76,7 +81,10 @@ pub use command_info::manual::{ArgumentHelp, CommandHelp, manual};
 pub use inspect::{Inspected, inspect};
 pub use numbering::Numbering;
 pub use output::Output;
+pub use pubsub::{Message, SUBSCRIBER_BYTES_MAX, describe_audience};
 pub(crate) use quorate::SUBCOMMANDS as QUORATE_SUBCOMMANDS;
+pub(crate) use script_calls::Caller;
+pub use script_texts::ScriptTexts;
 pub use view::{ClientContext, ClientLimits, NodeCommand, NodeStats, NodeView, StoreInfo};
 
 /// The version of Redis whose commands and replies sessions implement.
@@ -126,6 +134,16 @@ pub struct ClientSession {
     transaction: Option<Transaction>,
     watched: Watched,
     visitor: access::Visitor,
+    blocking: Option<Box<blocking::Blocking>>,
+    /// See [`ClientSession::hang_up`].
+    is_hung_up: bool,
+    subscriptions: pubsub::Subscriptions,
+    /// The last message went into the ring, so the next one must not overtake it.
+    has_message_in_ring: bool,
+    /// In database 0, the text of the script that is about to be sent if there is one, or why that is not known.
+    found_script: Option<Result<Option<Bytes>, Text>>,
+    /// The place in the ring behind that of the last PUBLISH.
+    behind_publish: u32,
     /// No more input is read: after QUIT, a refusal, or bytes that are not a request.
     ended: bool,
     /// The server has ended the input, and the client may still be sending.
@@ -182,6 +200,12 @@ impl ClientSession {
             transaction: None,
             watched: Watched::default(),
             visitor: access::Visitor::default(),
+            blocking: None,
+            is_hung_up: false,
+            subscriptions: pubsub::Subscriptions::default(),
+            has_message_in_ring: false,
+            found_script: None,
+            behind_publish: 0,
             ended: false,
             ended_by_server: false,
             blocked: false,
@@ -235,6 +259,12 @@ impl ClientSession {
         &self.limits
     }
 
+    /// How it counts databases.
+    #[must_use]
+    pub fn numbering(&self) -> Numbering {
+        self.numbering
+    }
+
     /// The connection that made a request.
     #[must_use]
     pub fn connection_of(id: RequestId) -> u32 {
@@ -266,12 +296,16 @@ impl ClientSession {
             self.blocked = self.full();
             self.paused = !self.blocked && ctx.requests.len() >= enough && !self.input.is_empty();
             if self.blocked || self.paused {
+                if self.is_hung_up {
+                    self.notice_hang_up(ctx);
+                }
                 return;
             }
             self.alone = false;
             if let Some(args) = self.waiting.take() {
                 self.execute(&args, ctx);
                 self.visitor.hash.take_if(|_| self.waiting.is_none());
+                self.found_script.take_if(|_| self.waiting.is_none());
                 continue;
             }
             if self.ended {
@@ -285,6 +319,7 @@ impl ClientSession {
                         self.input = BytesMut::new();
                     }
                     self.execute(&args, ctx);
+                    self.found_script = None;
                     self.parser.recycle(args);
                 }
                 Err(error) => {
@@ -346,6 +381,8 @@ impl ClientSession {
                 self.ring.add_bytes(group, bytes);
                 self.complete_part(group, part as usize, outcome, ctx);
             }
+            Some(Entry::Blocked(_)) => self.complete_blocked(outcome, ctx),
+            Some(Entry::Fetch(_)) => self.complete_fetch(number, outcome, ctx),
             Some(Entry::Answered { .. } | Entry::Encoded(_) | Entry::Node(_) | Entry::Vacant) | None => {
                 return;
             }
@@ -400,6 +437,12 @@ impl ClientSession {
         {
             return;
         }
+        if let Ok(spec) = spec
+            && (self.only_listens() && self.refuses_listener(spec)
+                || spec.may_be_put_off && self.put_off(spec, args, ctx))
+        {
+            return;
+        }
         if self.queue(spec.as_ref().copied(), args, ctx) {
             return;
         }
@@ -431,6 +474,28 @@ impl ClientSession {
             let at_us = self.now_us;
             self.ring.time(place, Begun { class, at_us });
         }
+    }
+
+    /// Lets a command in database 0 wait for what another shard must do first. Returns whether it waits.
+    fn put_off(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
+        if self.database > 0 || !ctx.node.has_queues() || self.found_script.is_some() {
+            return false;
+        }
+        let inner = (spec.name == "once").then(|| once::inner(args)).flatten();
+        let (spec, command) = inner.as_ref().map_or((spec, args), |(spec, args)| (*spec, args));
+        let waits = match spec.name {
+            // A subscriber that gets the message must find what was written before it.
+            "publish" | "spublish" if self.transaction.is_none() => {
+                let waits = !self.ring.is_empty() && self.ring.next() != self.behind_publish;
+                self.behind_publish = self.ring.next().wrapping_add(u32::from(!waits));
+                waits
+            }
+            name => name.starts_with("eval") && self.fetch_script(spec, command, ctx),
+        };
+        if waits {
+            self.waiting = Some(args.clone());
+        }
+        waits
     }
 
     /// Runs a command. In a database from 1 on, the keyspace runs it as it was sent.
@@ -471,7 +536,11 @@ impl ClientSession {
     fn drain(&mut self) {
         while let Some(head) = self.ring.head_mut() {
             match head {
-                Entry::Single { .. } | Entry::Node(_) | Entry::Member { .. } => return,
+                Entry::Single { .. }
+                | Entry::Node(_)
+                | Entry::Member { .. }
+                | Entry::Blocked(_)
+                | Entry::Fetch(_) => return,
                 Entry::Group(group) if !group.finished() => return,
                 Entry::Long(long) => {
                     self.output

@@ -28,7 +28,7 @@ impl Numbering {
     }
 
     /// What clients call a database of the cluster.
-    pub(super) fn shown(self, real: u8) -> u8 {
+    pub(crate) fn shown(self, real: u8) -> u8 {
         (real + DATABASES - self.first) % DATABASES
     }
 

@@ -11,6 +11,7 @@ use siphasher::sip128::{Hasher128 as _, SipHasher24};
 
 use super::failure::Failure;
 use super::gather::{Gather, MakePart, Part};
+use super::table::CommandSpec;
 use super::{ClientContext, ClientSession, Handled, backup, multi, table};
 use crate::resp::{Args, parse_i64};
 
@@ -55,6 +56,15 @@ pub(super) fn is_of_exec(args: &Args) -> bool {
     !is(1, b"status") && (is(3, b"exec") || is(3, b"ack") && is(5, b"exec"))
 }
 
+/// The command behind ONCE, if it is well-formed.
+pub(super) fn inner(args: &Args) -> Option<(&'static CommandSpec, Args)> {
+    let has_ack = args.len() > 3 && args.get(3).eq_ignore_ascii_case(b"ack");
+    let at = if has_ack { 5 } else { 3 };
+    let inner = (at < args.len() && !args.get(1).eq_ignore_ascii_case(b"status")).then(|| args.behind(at))?;
+    let spec = table::look_up(&inner).ok()?;
+    (spec.arity_fits(inner.len()) && spec.name != "once").then_some((spec, inner))
+}
+
 fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if args.len() < 4 {
         return Err(Failure::Arity("once"));
@@ -80,7 +90,8 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     };
     let (first_key, _, step) = spec.keys;
     let writes_keys = spec.has_flag("write") && (first_key > 0 || !spec.key_specs.is_empty());
-    if !writes_keys && spec.name != "exec" && !backup::is_load(&inner) {
+    let may_write = matches!(spec.name, "exec" | "eval" | "evalsha" | "publish" | "spublish");
+    if !writes_keys && !may_write && !backup::is_load(&inner) {
         return Err(NO_WRITE);
     }
     if spec.keys.1 < 0 && (inner.len() - 1) / step as usize > KEYS_MAX {

@@ -1,8 +1,10 @@
 //! Which rights a command needs.
 
 use quorate_access::{Channels, Denial, Request, Rights, User};
+use quorate_proto::{Topic, TopicKind};
 
-use super::table::{self, CommandSpec};
+use super::once;
+use super::table::CommandSpec;
 use crate::resp::Args;
 
 pub(super) enum Refused {
@@ -27,16 +29,22 @@ pub(super) fn judge(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
             request.keys = args.iter().skip(4).map(|key| (key, Rights::BOTH)).collect()
         }
         "once" => {
-            let at = if is(args, 3, "ack") { 5 } else { 3 };
-            let Some(inner) = (at < args.len()).then(|| args.behind(at)) else {
-                return Ok(());
-            };
             // ONCE refuses anything else.
-            let spec = table::look_up(&inner)
-                .ok()
-                .filter(|spec| spec.arity_fits(inner.len()) && spec.name != "once");
-            return spec.map_or(Ok(()), |spec| judge(user, spec, &inner));
+            return once::inner(args).map_or(Ok(()), |(spec, inner)| judge(user, spec, &inner));
         }
+        "publish" | "spublish" | "subscribe" | "ssubscribe" | "psubscribe" => {
+            let most = if spec.name.ends_with("publish") {
+                1
+            } else {
+                usize::MAX
+            };
+            request.channels = Channels {
+                names: args.iter().skip(1).take(most).collect(),
+                are_patterns: spec.name == "psubscribe",
+            };
+        }
+        // Its key specification names channels.
+        "sunsubscribe" => {}
         "quorate" if is(args, 1, "help") => return Ok(()),
         // Quorate's client begins with one of these. The other mode selects a database.
         "quorate" if is(args, 1, "mode") && !is(args, 2, "single") => return Ok(()),
@@ -81,29 +89,24 @@ pub(super) fn judge(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
     }
 }
 
-/// Judges a command on channels, for `ACL DRYRUN`. `None` if it is none.
-pub(super) fn judge_channels(user: &User, args: &Args) -> Option<Result<(), Refused>> {
-    let commands = ["publish", "spublish", "subscribe", "ssubscribe", "psubscribe"];
-    let command = commands.into_iter().find(|name| is(args, 0, name))?;
-    let most = if command.ends_with("publish") {
-        1
-    } else {
-        usize::MAX
+/// Whether a user may go on listening to a topic.
+pub(super) fn may_listen(user: &User, topic: &Topic) -> bool {
+    let command = match topic.kind {
+        TopicKind::Channel => "subscribe",
+        TopicKind::Pattern => "psubscribe",
+        TopicKind::Sharded => "ssubscribe",
     };
     let channels = Channels {
-        names: args.iter().skip(1).take(most).collect(),
-        are_patterns: command == "psubscribe",
+        names: vec![&topic.name],
+        are_patterns: topic.kind == TopicKind::Pattern,
     };
-    let first_argument = channels.names.first()?;
-    Some(check(
-        user,
-        &Request {
-            command,
-            first_argument,
-            keys: Vec::new(),
-            channels,
-        },
-    ))
+    user.judge(&Request {
+        command,
+        first_argument: &topic.name,
+        keys: Vec::new(),
+        channels,
+    })
+    .is_ok()
 }
 
 fn check(user: &User, request: &Request<'_>) -> Result<(), Refused> {

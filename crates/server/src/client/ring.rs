@@ -11,6 +11,7 @@ use quorate_proto::Answer;
 use super::gather::Group;
 use super::long_reply::LongReply;
 use super::reply::Shape;
+use super::script_texts::Fetch;
 use crate::latency::{Answered, Begun};
 use crate::resp::Protocol;
 
@@ -51,6 +52,10 @@ pub(super) enum Entry {
     },
     /// A command that the node answers.
     Node(Protocol),
+    /// A command that blocks the connection.
+    Blocked(Protocol),
+    /// A request for the text of a script, for the command that waits.
+    Fetch(Box<Fetch>),
     /// Finished, without a reply of its own.
     Vacant,
 }

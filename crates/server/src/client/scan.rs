@@ -3,12 +3,13 @@
 //! In cluster mode they cover only the shards that this node leads, because cluster clients ask every node and combine
 //! the answers.
 
+use bytes::Bytes;
 use quorate_proto::{Feature, ForwardBody, Op, ScanPosition};
 use quorate_store::kv::DATABASES_SLOT;
 use quorate_store::{Refusal, RouteMode, Target};
 
 use super::failure::{self, Failure};
-use super::gather::Part;
+use super::gather::{Gather, Part};
 use super::numbers::integer;
 use super::walk::{Aim, Walk, position};
 use super::{ClientContext, ClientSession, Handled};
@@ -40,35 +41,41 @@ fn parse_cursor(text: &[u8]) -> Option<u64> {
 ///
 /// The cursor is a position, so it is valid on every node and after restarts.
 pub(super) fn scan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let cursor = parse_cursor(args.get(1)).ok_or(Failure::Fixed("ERR invalid cursor"))?;
     let mut walk = Walk::new(Aim::Page(Vec::new()), session, SCAN_COUNT);
-    walk.from = position(cursor);
-    let mut at = 2;
-    while at < args.len() {
-        let option = args.get(at).to_ascii_lowercase();
+    (walk.from, walk.limit, walk.pattern, walk.kind) = options(args)?;
+    // Every key is a string, so a walk for another type begins at its end.
+    if let Some(kind) = walk.kind.take_if(|_| !ctx.node.knows(Feature::Databases))
+        && !kind.eq_ignore_ascii_case(b"string")
+    {
+        walk.from = position(u64::MAX);
+    }
+    session.send_walk(ctx, walk);
+    Ok(())
+}
+
+/// The position, the count, the pattern and the type of a SCAN.
+pub(super) fn options(args: &Args) -> Result<(ScanPosition, u32, Option<Bytes>, Option<Bytes>), Failure> {
+    let cursor = parse_cursor(args.get(1)).ok_or(Failure::Fixed("ERR invalid cursor"))?;
+    let (mut limit, mut pattern, mut kind) = (SCAN_COUNT, None, None);
+    for at in (2..args.len()).step_by(2) {
         if at + 1 >= args.len() {
             return Err(Failure::Syntax);
         }
-        match option.as_slice() {
+        match args.get(at).to_ascii_lowercase().as_slice() {
             b"count" => {
                 let count = integer(args.get(at + 1))?;
                 if count < 1 {
                     return Err(Failure::Syntax);
                 }
                 // COUNT is a hint, as in Redis. The limit bounds what one request costs its shard.
-                walk.limit = u32::try_from(count).unwrap_or(u32::MAX).min(PAGE_KEYS);
+                limit = u32::try_from(count).unwrap_or(u32::MAX).min(PAGE_KEYS);
             }
-            b"match" => walk.pattern = Some(args.bytes(at + 1)).filter(|pattern| pattern != "*"),
-            b"type" if ctx.node.knows(Feature::Databases) => walk.kind = Some(args.bytes(at + 1)),
-            // Every key is a string, so a walk for another type begins at its end.
-            b"type" if !args.get(at + 1).eq_ignore_ascii_case(b"string") => walk.from = position(u64::MAX),
-            b"type" => {}
+            b"match" => pattern = Some(args.bytes(at + 1)).filter(|pattern| pattern != "*"),
+            b"type" => kind = Some(args.bytes(at + 1)),
             _ => return Err(Failure::Syntax),
         }
-        at += 2;
     }
-    session.send_walk(ctx, walk);
-    Ok(())
+    Ok((position(cursor), limit, pattern, kind))
 }
 
 /// KEYS pattern
@@ -136,6 +143,6 @@ pub(super) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         }
         return Ok(());
     }
-    session.send_writes(ctx, slot, parts);
+    session.send_parts(ctx, (slot, true, Gather::AllOk), parts);
     Ok(())
 }

@@ -147,9 +147,14 @@ impl ClientSession {
         }
     }
 
-    /// Sends a write to each of several shards, whose answers together become the reply.
-    pub(super) fn send_writes(&mut self, ctx: &mut ClientContext<'_>, slot: u16, parts: Vec<Part>) {
-        let group = Group::new(self.protocol, slot, true, Gather::AllOk);
+    /// Sends a request to each of several shards, whose answers together become the reply.
+    pub(super) fn send_parts(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        (slot, write, gather): (u16, bool, Gather),
+        parts: Vec<Part>,
+    ) {
+        let group = Group::new(self.protocol, slot, write, gather);
         let number = self.ring.push(Entry::Group(Box::new(group)));
         for (part, request) in parts.into_iter().enumerate() {
             if part > 0 {

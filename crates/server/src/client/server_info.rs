@@ -7,11 +7,10 @@ use std::fmt::{Display, Write as _};
 use quorate_store::RouteMode;
 
 use super::failure::Failure;
-use super::numbers::integer;
 use super::table;
 use super::{ClientContext, ClientSession, Handled, REDIS_VERSION};
 use crate::process::{CpuTimes, kernel_bytes};
-use crate::resp::{Args, parse_i64};
+use crate::resp::Args;
 
 pub(super) use keyspace::Keyspace;
 
@@ -123,7 +122,7 @@ fn clients(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>)
     lines.add("connected_clients", ctx.node.stats.connections.max(1));
     lines.add("cluster_connections", 0);
     lines.add("maxclients", ctx.node.config.connections_max);
-    lines.add("blocked_clients", 0);
+    lines.add("blocked_clients", ctx.node.stats.blocked_clients);
     lines.add("tracking_clients", 0);
     lines.add("clients_in_timeout_table", 0);
 }
@@ -234,20 +233,6 @@ pub(super) fn time(session: &mut ClientSession, _args: &Args, ctx: &mut ClientCo
         writer.bulk_int(wall_ms / 1000);
         writer.bulk_int(wall_ms % 1000 * 1000);
     });
-    Ok(())
-}
-
-/// WAIT numreplicas timeout: never waits, because an acknowledged write is on a majority already. Replies with the
-/// number of replicas besides the leader that have it at least.
-pub(super) fn wait(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    integer(args.get(1))?;
-    match parse_i64(args.get(2)) {
-        None => return Err(Failure::Fixed("ERR timeout is not an integer or out of range")),
-        Some(timeout) if timeout < 0 => return Err(Failure::Fixed("ERR timeout is negative")),
-        Some(_) => {}
-    }
-    let replicas = ctx.node.replicas_of_acknowledged();
-    session.reply(|writer| writer.int(replicas as i64));
     Ok(())
 }
 

@@ -1,10 +1,10 @@
 //! The subcommands.
 
 use super::table::CommandSpec;
-use super::{client_command, cluster, command_info, config};
+use super::{blocking, client_command, cluster, command_info, config};
 
 /// Subcommands of CLIENT, sorted by name.
-pub(super) static CLIENT: [CommandSpec; 10] = [
+pub(super) static CLIENT: [CommandSpec; 11] = [
     CommandSpec::new("client|getname", 2, client_command::getname)
         .flags("noscript loading stale")
         .acl("@slow @connection")
@@ -71,6 +71,14 @@ pub(super) static CLIENT: [CommandSpec; 10] = [
         .flags("noscript loading stale")
         .acl("@slow @connection")
         .about("connection", "2.6.9", "Set the current connection name"),
+    CommandSpec::new("client|unblock", -3, blocking::unblock)
+        .flags("admin noscript loading stale")
+        .acl("@admin @slow @dangerous @connection")
+        .about(
+            "connection",
+            "5.0.0",
+            "Unblock a client blocked in a blocking command from a different connection",
+        ),
 ];
 
 /// Subcommands of CLUSTER, sorted by name.

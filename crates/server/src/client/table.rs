@@ -10,7 +10,7 @@ use std::sync::{LazyLock, OnceLock};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::command_list::COMMANDS;
-use super::data::{COMMANDS as DATA, SPECIAL};
+use super::data::{COMMANDS as DATA, QUEUES, SPECIAL, STREAMS};
 use super::failure::{self, Failure, Text};
 use super::{ClientContext, ClientSession, Handled, Handler};
 use crate::latency::{Access, Class};
@@ -58,6 +58,10 @@ pub(super) struct CommandSpec {
     pub(super) alone: bool,
     /// Whether the log says who has sent it.
     pub(super) is_audited: bool,
+    /// Whether it may block its connection.
+    pub(super) blocks: bool,
+    /// Whether it may have to wait for another shard before it is sent.
+    pub(super) may_be_put_off: bool,
     /// How often it was called in this process, and how often with a wrong number of arguments.
     pub(super) calls: Counter,
     pub(super) rejected: Counter,
@@ -83,6 +87,8 @@ impl CommandSpec {
             subcommands: &[],
             alone: false,
             is_audited: false,
+            blocks: false,
+            may_be_put_off: false,
             calls: Counter(AtomicU64::new(0)),
             rejected: Counter(AtomicU64::new(0)),
             class: OnceLock::new(),
@@ -116,6 +122,16 @@ impl CommandSpec {
 
     pub(super) const fn audited(mut self) -> Self {
         self.is_audited = true;
+        self
+    }
+
+    pub(super) const fn blocks(mut self) -> Self {
+        self.blocks = true;
+        self
+    }
+
+    pub(super) const fn may_be_put_off(mut self) -> Self {
+        self.may_be_put_off = true;
         self
     }
 
@@ -191,6 +207,21 @@ impl CommandSpec {
                     let end = (at + 1).checked_add(count).filter(|end| *end <= args.len())?;
                     (at + 1..end).for_each(found);
                 }
+                Find::Streams => {
+                    let mut at = 1;
+                    // The value of an option may be the word, too.
+                    loop {
+                        at += match &(at < args.len()).then(|| args.get(at))?.to_ascii_lowercase()[..] {
+                            b"streams" => break,
+                            b"group" => 3,
+                            b"count" | b"block" => 2,
+                            b"noack" => 1,
+                            _ => return None,
+                        };
+                    }
+                    let words = Some(args.len() - at - 1).filter(|words| words.is_multiple_of(2))?;
+                    (at + 1..=at + words / 2).for_each(found);
+                }
                 Find::Unknown("") => {}
                 Find::Behind(word) | Find::Unknown(word) => {
                     let is_word = |at: &usize| args.get(*at).eq_ignore_ascii_case(word.as_bytes());
@@ -242,6 +273,8 @@ pub(super) enum Find {
     Rest,
     /// The argument is the number of keys, which follow it.
     Counted,
+    /// The first half of the arguments behind STREAMS.
+    Streams,
     /// One key behind each such word from there on.
     Behind(&'static str),
     /// The same, but COMMAND INFO does not tell how the key is found. No word: no key.
@@ -259,6 +292,14 @@ impl KeySpec {
 
     pub(super) const fn counted(at: i32, flags: &'static str) -> Self {
         Self::of(at, Find::Counted, flags)
+    }
+
+    pub(super) const fn streams(at: i32, flags: &'static str) -> Self {
+        Self::of(at, Find::Streams, flags)
+    }
+
+    pub(super) const fn notes(self, notes: &'static str) -> Self {
+        Self { notes, ..self }
     }
 
     pub(super) const fn behind(word: &'static str, at: i32, flags: &'static str) -> Self {
@@ -283,8 +324,10 @@ impl KeySpec {
 
 /// Every command, family by family.
 pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
-    COMMANDS.iter().chain(&DATA).chain(&SPECIAL)
+    TABLES.into_iter().flatten()
 }
+
+static TABLES: [&[CommandSpec]; 5] = [&COMMANDS, &DATA, &SPECIAL, &QUEUES, &STREAMS];
 
 /// The longest name in the table.
 const NAME_BYTES_MAX: usize = 32;
@@ -305,7 +348,7 @@ fn find_command(name: &[u8]) -> Option<&'static CommandSpec> {
         let push = |number: u64, byte: &u8| number << 8 | u64::from(byte.to_ascii_lowercase());
         (name.len() < 8).then(|| name.iter().fold(1, push))
     }
-    static TABLES: [&[CommandSpec]; 3] = [&COMMANDS, &DATA, &SPECIAL];
+
     static SHORT: LazyLock<BTreeMap<u64, &CommandSpec>> = LazyLock::new(|| {
         // Backwards, so that the first table that has a name wins.
         let specs = TABLES.into_iter().rev().flatten();
@@ -404,7 +447,9 @@ mod tests {
     /// In a database from 1 on the keyspace runs whatever names keys: another handler would go to database 0.
     #[test]
     fn commands_on_keys_run_in_every_database() {
-        for spec in all().filter(|spec| spec.keys.0 > 0 && spec.name != "watch") {
+        for spec in
+            all().filter(|spec| spec.keys.0 > 0 && spec.name != "watch" && spec.key_flags != "not_key")
+        {
             assert!(
                 quorate_store::kv::commands::find(spec.name.as_bytes()).is_some(),
                 "{}",
@@ -416,7 +461,7 @@ mod tests {
     #[test]
     fn tables_are_sorted_and_complete() {
         let sorted = |table: &[CommandSpec]| table.is_sorted_by(|a, b| a.name < b.name);
-        assert!(sorted(&COMMANDS) && sorted(&DATA) && sorted(&SPECIAL));
+        assert!(TABLES.into_iter().all(sorted));
         for spec in all() {
             assert!(sorted(spec.subcommands), "{}", spec.name);
             assert!(!spec.summary.is_empty() && !spec.acl.is_empty(), "{}", spec.name);

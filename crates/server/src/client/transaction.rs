@@ -56,7 +56,8 @@ impl Size {
 /// The commands between MULTI and EXEC.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    commands: Vec<Prepared>,
+    /// Each also as the client has sent it, if the node has made another of it.
+    commands: Vec<(Prepared, Option<Args>)>,
     /// With that of the watched keys.
     size: Size,
     /// A command was refused, so none will run.
@@ -105,12 +106,16 @@ impl ClientSession {
                 "discard" | "exec" | "multi" | "quit" | "reset" | "watch"
             ) || spec.name == "once" && super::once::is_of_exec(args)
         };
+        if self.transaction.is_none() || spec.is_ok_and(ends) {
+            return false;
+        }
+        let script = spec
+            .ok()
+            .filter(|spec| spec.group == "scripting" && self.may_queue_script(spec, ctx));
+        let script = script.map(|spec| self.prepare_script(spec, args, ctx));
         let Some(transaction) = &mut self.transaction else {
             return false;
         };
-        if spec.is_ok_and(ends) {
-            return false;
-        }
         let is_refused = |spec: &CommandSpec| {
             // In database 0 these go to every shard.
             !data::is_known(args, ctx) || spec.alone && self.database == 0
@@ -120,18 +125,22 @@ impl ClientSession {
         } else {
             match spec {
                 Err(text) => Err(text.clone()),
-                Ok(spec) if is_refused(spec) => Err(format!(
+                Ok(spec) if script.is_none() && is_refused(spec) => Err(format!(
                     "ERR {} is not allowed in transactions",
                     spec.name.to_uppercase()
                 )
                 .into_bytes()),
                 Ok(_) if transaction.is_void => Ok(None),
                 Ok(spec) => {
-                    let command = Prepared::new(spec, args);
-                    transaction
-                        .size
-                        .add(args, command.key_bytes(), ctx)
-                        .map(|()| Some(command))
+                    let sent = script.is_some().then(|| args.clone());
+                    script
+                        .unwrap_or_else(|| Ok(Prepared::new(spec, args)))
+                        .and_then(|command| {
+                            transaction
+                                .size
+                                .add(args, command.key_bytes() + command.script_bytes(), ctx)?;
+                            Ok(Some((command, sent)))
+                        })
                 }
             }
         };
@@ -228,7 +237,8 @@ pub(super) fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientCo
         return Err(ABORTED);
     }
     if transaction.is_in_doubt {
-        for args in transaction.commands.iter().map(Prepared::args) {
+        for (command, sent) in &transaction.commands {
+            let args = sent.clone().unwrap_or_else(|| command.args());
             if let Err(why) = table::look_up(&args).and_then(|spec| session.judge(spec, &args, ctx)) {
                 session.reply(|writer| {
                     writer.error(&[b"EXECABORT Transaction discarded because of: ", &why[..]].concat())
@@ -250,7 +260,8 @@ pub(super) fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientCo
         session.reply(|writer| writer.array(0));
         return Ok(());
     }
-    session.run(ctx, transaction.commands, Some(watched), Shape::Plain)
+    let commands = transaction.commands.into_iter().map(|(command, _)| command);
+    session.run(ctx, commands.collect(), Some(watched), Shape::Plain)
 }
 
 /// DISCARD

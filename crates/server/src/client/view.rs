@@ -4,9 +4,10 @@ use bytes::Bytes;
 use quorate_proto::Feature;
 use quorate_random::scatter;
 use quorate_storage::{ClusterId, StoreId};
+use quorate_store::kv::KeyEvents;
 use quorate_store::{ClientRequest, RequestId, RouteMode, ShardRoute};
 
-use super::{Access, Numbering};
+use super::{Access, Numbering, ScriptTexts};
 use crate::resp::Limits;
 
 /// What a session works with during one call.
@@ -20,6 +21,15 @@ pub struct ClientContext<'a> {
     pub requests: &'a mut Vec<ClientRequest>,
     /// Commands about the node itself are pushed here.
     pub node_commands: &'a mut Vec<NodeCommand>,
+}
+
+impl ClientContext<'_> {
+    /// Has the last request forwarded even in cluster mode, because clients send its command to any node. Returns it.
+    pub(super) fn forward_last(&mut self) -> Option<&mut ClientRequest> {
+        let request = self.requests.last_mut()?;
+        request.mode = RouteMode::Proxy;
+        Some(request)
+    }
 }
 
 /// A `QUORATE` command that the session leaves to the node. The reply comes through
@@ -53,6 +63,10 @@ pub struct NodeView {
     pub config: ClientLimits,
     /// Who may do what.
     pub access: Access,
+    /// The value of `notify-keyspace-events`.
+    pub key_events: KeyEvents,
+    /// Scripts for database 0.
+    pub scripts: ScriptTexts,
     /// Random. Ids of sessions are derived from it.
     pub secret: u128,
     /// Quorate's version.
@@ -89,6 +103,8 @@ pub struct NodeStats {
     pub uptime_s: u64,
     /// Client connections now.
     pub connections: u64,
+    /// Those of them that a command blocks.
+    pub blocked_clients: u64,
     /// Recent commands per second.
     pub commands_per_s: u64,
     /// Bytes recently received from clients per second.
@@ -161,6 +177,11 @@ impl NodeView {
     /// Whether the cluster has switched to a feature.
     pub(crate) fn knows(&self, feature: Feature) -> bool {
         feature.since() <= self.cluster_version
+    }
+
+    /// Whether it has scripts, blocking commands and publish/subscribe.
+    pub(super) fn has_queues(&self) -> bool {
+        self.knows(Feature::Queues)
     }
 
     /// The routes that commands on all keys cover: every shard in proxy mode, and in cluster mode those that this node

@@ -182,6 +182,17 @@ settings! {
         request_timeout_ms: Milliseconds as u32 = 5000, in 100..=600_000;
     }
 
+    "Scripts" {
+        /// Time after which a script is cut off. It has changed nothing then.
+        ///
+        /// The writes of its shard wait meanwhile, so keep it well below `request_timeout_ms`.
+        script_timeout_ms: Milliseconds as u32 = 3000, in 10..=600_000;
+        /// Memory that a script may use; if it needs more, it is cut off.
+        ///
+        /// A node runs the scripts of up to 16 shards at once.
+        script_memory_bytes: Size as usize = ByteSize::mib(256), in ByteSize::mib(16)..=ByteSize::gib(1);
+    }
+
     "Sessions" {
         /// Time from the opening of a session (`ONCE`) until it is forgotten.
         ///

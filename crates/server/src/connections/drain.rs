@@ -10,7 +10,14 @@ impl Connections {
     /// From now on, a connection is closed as soon as no command is under way on it.
     pub(crate) fn drain(&mut self) {
         self.draining = true;
-        (0..self.places.len()).for_each(|at| self.touch(at));
+        for at in 0..self.places.len() {
+            if let Some(connection) = self.get(at) {
+                // A blocked client would never have such a moment. It has taken nothing, and waits again on another node.
+                connection.session.hang_up();
+                self.queue(at);
+                self.touch(at);
+            }
+        }
     }
 
     /// Reads no further commands, for the connections that always have one under way. Commands that were read are still

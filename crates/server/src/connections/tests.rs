@@ -39,6 +39,8 @@ impl Node {
                 stores: Vec::new(),
                 stats: NodeStats::default(),
                 config: limits,
+                key_events: Default::default(),
+                scripts: Default::default(),
                 secret: 1,
                 access: Default::default(),
                 version: "test",

@@ -168,7 +168,7 @@ impl Reactor {
                 return Ok(());
             }
             for errand in std::mem::take(&mut self.errands) {
-                self.run_errand(errand);
+                self.run_errand(errand)?;
             }
             for command in std::mem::take(&mut self.node_commands) {
                 let reply = node_command::run(&self.store, self.times, &command)?;

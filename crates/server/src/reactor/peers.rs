@@ -126,6 +126,7 @@ impl Reactor {
                 | PeerMessage::HeartbeatAnswer(_)
                 | PeerMessage::Survivors(_)
                 | PeerMessage::Users(_)
+                | PeerMessage::PubSub(_)
                 | PeerMessage::Recover(_) => self.peers.send(to, Channel::Raft, &message),
             };
         }

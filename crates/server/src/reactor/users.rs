@@ -1,11 +1,14 @@
 //! Keeps the sessions to the store's users, and runs their errands.
 
+use std::sync::Arc;
+
 use quorate_access::SlowHash;
 use quorate_proto::Feature;
-use quorate_store::{RequestId, Standing};
+use quorate_store::{Input, RequestId, Standing};
 
 use super::Reactor;
-use crate::client::{ClientSession, Errand, Refusal};
+use crate::client::{ClientSession, Errand, Refusal, describe_audience};
+use crate::resp::Writer;
 use crate::run::RunError;
 use crate::users::changes::Wish;
 use crate::users::hasher::{Hashed, Job};
@@ -51,7 +54,7 @@ impl Reactor {
     }
 
     /// Does what a session has asked for.
-    pub(super) fn run_errand(&mut self, errand: Errand) {
+    pub(super) fn run_errand(&mut self, errand: Errand) -> Result<(), RunError> {
         let (now_us, wall_ms) = (self.times.mono_us, self.times.wall_ms);
         match errand {
             Errand::Login {
@@ -84,13 +87,45 @@ impl Reactor {
             Errand::ResetLog => self.refusals = Refusals::default(),
             Errand::Log { id, most } => {
                 let refusals = std::mem::take(&mut self.refusals);
-                self.complete(id, |session, context| {
-                    session.complete_errand(id, |writer| refusals.write(most, wall_ms, writer));
-                    session.process(context);
-                });
+                self.end_errand(id, |writer| refusals.write(most, wall_ms, writer));
                 self.refusals = refusals;
             }
+            Errand::Unblock {
+                id,
+                client,
+                with_error,
+            } => {
+                let mut was_blocked = false;
+                if let Some(at) = self.connections.place_of_number(client) {
+                    self.with_session(at, |session, context| {
+                        was_blocked = session.unblock(with_error, context)
+                    });
+                }
+                self.end_errand(id, |writer| writer.int(was_blocked.into()));
+            }
+            Errand::Subscription {
+                connection,
+                topic,
+                is_on,
+            } => self.subscribe(connection, topic, is_on)?,
+            Errand::Audience { id, args } => {
+                let audience = Arc::clone(self.store.audience());
+                self.end_errand(id, |writer| describe_audience(&audience, &args, writer));
+            }
+            Errand::KeyEvents { id, events } => {
+                self.store.handle(self.times, Input::KeyEvents(events))?;
+                self.view.update_routes(&self.store);
+                self.end_errand(id, |writer| writer.ok());
+            }
         }
+        Ok(())
+    }
+
+    fn end_errand(&mut self, id: RequestId, write: impl FnOnce(&mut Writer<'_>)) {
+        self.complete(id, |session, context| {
+            session.complete_errand(id, write);
+            session.process(context);
+        });
     }
 
     fn note_refusal(&mut self, refusal: Refusal, client: &str) {

@@ -91,6 +91,14 @@ impl<'a> Writer<'a> {
         self.header(b'*', length as i64);
     }
 
+    /// The head of a message of `length` parts, which is no reply to a command.
+    pub fn push(&mut self, length: usize) {
+        match self.protocol {
+            Protocol::Resp2 => self.header(b'*', length as i64),
+            Protocol::Resp3 => self.header(b'>', length as i64),
+        }
+    }
+
     /// The head of a map of `length` pairs.
     pub fn map(&mut self, length: usize) {
         match self.protocol {

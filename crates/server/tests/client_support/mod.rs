@@ -111,6 +111,8 @@ pub fn view(starts: &[u16]) -> NodeView {
         stores: (1..=3).map(store).collect(),
         stats: NodeStats::default(),
         config: ClientLimits::default(),
+        key_events: Default::default(),
+        scripts: Default::default(),
         secret: 1,
         access: Default::default(),
         version: "0.1.0",
@@ -209,7 +211,22 @@ impl Harness {
                 self.session.complete_errand(id, |writer| writer.array(0));
                 self.with(ClientSession::process);
             }
-            Errand::Refused { .. } | Errand::ResetLog => {}
+            Errand::Unblock { id, .. } => {
+                self.session.complete_errand(id, |writer| writer.int(0));
+                self.with(ClientSession::process);
+            }
+            Errand::Audience { id, args } => {
+                self.session.complete_errand(id, |writer| {
+                    quorate_server::client::describe_audience(&Default::default(), &args, writer)
+                });
+                self.with(ClientSession::process);
+            }
+            Errand::KeyEvents { id, events } => {
+                self.view.key_events = events;
+                self.session.complete_errand(id, |writer| writer.ok());
+                self.with(ClientSession::process);
+            }
+            Errand::Refused { .. } | Errand::ResetLog | Errand::Subscription { .. } => {}
         }
     }
 

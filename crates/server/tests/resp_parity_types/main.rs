@@ -88,6 +88,8 @@ fn the_generator_has_every_command_of_these_families() {
         .to_lowercase();
     // They would keep collections small. The tables of `resp_parity.rs` have them.
     let mut known = vec!["flushall", "flushdb"];
+    // They would block Redis. `scripts/scenes` has them.
+    known.extend("blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin".split(' '));
     known.extend(missing.split(' '));
     known.extend(Generator::new(0).names().collect::<Vec<_>>());
     for family in "string bitmap hyperloglog keyspace hash list set sortedset geo".split(' ') {

@@ -48,6 +48,8 @@ pub(crate) enum Event {
     Command { command: u64 },
     /// A call of a script's client goes on.
     Call(CallStep),
+    /// A client with scripts or waits goes on.
+    Queues(QueueStep),
     /// A node asks the controller for ids.
     TakeIds,
     /// An operator changes the users.
@@ -68,6 +70,25 @@ pub(crate) enum Due {
     },
     /// Housekeeping of the log.
     Maintain,
+    /// A round of scripts ends.
+    Round {
+        number: u64,
+    },
+}
+
+/// A command that was sent on a connection.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Ticket(pub(crate) usize);
+
+/// What a client with scripts or waits does.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum QueueStep {
+    /// The client with this number begins something new.
+    Next(usize),
+    /// The job with this number is sent again.
+    Repeat(usize),
+    /// A command is interrupted, unless it has ended.
+    Cut(Ticket),
 }
 
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! What becomes of single messages between nodes, as a script decides.
 
-use quorate_proto::PeerMessage;
+use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_raft::MessageBody;
 use quorate_storage::ShardId;
 
@@ -45,6 +45,10 @@ impl Passing<'_> {
             | PeerMessage::Users(_)
             | PeerMessage::Survivors(_) => None,
             PeerMessage::Recover(recovery) => Some(recovery.shard),
+            PeerMessage::PubSub(message) => match &**message {
+                PubSubMessage::Published(published) => Some(published.shard),
+                PubSubMessage::Subscribers { .. } | PubSubMessage::KeyEvents(_) => None,
+            },
         }
     }
 }
@@ -104,6 +108,8 @@ pub enum MessageKind {
     Recover,
     /// About the users.
     Users,
+    /// Messages for subscribers, and who subscribes.
+    PubSub,
 }
 
 impl MessageKind {
@@ -143,6 +149,7 @@ impl MessageKind {
             PeerMessage::Survivors(_) => MessageKind::Survivors,
             PeerMessage::Recover(_) => MessageKind::Recover,
             PeerMessage::Users(_) => MessageKind::Users,
+            PeerMessage::PubSub(_) => MessageKind::PubSub,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Messages as traces show them, and as they come off the wire.
 
-use quorate_proto::{ForwardBody, Outcome, PeerMessage, ShardHeartbeat};
+use quorate_proto::{ForwardBody, Outcome, PeerMessage, PubSubMessage, ShardHeartbeat};
 use quorate_raft::{Message, MessageBody};
 use quorate_storage::ShardId;
 
@@ -10,6 +10,7 @@ pub(crate) enum Channel {
     Consensus,
     Requests,
     Bulk,
+    PubSub,
 }
 
 impl Channel {
@@ -17,6 +18,7 @@ impl Channel {
         match message {
             PeerMessage::Request(_) | PeerMessage::Response(_) => Channel::Requests,
             PeerMessage::SnapshotChunk(_) | PeerMessage::SnapshotAck(_) => Channel::Bulk,
+            PeerMessage::PubSub(_) => Channel::PubSub,
             _ => Channel::Consensus,
         }
     }
@@ -51,6 +53,11 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         PeerMessage::Heartbeat(beat) => 10 << 60 ^ beat.seq << 20 ^ beat.shards.len() as u64,
         PeerMessage::HeartbeatAnswer(answer) => 11 << 60 ^ answer.seq << 20 ^ answer.term.0,
         PeerMessage::Users(_) => 31 << 59,
+        PeerMessage::PubSub(message) => match &**message {
+            PubSubMessage::Published(published) => 29 << 59 ^ published.shard.0 << 20 ^ published.index.0,
+            PubSubMessage::Subscribers { count, .. } => 27 << 59 ^ u64::from(*count),
+            PubSubMessage::KeyEvents(setting) => 25 << 59 ^ setting.set_ms,
+        },
         PeerMessage::Survivors(survivors) => 14 << 60 ^ survivors.len() as u64,
         PeerMessage::Recover(recovery) => 15 << 60 ^ recovery.shard.0,
         PeerMessage::SnapshotRequest(request) => 12 << 60 ^ request.id,
@@ -119,6 +126,7 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         }
         PeerMessage::HeartbeatAnswer(answer) => format!("{answer:?}"),
         PeerMessage::Users(message) => format!("{message:?}"),
+        PeerMessage::PubSub(message) => format!("{message:?}"),
         PeerMessage::Survivors(survivors) => format!("{survivors:?}"),
         PeerMessage::Recover(recovery) => format!("{recovery:?}"),
         PeerMessage::SnapshotAck(ack) => {

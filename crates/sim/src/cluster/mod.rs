@@ -3,7 +3,7 @@
 //! | file | subject |
 //! | --- | --- |
 //! | `sim`, `event`, `queue` | what all parts share: the plan, virtual time, chance, the trace |
-//! | `node`, `disks`, `clock`, `process` | a machine and the process on it |
+//! | `node`, `disks`, `clock`, `process`, `scripts` | a machine and the process on it |
 //! | `network`, `message`, `filter` | connections and messages |
 //! | `views`, `controller` | who leads, who holds a shard, what the controller knows |
 
@@ -17,6 +17,7 @@ mod network;
 mod node;
 mod process;
 mod queue;
+mod scripts;
 mod sim;
 mod views;
 
@@ -27,13 +28,15 @@ use crate::violation::Violation;
 
 pub(crate) use clock::{Clock, WALL_START_MS};
 pub(crate) use disks::Death;
-pub(crate) use event::{Asker, CallStep, Due, Event, FaultStep, LastTask, PlacementStep, Step};
+pub use event::Ticket;
+pub(crate) use event::{Asker, CallStep, Due, Event, FaultStep, LastTask, PlacementStep, QueueStep, Step};
 pub use filter::{FilterId, MessageKind, Passing, Verdict};
 pub(crate) use network::Network;
 pub use network::Traffic;
 pub(crate) use node::{Node, node_of};
 use process::Stop;
 pub(crate) use process::{Process, Turn};
+pub(crate) use scripts::CUT_OFF;
 pub(crate) use sim::Sim;
 
 /// How often a removed store comes back and is told so.
@@ -270,7 +273,9 @@ impl Cluster {
 
     /// A side learns that a connection begins.
     pub(crate) fn opened(&mut self, side: usize, other: usize, number: u64) {
-        if self.network.is_current(side, other, number) {
+        if self.network.is_current(side, other, number)
+            && self.network.open_number(side, other) != Some(number)
+        {
             let store = self.nodes[other].identity.store;
             if self.network.opened(side, other, number) {
                 self.input(side, Input::PeerDown { store });
@@ -295,6 +300,10 @@ impl Cluster {
 
     /// Whether a message that arrives counts: its connection is still open.
     pub(crate) fn arrives(&mut self, from: usize, to: usize, number: u64, message: &PeerMessage) -> bool {
+        // Nothing sends these again. A real connection holds them until their receiver knows of it.
+        if matches!(message, PeerMessage::PubSub(_)) {
+            self.opened(to, from, number);
+        }
         let arrives = self.nodes[to].is_up() && self.network.open_number(to, from) == Some(number);
         if arrives {
             self.sim.counts.messages += 1;

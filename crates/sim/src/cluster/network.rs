@@ -32,7 +32,7 @@ struct Link {
     /// What each message takes in addition, and until when.
     slow: (u64, u64),
     /// The newest delivery of each ordered channel.
-    last_us: [u64; 3],
+    last_us: [u64; 4],
     /// Until when large messages fill it. Others go between their pieces.
     filled_until_us: u64,
     /// The newest delivery of each shard's appends: one that follows a large one does not overtake it.
@@ -134,6 +134,11 @@ impl Network {
         }
     }
 
+    /// When all that was sent in order until now has arrived.
+    pub(crate) fn arrived_us(&self) -> u64 {
+        self.links.iter().flat_map(|link| link.last_us).max().unwrap_or(0)
+    }
+
     /// Stops or restores one direction; faults may overlap.
     pub(crate) fn block(&mut self, from: usize, to: usize) {
         self.link_mut(from, to).blocked += 1;
@@ -168,7 +173,7 @@ impl Network {
     pub(crate) fn connect(&mut self, a: usize, b: usize) -> u64 {
         for link in [(a, b), (b, a)] {
             let link = self.link_mut(link.0, link.1);
-            link.last_us = [0; 3];
+            link.last_us = [0; 4];
             link.filled_until_us = 0;
             link.appends_us.clear();
         }

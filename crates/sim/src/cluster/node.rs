@@ -11,7 +11,7 @@ use super::disks::{Death, Disks};
 use super::event::{Due, Event};
 use super::process::{Process, Startup, Stop, Turn};
 use super::sim::Sim;
-use crate::rng::hash_bytes;
+use crate::rng::{Rng, hash_bytes};
 use crate::violation::Violation;
 
 /// Virtual microseconds between two rounds of log housekeeping.
@@ -58,6 +58,8 @@ pub(crate) struct Node {
     pub(crate) is_gone: bool,
     /// Its own disks, while empty ones are in their place.
     unmounted: Option<Unmounted>,
+    /// Decides about rounds of scripts, and nothing else.
+    script_rng: Rng,
 }
 
 /// Processes start, work and die.
@@ -85,6 +87,7 @@ impl Node {
             held_down: false,
             is_gone: false,
             unmounted: None,
+            script_rng: Rng::new(!disk_seed),
         }
     }
 
@@ -264,6 +267,20 @@ impl Node {
             let takes_us = self.disks.durable_us(sim);
             self.later(sim, takes_us, Due::Durable { up_to });
         }
+        for &number in &turn.rounds {
+            // A long one outlasts an election.
+            let is_long = !sim.is_healing && self.script_rng.one_in(40);
+            let (least_us, most_us) = if is_long {
+                (20_000, 2_000_000)
+            } else {
+                (20, 10_000)
+            };
+            let takes_us = sim
+                .plan
+                .round_us
+                .unwrap_or(self.script_rng.range_log(least_us, most_us));
+            self.later(sim, takes_us, Due::Round { number });
+        }
         if turn.ticked {
             let late_us = sim.rng.below(sim.plan.store.tick_us / 20);
             self.plan_tick(sim, late_us);
@@ -297,6 +314,16 @@ impl Node {
             }
             Due::Durable { up_to } => {
                 process.made_durable(up_to)?;
+                self.wake(sim);
+            }
+            Due::Round { number } => {
+                let is_short = sim.plan.round_us.is_none() && self.script_rng.one_in(4);
+                let scripts = if is_short {
+                    self.script_rng.range(1, 3)
+                } else {
+                    u64::MAX
+                };
+                process.rounds.end(number, scripts);
                 self.wake(sim);
             }
             Due::Maintain => {

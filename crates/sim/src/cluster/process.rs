@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorate_controller::Controller;
-use quorate_proto::{CommandError, Labels, PeerMessage};
+use quorate_proto::{CommandError, Labels, PeerMessage, Published};
 use quorate_raft::Entry;
 use quorate_storage::disk::{Disk, SimDisk, is_down};
 use quorate_storage::engine::{BatchSeq, Durability, Engine, EngineError, ModelDisk, ModelEngine};
@@ -17,6 +17,8 @@ use quorate_store::{
     Bootstrap, ClientOutcome, Input, LogToken, Registration, ReplicaStatus, RequestId, Store, StoreError,
     StoreOptions, Times,
 };
+
+use super::scripts::Rounds;
 
 /// Rounds of one turn after which the store is taken to go round in circles.
 const ROUNDS_MAX: usize = 1000;
@@ -82,6 +84,11 @@ pub(crate) struct Turn {
     pub(crate) taken: Vec<RequestId>,
     pub(crate) sends: Vec<(StoreId, PeerMessage)>,
     pub(crate) replies: Vec<(RequestId, ClientOutcome)>,
+    /// Stores whose connection it was told of, and whether that began or ended.
+    pub(crate) peers: Vec<(StoreId, bool)>,
+    /// The numbers of the rounds of scripts that it began.
+    pub(crate) rounds: Vec<u64>,
+    pub(crate) published: Vec<Published>,
     /// What was given to the log, for the oracles.
     pub(crate) log: Vec<LogOp>,
     /// Entries that were applied.
@@ -111,6 +118,7 @@ pub(crate) struct Process {
     /// The monotonic time before which no tick may come (L1).
     pub(crate) next_tick_us: u64,
     pub(crate) inbox: VecDeque<Input>,
+    pub(super) rounds: Rounds,
     pub(crate) notes: Vec<String>,
 }
 
@@ -201,6 +209,7 @@ impl Process {
             syncing: None,
             next_tick_us: times.mono_us + startup.options.tick_us,
             inbox: VecDeque::from([register]),
+            rounds: Rounds::default(),
             notes,
         })
     }
@@ -240,7 +249,15 @@ impl Process {
         });
         turn.taken.extend(requests);
         while let Some(input) = self.inbox.pop_front() {
+            match input {
+                Input::PeerUp { store, .. } => turn.peers.push((store, true)),
+                Input::PeerDown { store } => turn.peers.push((store, false)),
+                _ => {}
+            }
             self.store.handle(times, input)?;
+        }
+        for rounded in self.rounds.ended.drain(..) {
+            self.store.round_ended(times, rounded)?;
         }
         let mut rounds = 0;
         loop {
@@ -267,6 +284,9 @@ impl Process {
         let effects = self.store.effects();
         turn.sends.append(&mut effects.sends);
         turn.replies.append(&mut effects.replies);
+        turn.published.append(&mut effects.published);
+        turn.rounds
+            .extend(effects.rounds.drain(..).map(|round| self.rounds.begin(round)));
         // Nodes find each other here whatever they are told.
         effects.stores = None;
         turn.make_durable = effects.make_durable.take().or(turn.make_durable);
@@ -315,6 +335,10 @@ impl Process {
             }
         }
         Err(Stop::Endless(format!("{MAINTAIN_STEPS} steps and no end")))
+    }
+
+    pub(crate) fn runs_scripts(&self) -> bool {
+        !self.rounds.running.is_empty()
     }
 
     pub(crate) fn status(&self, times: Times) -> Vec<ReplicaStatus> {

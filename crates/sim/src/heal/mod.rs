@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | every shard accepts a write through every node, and every request is answered | |
 //! | shards are where the config wants them | `placed` |
+//! | waits are served, and messages reach every node | `queues/last` |
 //! | all replicas are equal | `equal` |
 //! | the controller knows the cluster as it is | `map` |
 //! | what has moved or was deleted has left nothing behind | `left` |
@@ -86,6 +87,8 @@ impl World {
                 Ok(placed::lacks(&world.cluster, &world.oracles))
             })?;
         }
+        let settled_us = self.now_us() - answered_us;
+        self.finish_queues()?;
         let placed_us = self.now_us();
         let reads = self.load.workload.last_reads();
         let property = "every key can be read once faults have ended";
@@ -111,17 +114,19 @@ impl World {
         map::check_configs(&mut self.cluster, &mut self.oracles)?;
         if !self.is_over() {
             self.cluster.sim.counts.groups = self.load.workload.end()?;
+            let stale_reads = self.cluster.sim.plan.leases_may_lie();
+            self.cluster.sim.counts.queues += self.queues.end(self.load.workload.witness(), stale_reads)?;
             self.check_history()?;
         }
         Ok(Recovery {
             progress_us: written_us - began_us,
-            settled_us: placed_us - answered_us,
+            settled_us,
             convergence_us: self.now_us() - placed_us,
         })
     }
 
     /// Lets time pass until nothing is lacking, and looks again every `look_us`.
-    fn wait(
+    pub(crate) fn wait(
         &mut self,
         property: &'static str,
         until_us: u64,

@@ -106,6 +106,8 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::ForgetSessions { .. }
         // No simulated client restores a backup.
         | Op::Load { .. }
+        // No client sends it, and its keys are judged in `queues`.
+        | Op::Ran(_)
         | Op::Noop
         | Op::Settle { .. }
         | Op::Control(_)

@@ -23,7 +23,7 @@ pub(crate) use program_order::{ProgramOrder, Seen};
 pub(crate) use record::Recorder;
 pub(crate) use register::Register;
 pub(crate) use runs::{DATABASES_GROUP, GROUP, PADDING, fingerprint_in};
-pub(crate) use witness::Witness;
+pub(crate) use witness::{Logged, Witness};
 
 pub(crate) const LINEARIZABLE: &str = "clients see a linearizable history";
 pub(crate) const OUTCOME: &str = "every outcome is what it says (O)";

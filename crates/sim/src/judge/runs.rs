@@ -76,8 +76,12 @@ pub(super) fn replies(run: &Run, answer: &Answer) -> linearizability::Answer {
 fn next_reply(tokens: &mut impl Iterator<Item = Token>) -> Option<Reply> {
     let count = match tokens.next()? {
         Token::Array(count) | Token::Set(count) => u64::from(count),
-        Token::Map(count) | Token::Pairs(count) => 2 * u64::from(count),
-        Token::Status(text) | Token::Bulk(text) | Token::Number(text) => {
+        Token::Map(count) | Token::Pairs(count) | Token::Keyed(count) => 2 * u64::from(count),
+        Token::Status(text)
+        | Token::Bulk(text)
+        | Token::Number(text)
+        | Token::BigNumber(text)
+        | Token::Verbatim(text) => {
             return Some(Reply::Text(brief(&text)));
         }
         Token::Error(text) => {
@@ -85,6 +89,7 @@ fn next_reply(tokens: &mut impl Iterator<Item = Token>) -> Option<Reply> {
             return Some(Reply::Error(text.slice_ref(code)));
         }
         Token::Int(number) => return Some(Reply::Int(number)),
+        Token::Bool(is_true) => return Some(Reply::Int(is_true.into())),
         Token::Double(number) => return Some(Reply::text(double(number))),
         Token::Nil | Token::NilArray => return Some(Reply::Nil),
     };

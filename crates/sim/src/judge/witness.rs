@@ -19,7 +19,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, ModelDisk, ModelEngine};
 use quorate_store::SLOTS;
 use quorate_store::kv::sessions::{self, Standing};
-use quorate_store::kv::{self, Space, Txn};
+use quorate_store::kv::{self, Space, Spaces, Txn};
 
 use super::meaning::{Meaning, meaning, told};
 use crate::linearizability::{Answer, Budget, Command, History, Operation, Outcome, Unit, Verdict, check_kv};
@@ -47,12 +47,22 @@ pub(super) struct Ran<'a> {
     pub(super) answer: &'a proto::Answer,
 }
 
+/// A write that ran, with its entry.
+pub(crate) struct Logged<'a> {
+    pub(crate) at: (ShardId, Index),
+    /// When it was first applied.
+    pub(crate) applied_us: u64,
+    pub(crate) command: &'a LogCommand,
+    pub(crate) answer: &'a proto::Answer,
+}
+
 #[derive(Debug)]
 struct Write {
     applied_ns: u64,
     /// When a leader had applied it.
     led_ns: Option<u64>,
     shard: ShardId,
+    index: Index,
     /// None: the shard's members changed.
     command: Option<LogCommand>,
 }
@@ -83,6 +93,7 @@ impl Witness {
             applied_ns: at_ns,
             led_ns: None,
             shard,
+            index: entry.index,
             command,
         });
     }
@@ -129,6 +140,20 @@ impl Witness {
                 })
             });
         Ok(ran.collect())
+    }
+
+    /// The same, with their entries.
+    pub(crate) fn logged(&self) -> Result<Vec<Logged<'_>>, EngineError> {
+        let writes = self.writes.iter().zip(self.answers()?);
+        let logged = writes.filter_map(|(write, answer)| {
+            Some(Logged {
+                at: (write.shard, write.index),
+                applied_us: write.applied_ns / 1000,
+                command: write.command.as_ref()?,
+                answer: answer.as_ref()?,
+            })
+        });
+        Ok(logged.collect())
     }
 
     /// The same history, in which each write has taken effect about when an entry like it was applied, with the answer
@@ -321,6 +346,14 @@ impl State {
                     .filter(|(_, key)| (start..end).contains(&kv::slot_of(key)));
                 let due = own.cloned().collect();
                 kv::apply(&mut txn, KEYS, time, generations, &Op::Sweep { due })?
+            }
+            Op::Ran(ran) => {
+                let spaces = Spaces {
+                    data: KEYS,
+                    sessions: space,
+                    only: None,
+                };
+                kv::scripts::apply(&mut txn, spaces, ran)?
             }
             op => kv::apply(&mut txn, KEYS, time, generations, op)?,
         };

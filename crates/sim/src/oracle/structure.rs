@@ -19,6 +19,8 @@ use crate::violation::Violation;
 const HEADER: usize = 5;
 /// Databases that were never flushed have the generations from this one on, which are not counted.
 const UNCOUNTED: u64 = u64::MAX - (kv::DATABASES as u64 - 1);
+/// The texts of scripts lie like one more database.
+const SCRIPTS: u64 = UNCOUNTED - 1;
 
 /// The slot, or none in the databases from 1 on.
 type Place = Option<u16>;
@@ -95,13 +97,13 @@ impl Survey<'_> {
             };
             self.claim(generation, None, Use::Database)?;
         }
-        Ok(())
+        self.claim(SCRIPTS, None, Use::Database)
     }
 
     fn claim(&mut self, generation: u64, place: Place, used: Use) -> Result<(), Violation> {
         let detail = match self.uses.get(&generation) {
             Some((_, other)) => format!("generation {generation} is {other:?} and {used:?}"),
-            None if self.last < generation && generation < UNCOUNTED => {
+            None if self.last < generation && generation < SCRIPTS => {
                 format!(
                     "generation {generation} is in use, and the count is at {}",
                     self.last

@@ -6,7 +6,8 @@ use quorate_store::rsm::{Limits, Policy};
 
 use super::fault::is_used;
 use super::{
-    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, Plan, Profile, Size,
+    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, Plan, Profile, QueuePlan,
+    Size,
 };
 use crate::rng::Rng;
 
@@ -63,6 +64,11 @@ impl Plan {
         load.break_ppm = if uses(Fault::BreakLink) { 20_000 } else { 0 };
         load.clients = options.clients.unwrap_or(u64::MAX).min(load.clients);
         load.change_users_us_max = (profile == Profile::Users).then(|| apart.range_log(100_000, 4_000_000));
+        let queues = queue_plan(seed, profile, is_full).filter(|_| load.clients > 0);
+        if queues.is_some() {
+            // Two waits would take all room.
+            store.requests_max = store.requests_max.max(1_000);
+        }
         let is_whole = is_full && options.is_whole();
         Self {
             nodes,
@@ -93,6 +99,8 @@ impl Plan {
             disk,
             bulk,
             load,
+            queues,
+            round_us: None,
         }
     }
 }
@@ -107,7 +115,9 @@ fn rate(rng: &mut Rng, is_used: bool, low: u64, high: u64) -> u64 {
 fn sizes(profile: Profile, is_full: bool) -> &'static [u64] {
     match profile {
         _ if !is_full => &[1, 2, 3, 3, 3, 3, 3, 3, 4, 5],
-        Profile::Everything | Profile::Moves | Profile::Splits => &[3, 3, 3, 3, 4, 5, 5, 5, 6, 7],
+        Profile::Everything | Profile::Moves | Profile::Splits | Profile::Queues => {
+            &[3, 3, 3, 3, 4, 5, 5, 5, 6, 7]
+        }
         Profile::Placement => &[3, 4, 5, 5, 6, 6, 7],
         _ => &[1, 2, 3, 3, 3, 3, 4, 5, 5, 7],
     }
@@ -190,6 +200,7 @@ fn placing(seed: u64, profile: Profile) -> (u64, Vec<(Fault, u64)>) {
     let is_placed = match profile {
         Profile::Placement => true,
         Profile::Everything => rng.one_in(2),
+        Profile::Queues => rng.one_in(4),
         _ => false,
     };
     if is_placed {
@@ -262,6 +273,10 @@ fn operations_of(profile: Profile, placing: Vec<(Fault, u64)>, apart: &mut Rng) 
                 used.push((Fault::Split, apart.range(2, 8)));
             }
         }
+        Profile::Queues => used.extend([
+            (Fault::Split, apart.range(2, 8)),
+            (Fault::Members, apart.range(2, 8)),
+        ]),
         Profile::Splits => {
             used.push((Fault::Split, apart.range(4, 12)));
             if apart.one_in(2) {
@@ -301,6 +316,22 @@ fn net_plan(profile: Profile, store: &StoreOptions, uses: impl Fn(Fault) -> bool
         },
         wire: rng.one_in(4),
     }
+}
+
+/// Every third seed of profile everything has a few such clients.
+fn queue_plan(seed: u64, profile: Profile, is_full: bool) -> Option<QueuePlan> {
+    let mut rng = Rng::new(seed ^ 0x0B10_CCED);
+    let (clients, think_us) = match profile {
+        Profile::Queues => (4, 100_000),
+        Profile::Everything if seed % 3 == 2 => (3, 300_000),
+        _ => return None,
+    };
+    let think_us = if is_full { 2 * think_us } else { think_us / 2 };
+    Some(QueuePlan {
+        producers: rng.range(2, clients),
+        workers: rng.range(2, clients + 1),
+        think_us_max: rng.range(think_us, 3 * think_us),
+    })
 }
 
 fn disk_plan(rng: &mut Rng) -> DiskPlan {

@@ -108,6 +108,17 @@ pub struct LoadPlan {
     pub change_users_us_max: Option<u64>,
 }
 
+/// The clients with scripts, waits, streams and messages.
+#[derive(Clone, Copy, Debug)]
+pub struct QueuePlan {
+    /// Those that write and read.
+    pub producers: u64,
+    /// Those that block.
+    pub workers: u64,
+    /// Virtual time between two of a client's pipelines, at most, in microseconds.
+    pub think_us_max: u64,
+}
+
 /// Everything that a seed decides before the start.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -135,6 +146,10 @@ pub struct Plan {
     pub bulk: BulkPlan,
     /// The load.
     pub load: LoadPlan,
+    /// More load, in some seeds.
+    pub queues: Option<QueuePlan>,
+    /// Virtual microseconds that every round of scripts takes; none: it is left to chance.
+    pub round_us: Option<u64>,
     /// Virtual microseconds of the phase with faults.
     pub fault_us: u64,
     /// Average virtual microseconds between two faults.

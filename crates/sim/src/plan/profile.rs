@@ -29,6 +29,8 @@ pub enum Profile {
     Everything,
     /// Users are made, changed and deleted while processes die and the network is divided (rules U).
     Users,
+    /// Scripts, waits, streams and messages under all faults, while shards are split and move (rules X, W, E).
+    Queues,
 }
 
 const NETWORK: &[Fault] = &[
@@ -163,7 +165,7 @@ const PLACEMENT: &[Fault] = &[
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 10] = [
+    pub const ALL: [Profile; 11] = [
         Profile::Calm,
         Profile::Lossy,
         Profile::Crashy,
@@ -174,6 +176,7 @@ impl Profile {
         Profile::Placement,
         Profile::Everything,
         Profile::Users,
+        Profile::Queues,
     ];
 
     /// Its name on the command line.
@@ -190,6 +193,7 @@ impl Profile {
             Profile::Placement => "placement",
             Profile::Everything => "everything",
             Profile::Users => "users",
+            Profile::Queues => "queues",
         }
     }
 
@@ -211,7 +215,7 @@ impl Profile {
                 all.dedup();
                 all
             }
-            Profile::Everything => {
+            Profile::Everything | Profile::Queues => {
                 let mut all = [NETWORK, DEATH, DISK, CLOCK, MOVES, SPLITS, PLACEMENT].concat();
                 all.sort_unstable();
                 all.dedup();

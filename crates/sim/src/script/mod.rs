@@ -24,6 +24,7 @@
 //! | `session` | sessions of named clients, and the tables that remember them |
 //! | `judge` | whether what the clients saw is linearizable |
 //! | `operate` | what an operator asks, and what the controller told |
+//! | `queues` | Lua scripts, commands that block, and subscribers |
 //! | `look` | the state of the cluster, and waiting for one |
 //!
 //! Nodes are counted from 0. All that the oracles check is checked here as well; every method that lets time
@@ -35,12 +36,14 @@ mod clients;
 mod judge;
 mod look;
 mod operate;
+mod queues;
 mod recovery;
 mod session;
 mod setup;
 mod steer;
 
-pub use crate::cluster::{FilterId, MessageKind, Passing, Verdict};
+pub use crate::cluster::{FilterId, MessageKind, Passing, Ticket, Verdict};
+pub use crate::queues::Commands;
 pub use call::{Call, CallId, ClientId, Ended, Next, Operation, Program, Retry};
 pub(crate) use clients::{Callers, FIRST};
 pub use session::Opened;

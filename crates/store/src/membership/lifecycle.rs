@@ -218,6 +218,7 @@ fn end_all<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) {
     drop_split_plan(host, shards, at, Outcome::NotLeader { leader: None });
     let replica = &mut shards[at];
     replica.return_new_writes(host);
+    replica.return_queue(host);
     replica.give_up_writes(host, UnknownReason::Removed);
     for read in replica.take_reads() {
         replica.retry_read(host, read);

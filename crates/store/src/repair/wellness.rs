@@ -138,6 +138,7 @@ fn frees_space(op: &Op) -> bool {
         | Op::Persist { .. }
         | Op::SetAllIfAbsent { .. }
         | Op::CompareAndSet { .. }
+        | Op::Ran(_)
         | Op::Load { .. } => false,
     }
 }

@@ -6,7 +6,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use quorate_member::entry_bytes;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Op, Outcome, decode_membership,
+    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Op, Outcome, Publication, Published,
+    decode_membership,
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
 
@@ -14,7 +15,7 @@ use super::{Replica, Waiter};
 use crate::control::rsm::{StateMachine, apply as apply_control};
 use crate::error::StoreError;
 use crate::kv::sessions::{self, Standing};
-use crate::kv::{self, EntryTime, Keys, Spaces, Txn};
+use crate::kv::{self, EntryTime, Generations, KeyEvents, Keys, Spaces, Txn};
 use crate::membership::steps;
 use crate::space::SpaceList;
 
@@ -59,6 +60,11 @@ pub(crate) struct Batch<'a> {
     /// The old spaces of flushed data.
     pub(crate) dropped: Vec<Spaces>,
     pub(crate) ended: Vec<DecidedWrite>,
+    pub(crate) key_events: KeyEvents,
+    /// What the entry that is being applied has published.
+    pub(crate) publications: Vec<Publication>,
+    /// What the entries before it have, and whether their replica leads.
+    pub(crate) published: Vec<(Published, bool)>,
 }
 
 /// Applies the next entry.
@@ -92,7 +98,24 @@ pub(crate) fn apply_entry(
                     moved = Some((slot, command.op));
                     Outcome::Busy // replaced when the write is answered
                 }
-                None => apply_command(batch, replica, time, &command)?,
+                None => {
+                    let outcome = apply_command(batch, replica, time, &command)?;
+                    if let Some((_, run)) = command.op.commands() {
+                        replica.waits.applied(run.seed);
+                    }
+                    if !batch.publications.is_empty() {
+                        let published = Published {
+                            shard,
+                            term: entry.term,
+                            index: entry.index,
+                            wall_ms: time.wall_ms.unwrap_or(time.shard_ms),
+                            is_late: entry.term != replica.raft.term(),
+                            publications: std::mem::take(&mut batch.publications),
+                        };
+                        batch.published.push((published, replica.is_leader()));
+                    }
+                    outcome
+                }
             }
         }
         Payload::ConfChange(change) => {
@@ -168,13 +191,7 @@ fn apply_op(
             if !due.iter().all(is_ours) {
                 // The keys were looked up before a split was applied.
                 let due = due.iter().filter(|due| is_ours(due)).cloned().collect();
-                return Ok(kv::apply(
-                    txn,
-                    descriptor.space,
-                    time,
-                    &mut replica.generations,
-                    &Op::Sweep { due },
-                )?);
+                return apply_to_keys(batch, replica, time, &Op::Sweep { due });
             }
         }
         Op::SweepElements { slot, .. } => {
@@ -208,15 +225,34 @@ fn apply_op(
                 records,
             )?);
         }
+        Op::Ran(ran) => {
+            replica.generations = Generations::new(replica.descriptor.sessions);
+            batch.publications.clone_from(&ran.publications);
+            return Ok(kv::scripts::apply(txn, replica.descriptor.spaces(), ran)?);
+        }
         _ => {}
     }
-    Ok(kv::apply(
-        txn,
+    apply_to_keys(batch, replica, time, op)
+}
+
+#[inline]
+fn apply_to_keys(
+    batch: &mut Batch<'_>,
+    replica: &mut Replica,
+    time: EntryTime,
+    op: &Op,
+) -> Result<Answer, StoreError> {
+    let mut keys = Keys::for_write(
+        &mut batch.txn,
         replica.descriptor.space,
         time,
         &mut replica.generations,
-        op,
-    )?)
+        0,
+    );
+    keys.key_events = batch.key_events;
+    let answer = kv::apply_to(&mut keys, op)?;
+    batch.publications = keys.publications;
+    Ok(answer)
 }
 
 /// Applies a membership change. Configuration, members and epoch change together, in the batch of the entry (P4).

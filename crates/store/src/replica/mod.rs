@@ -7,6 +7,8 @@
 //! | `persist` | hands the core's work to the log, and tracks what log GC may remove |
 //! | `apply` | applies committed entries |
 //! | `pending` | the requests that wait |
+//! | `queue`, `holding` | what is held back while scripts run (rules X) |
+//! | `waits`, `waking`, `promises` | the clients that are blocked (rules W) |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
 //! | `transitions` | the steps from one stage to the next, and splits |
 //! | `lease` | when a leader may answer alone, when a vote must be refused (rules L) |
@@ -20,17 +22,22 @@ pub(crate) mod apply;
 pub(crate) mod consensus;
 pub(crate) mod descriptor;
 pub(crate) mod expiry;
+mod holding;
 pub(crate) mod lease;
 pub(crate) mod load;
 pub(crate) mod members;
 pub(crate) mod outage;
 pub(crate) mod pending;
 mod persist;
+mod promises;
+pub(crate) mod queue;
 mod reads;
 pub(crate) mod size;
 pub(crate) mod stage;
 pub(crate) mod sweeps;
 mod transitions;
+mod waits;
+mod waking;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -50,8 +57,10 @@ use crate::replica::expiry::Expiry;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
 use crate::replica::outage::Outage;
+use crate::replica::queue::Queue;
 use crate::replica::size::Size;
 use crate::replica::stage::{Stage, Untrusted};
+use crate::replica::waits::Waits;
 
 pub(crate) use pending::{NewWrite, PendingRead, PendingWrite, Waiter};
 
@@ -117,6 +126,8 @@ pub(crate) struct Replica {
     addresses: BTreeMap<ReplicaId, StoreId>,
     writes: Writes,
     removals: Removals,
+    pub(crate) queue: Queue,
+    pub(crate) waits: Waits,
     log: Stored,
     expiry: Expiry,
     pub(crate) changing: Changing,
@@ -160,6 +171,8 @@ impl Replica {
             lease: Lease::default(),
             addresses: BTreeMap::new(),
             removals: Removals::default(),
+            queue: Queue::default(),
+            waits: Waits::default(),
             expiry: Expiry::default(),
             changing: Changing::default(),
             size: Size::default(),

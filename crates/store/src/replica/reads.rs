@@ -83,7 +83,9 @@ impl Replica {
     /// either.
     pub(crate) fn take_reads(&mut self) -> Vec<PendingRead> {
         self.removals.keys.clear();
-        self.raft.reads_mut().take_all()
+        let mut reads = self.raft.reads_mut().take_all();
+        reads.extend(self.waits.take_all());
+        reads
     }
 
     /// Answers the reads whose deadline has passed.

@@ -66,7 +66,7 @@ pub(crate) fn sweep<E: Engine>(
     shards[at].expiry.swept_through = more.filter(|_| spaces.only.is_some());
     if !due.is_empty() {
         shards[at].expiry.is_sweeping = true;
-        shards[at].take_own_write(host, times, Op::Sweep { due });
+        shards[at].take_sweep(host, times, Op::Sweep { due });
     }
     Ok(())
 }
@@ -88,7 +88,7 @@ pub(crate) fn sweep_elements<E: Engine>(
     let frontiers = replica.expiry.frontiers.in_term(replica.raft.term());
     for op in kv::element_sweeps(&host.engine, replica.descriptor.spaces(), &mut frontiers.marks)? {
         replica.expiry.is_sweeping_elements = true;
-        replica.take_own_write(host, times, op);
+        replica.take_sweep(host, times, op);
     }
     Ok(())
 }
@@ -114,7 +114,7 @@ pub(crate) fn sweep_databases<E: Engine>(
     let (deadlines, marks) = (&mut frontiers.database_deadlines, &mut frontiers.database_marks);
     if let Some(op) = kv::database_sweep(&host.engine, space, now_ms, deadlines, marks)? {
         replica.expiry.is_sweeping_databases = true;
-        replica.take_own_write(host, times, op);
+        replica.take_sweep(host, times, op);
     }
     Ok(())
 }
@@ -174,7 +174,7 @@ pub(crate) fn expire_sessions<E: Engine>(
     }
     if !clients.is_empty() {
         shards[at].expiry.is_forgetting = true;
-        shards[at].take_own_write(host, times, Op::ExpireSessions { clients });
+        shards[at].take_sweep(host, times, Op::ExpireSessions { clients });
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::kv::sessions::{self, Standing};
 
 impl Replica {
     /// The shard's time for the next entry. It never goes back, whatever the wall clock does (T1).
-    fn next_stamp_ms(&self, times: Times) -> u64 {
+    pub(crate) fn next_stamp_ms(&self, times: Times) -> u64 {
         times.wall_ms.max(self.writes.stamp_ms).max(self.applied.stamp_ms)
     }
 

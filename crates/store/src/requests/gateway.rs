@@ -237,6 +237,10 @@ impl Requests {
         if to == host.identity.store
             && let Place::Here(at) = place
         {
+            // A script's entry has its effects, from which it could not be run again. With a session the request is kept.
+            if matches!(&routed.request.body, ForwardBody::Write(op) if kv::scripts::scripted(op).is_some()) {
+                self.give_session(host, shards, times, place, &mut routed);
+            }
             self.lanes.sent(&ticket, to);
             return Some(ForLeader::new(at, in_order, routed));
         }
@@ -421,9 +425,13 @@ impl Requests {
 
 /// The feature to which a cluster must have switched before it takes this.
 fn feature_of(body: &ForwardBody) -> Option<Feature> {
+    let in_database =
+        |run| std::cmp::max_by_key(kv::commands::feature_of(run), Feature::Databases, |of| of.since());
     match body {
         ForwardBody::Write(Op::Run(run)) => Some(kv::commands::feature_of(run)),
         ForwardBody::Read(Query::Run(run)) => Some(kv::commands::feature_of(run)),
+        ForwardBody::Write(Op::RunIn(run_in)) => Some(in_database(&run_in.run)),
+        ForwardBody::Read(Query::RunIn(run_in)) => Some(in_database(&run_in.run)),
         ForwardBody::Write(op) => op.feature(),
         ForwardBody::Read(query) => query.feature(),
         ForwardBody::Manage(_) => None,

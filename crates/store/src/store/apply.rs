@@ -20,7 +20,7 @@ impl<E: Engine> Store<E> {
     pub fn apply(&mut self, times: Times) -> Result<(), StoreError> {
         let work = std::mem::take(&mut self.to_apply);
         if !work.is_empty() {
-            self.apply_entries(&work)?;
+            self.apply_entries(times, &work)?;
             for (at, entries) in work {
                 let replica = &mut self.shards[at];
                 if let Some(last) = entries.last() {
@@ -34,7 +34,7 @@ impl<E: Engine> Store<E> {
                 self.collect_log(at);
                 // Mostly nothing follows, and another round for the replica would be in vain.
                 let replica = &mut self.shards[at];
-                if replica.needs_turn() {
+                if replica.needs_turn() || replica.queue.holds_any() || !replica.waits.is_empty() {
                     self.host.mark_dirty(replica);
                 }
                 self.serve_applied(times, at)?;
@@ -43,34 +43,38 @@ impl<E: Engine> Store<E> {
         self.run_queues(times)
     }
 
-    fn apply_entries(&mut self, work: &[(usize, Vec<Entry>)]) -> Result<(), StoreError> {
+    fn apply_entries(&mut self, times: Times, work: &[(usize, Vec<Entry>)]) -> Result<(), StoreError> {
         let mut run: Vec<(usize, &[Entry])> = Vec::with_capacity(work.len());
         for (at, entries) in work {
             let mut rest = entries.as_slice();
             // A split reads the whole session table from the engine, so the entries before it are written first.
             while let Some(split) = rest.iter().position(is_split) {
                 run.push((*at, &rest[..split]));
-                self.apply_run(&mut run)?;
+                self.apply_run(times, &mut run)?;
                 let ended = apply_split(&mut self.host, &mut self.shards, *at, &rest[split])?;
                 ended.into_iter().for_each(|ended| self.end(ended));
+                // Their keys may belong to the new shard. Those that do not, come back.
+                for read in self.shards[*at].waits.take_all() {
+                    self.shards[*at].retry_read(&mut self.host, read);
+                }
                 rest = &rest[split + 1..];
             }
             run.push((*at, rest));
         }
-        self.apply_run(&mut run)
+        self.apply_run(times, &mut run)
     }
 
     /// Applies all of `work`, and leaves it empty.
-    fn apply_run(&mut self, work: &mut Vec<(usize, &[Entry])>) -> Result<(), StoreError> {
+    fn apply_run(&mut self, times: Times, work: &mut Vec<(usize, &[Entry])>) -> Result<(), StoreError> {
         while !work.is_empty() {
-            self.apply_batch(work)?;
+            self.apply_batch(times, work)?;
             work.retain(|(_, entries)| !entries.is_empty());
         }
         Ok(())
     }
 
     /// Takes entries from the front until the batch is large. A short entry can write a long value.
-    fn apply_batch(&mut self, work: &mut [(usize, &[Entry])]) -> Result<(), StoreError> {
+    fn apply_batch(&mut self, times: Times, work: &mut [(usize, &[Entry])]) -> Result<(), StoreError> {
         let host = &mut self.host;
         let mut changed: Vec<usize> = Vec::new();
         let mut newest = CLUSTER_VERSION_MIN;
@@ -80,6 +84,9 @@ impl<E: Engine> Store<E> {
             spaces: &mut host.spaces,
             dropped: Vec::new(),
             ended: Vec::new(),
+            key_events: self.pubsub.key_events(),
+            publications: Vec::new(),
+            published: Vec::new(),
         };
         for (at, entries) in &mut *work {
             let replica = &mut self.shards[*at];
@@ -105,17 +112,23 @@ impl<E: Engine> Store<E> {
                 break;
             }
         }
-        let (dropped, ended) = (batch.dropped, batch.ended);
+        let (dropped, ended, published) = (batch.dropped, batch.ended, batch.published);
         let batch = batch.txn.into_batch();
         let needs_sweep = batch.changes.iter().any(kv::needs_sweep);
         for (at, _) in work.iter() {
             self.shards[*at].note_changes(&batch.changes, needs_sweep);
+            if !self.shards[*at].waits.is_empty() {
+                self.shards[*at].waits.note(&batch.changes, !dropped.is_empty());
+            }
         }
         // Before the entries themselves: if a power loss keeps any of them, the store still knows the version.
         host.note_version(newest)?;
         let seq = host.engine.write(batch)?;
         for spaces in dropped {
             host.drop_data(seq, ShardId(0), space::data_of(spaces));
+        }
+        for (published, leads) in published {
+            self.pubsub.applied(host, times.mono_us, published, leads);
         }
         for ended in ended {
             self.end(ended);

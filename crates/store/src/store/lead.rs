@@ -14,6 +14,7 @@ use crate::control::rsm::{CONTROLLER, Response};
 use crate::error::StoreError;
 use crate::host::RequestEvent;
 use crate::io::Times;
+use crate::kv::commands::count_receivers;
 use crate::kv::{self, Read, ReadTime, sessions};
 use crate::membership::manage::manage;
 use crate::replica::descriptor::Descriptor;
@@ -84,6 +85,10 @@ impl<E: Engine> Store<E> {
                     query,
                     request,
                 };
+                if in_order && self.shards[at].queue.holds_any() {
+                    self.shards[at].queue.hold_read(read);
+                    return Ok(());
+                }
                 match self.shards[at].take_read(&mut self.host, times, in_order, read) {
                     Some(read) => self.serve_read(times, at, read),
                     None => Ok(()),
@@ -97,7 +102,7 @@ impl<E: Engine> Store<E> {
         &mut self,
         times: Times,
         at: usize,
-        op: Op,
+        mut op: Op,
         session: Option<Session>,
         write: NewWrite,
     ) -> Result<(), StoreError> {
@@ -135,15 +140,54 @@ impl<E: Engine> Store<E> {
             return Ok(());
         }
         if op == Op::Flush && replica.is_splitting() {
-            // The flush is also meant for the slots that the split takes away.
-            match write.waiter {
-                Waiter::Client(ticket) => host.finish(ticket, ClientOutcome::NotApplied(Refusal::ShardSplit)),
-                waiter => host.answer(waiter, Outcome::Busy),
-            }
+            self.refuse_flush(write);
             return Ok(());
         }
-        replica.take_write(host, times, op, session, write);
+        let commands = match &mut op {
+            Op::Run(run) => &mut run.commands[..],
+            Op::RunIn(run_in) => &mut run_in.run.commands[..],
+            _ => &mut [],
+        };
+        for args in commands {
+            count_receivers(args, &|channel, is_sharded| {
+                self.pubsub.audience.receivers(channel, is_sharded)
+            });
+        }
+        replica.take_in_turn(host, times, op, session, write);
         Ok(())
+    }
+
+    /// A flush is also meant for the slots that a split takes away.
+    pub(super) fn refuse_flush(&mut self, write: NewWrite) {
+        match write.waiter {
+            Waiter::Client(ticket) => self
+                .host
+                .finish(ticket, ClientOutcome::NotApplied(Refusal::ShardSplit)),
+            waiter => self.host.answer(waiter, Outcome::Busy),
+        }
+    }
+
+    /// Takes a read that concerns those who wait or the script that runs. Returns any other.
+    fn serve_waiting(&mut self, times: Times, at: usize, read: PendingRead) -> Option<PendingRead> {
+        let replica = &mut self.shards[at];
+        match &read.query {
+            Query::Wait(_) | Query::Replicas { .. } if !replica.serves() => {
+                replica.retry_read(&mut self.host, read)
+            }
+            Query::Wait(wait) => replica.waits.hold(wait.clone(), read),
+            Query::Replicas { wanted } => replica.waits.count(*wanted, replica.raft.commit(), read),
+            Query::Leave { seed, .. } => {
+                replica.leave_wait(&mut self.host, *seed);
+                self.host.answer(read.waiter, Outcome::Done(Answer::Ok));
+            }
+            Query::KillScript => {
+                let outcome = self.kill_script(times, at);
+                self.host.answer(read.waiter, outcome);
+            }
+            _ => return Some(read),
+        }
+        self.host.mark_dirty(&mut self.shards[at]);
+        None
     }
 
     /// Answers the reads whose index is applied.
@@ -188,6 +232,11 @@ impl<E: Engine> Store<E> {
             self.read_controller(times, at, read);
             return Ok(());
         }
+        let Some(read) = self.serve_waiting(times, at, read) else {
+            return Ok(());
+        };
+        let replica = &self.shards[at];
+        let descriptor = &replica.descriptor;
         let time = ReadTime {
             shard_ms: replica.applied.stamp_ms,
             wall_ms: times.wall_ms,
@@ -231,6 +280,9 @@ impl<E: Engine> Store<E> {
             Read::Answer(answer) => self.host.answer(read.waiter, Outcome::Done(answer)),
             // T2: the key has expired by the wall clock and still exists. It is removed through the log, so that no later
             // read can see it again, whatever clock it goes by.
+            Read::ExpiredByWall { .. } if replica.queue.running.is_some() => {
+                self.shards[at].queue.hold_read(read)
+            }
             Read::ExpiredByWall { database, key } if replica.serves() => {
                 let replica = &mut self.shards[at];
                 let index = replica.remove_expired(&mut self.host, times, (database, key));

@@ -12,6 +12,7 @@
 //! | `open` | creates the replicas from what the engine and the log hold |
 //! | `peers` | handles messages of other nodes |
 //! | `lead` | takes requests as a leader |
+//! | `rounds` | has scripts run, and proposes their effects |
 //! | `long_replies` | answers reads of large collections in parts |
 //! | `backup_views` | keeps the views of shards that backups read |
 //! | `turn` | sends and stores what the consensus cores ask for |
@@ -27,6 +28,7 @@ mod log_gc;
 mod long_replies;
 mod open;
 mod peers;
+mod rounds;
 mod status;
 mod tick;
 mod turn;
@@ -34,6 +36,8 @@ mod under_replicated;
 
 pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
+
+use std::sync::Arc;
 
 use quorate_proto::{ControlCommand, UnknownReason};
 use quorate_raft::{Buffers, Entry};
@@ -48,14 +52,16 @@ use crate::durability::Next;
 use crate::error::StoreError;
 use crate::host::{Host, Instruction, Purpose, RequestEvent};
 use crate::io::{Effects, Input, Times};
+use crate::kv::KeyEvents;
 use crate::membership::leaders::transfer_to;
 use crate::membership::lifecycle::{self, UnknownShards};
 use crate::membership::split::first_records_written;
 use crate::membership::split_checker::{drop_split_plan, ids_for_split};
+use crate::pubsub::{Audience, PubSub};
 use crate::repair::rebuild;
 use crate::repair::recovery;
-use crate::replica::Waiter;
 use crate::replica::expiry::SteadyClock;
+use crate::replica::{Replica, Waiter};
 use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
@@ -71,6 +77,7 @@ pub struct Store<E: Engine> {
     snapshots: Snapshots<E>,
     control: Control,
     users: UserCopy,
+    pubsub: PubSub,
     unknown_shards: UnknownShards,
     steady_clock: SteadyClock,
     survey: Survey,
@@ -95,12 +102,16 @@ impl<E: Engine> Store<E> {
                 self.host.tell_health_to(store);
                 self.shards.tell_new_peer(&mut self.host, store);
                 self.snapshots.resume(&mut self.host, store)?;
+                let leads = |shard| self.shards.get(shard).is_some_and(Replica::is_leader);
+                self.pubsub.peer_up(&mut self.host, store, leads);
             }
             Input::PeerDown { store } => {
                 self.host.peers.down(store);
                 self.users.peer_down(store);
                 self.requests.peer_down(&mut self.host, store);
+                self.pubsub.peer_down(store);
                 for replica in self.shards.iter_mut() {
+                    replica.waits.peer_down(store);
                     if let Some(peer) = replica.descriptor.replica_on(store) {
                         replica.raft.report_unreachable(peer);
                     }
@@ -120,6 +131,8 @@ impl<E: Engine> Store<E> {
                 let command = ControlCommand::SetUsers { change, table };
                 self.host.controller_commands.push((command, Purpose::Users(id)));
             }
+            Input::Subscribers { topic, count } => self.pubsub.subscribed(&mut self.host, topic, count),
+            Input::KeyEvents(events) => self.pubsub.set_key_events(&mut self.host, times, events)?,
             Input::DiskSpace { available_bytes } => self.host.disk_space(available_bytes),
             Input::Shutdown => self.host.stopping = self.host.stopping.or(Some(0)),
         }
@@ -280,6 +293,18 @@ impl<E: Engine> Store<E> {
         &self.users
     }
 
+    /// Who subscribes to what, in the whole cluster.
+    #[must_use]
+    pub fn audience(&self) -> &Arc<Audience> {
+        &self.pubsub.audience
+    }
+
+    /// The events of keys that are published.
+    #[must_use]
+    pub fn key_events(&self) -> KeyEvents {
+        self.pubsub.key_events()
+    }
+
     /// Whether another [`Store::advance`] has work now.
     #[must_use]
     pub fn has_work(&self) -> bool {
@@ -304,9 +329,7 @@ impl<E: Engine> Store<E> {
     /// an answer.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.requests.under_way() == 0
-            && !self.shards.iter().any(crate::replica::Replica::has_writes)
-            && !self.leads()
+        self.requests.under_way() == 0 && !self.shards.iter().any(Replica::has_writes) && !self.leads()
     }
 
     /// Whether the store leads a shard that another store could lead.
@@ -322,6 +345,7 @@ impl<E: Engine> Store<E> {
     pub fn abandon(&mut self) {
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
+            self.shards[at].return_queue(&mut self.host);
             let nowhere = quorate_proto::Outcome::NotLeader { leader: None };
             drop_split_plan(&mut self.host, &mut self.shards, at, nowhere.clone());
             for read in self.shards[at].take_reads() {

@@ -19,6 +19,7 @@ use crate::io::{StoreOptions, Times};
 use crate::kv::{Txn, sessions};
 use crate::membership::lifecycle::UnknownShards;
 use crate::membership::tombstone::Tombstone;
+use crate::pubsub::PubSub;
 use crate::repair::forced::Forced;
 use crate::repair::marks::load_mark;
 use crate::repair::rebuild;
@@ -72,6 +73,7 @@ impl<E: Engine> Store<E> {
         let mut store = Self {
             requests: Requests::new(process, options.seed, identity.store),
             users: UserCopy::load(&engine)?,
+            pubsub: PubSub::load(&engine)?,
             host: Host::new(identity, process, options, engine, next_space, times)?,
             shards: Shards::default(),
             snapshots: Snapshots::new(first_id),

@@ -60,6 +60,7 @@ impl<E: Engine> Store<E> {
                 self.control.heartbeat_answered(host, shards, times, from, answer);
             }
             PeerMessage::Survivors(survivors) => self.control.take_survivors(shards, times, from, survivors),
+            PeerMessage::PubSub(message) => self.pubsub.message(host, from, *message)?,
             PeerMessage::Recover(recovery) => host.instructions.push(Instruction::Recover(recovery)),
         }
         Ok(())

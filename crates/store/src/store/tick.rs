@@ -26,6 +26,8 @@ impl<E: Engine> Store<E> {
             shards.outage_tick(host, times, at);
             shards[at].end_late_writes(host, times);
             shards[at].end_late_reads(host, times);
+            shards[at].end_late_queued(host, times);
+            shards[at].end_late_waits(host, times);
             manage::membership_tick(host, shards, times, at)?;
             split_tick(host, shards, times, at)?;
             shards.map_tick(host, times, at);
@@ -51,6 +53,7 @@ impl<E: Engine> Store<E> {
         self.survey.tick(host, shards)?;
         self.long_replies.tick(times.mono_us);
         self.backup_views.tick(times.mono_us);
+        self.pubsub.trim(times.mono_us);
         self.control.heartbeat_tick(host, shards, times);
         self.control.record_reports(host, shards, times);
         self.snapshots.tick(host, shards)?;

@@ -25,6 +25,9 @@ impl<E: Engine> Store<E> {
         let mut turn = std::mem::take(&mut self.host.dirty);
         for &at in &turn {
             let shard = self.shards[at].descriptor.shard;
+            if self.shards[at].queue.holds_any() || !self.shards[at].waits.promises.is_empty() {
+                self.work_queue(times, at)?;
+            }
             self.shards[at].set_dirty(false);
             self.reset_log(times, at, &mut writes)?;
             self.shards[at].propose_new(&mut self.host, times)?;
@@ -35,6 +38,9 @@ impl<E: Engine> Store<E> {
                 self.take_ready(times, at, ready.map_err(StoreError::raft(shard))?, &mut writes)?;
             }
             self.notice_role(at);
+            if !self.shards[at].waits.is_empty() {
+                self.shards[at].wake(&mut self.host, times)?;
+            }
         }
         turn.clear();
         if self.host.dirty.is_empty() {
@@ -218,7 +224,8 @@ impl<E: Engine> Store<E> {
         let (leader, role) = (replica.raft.leader(), replica.raft.role());
         let seen = replica.end_turn();
         // It may have led for only a part of the turn, and taken reads then.
-        let was_leader = seen.1 == Role::Leader || !replica.raft.reads().is_empty();
+        let was_leader =
+            seen.1 == Role::Leader || !replica.raft.reads().is_empty() || !replica.waits.is_empty();
         if (leader, role) == seen && (role == Role::Leader || !was_leader) {
             return;
         }
@@ -226,6 +233,8 @@ impl<E: Engine> Store<E> {
         self.host.routes_version += 1;
         if is_elected {
             self.shards.tell_non_members(&mut self.host, at);
+            self.pubsub
+                .elected(&mut self.host, self.shards[at].descriptor.shard);
         }
         if was_leader && role != Role::Leader {
             self.leadership_lost(at);
@@ -239,6 +248,7 @@ impl<E: Engine> Store<E> {
     /// The replica no longer leads. Reads that were not confirmed go to the new leader. Writes stay: their entries may
     /// still be applied, and then they are answered (O1).
     fn leadership_lost(&mut self, at: usize) {
+        self.shards[at].return_queue(&mut self.host);
         self.shards[at].forget_sweeps();
         let elsewhere = Outcome::NotLeader { leader: None };
         drop_split_plan(&mut self.host, &mut self.shards, at, elsewhere);

@@ -5,6 +5,7 @@ use quorate_proto::ReplyWriter;
 use super::{edit, parse_offset, payload};
 use crate::commands::{Args, Done, Failure};
 use crate::integer;
+use crate::key_events::Class;
 use crate::keys::Keys;
 
 /// The type of a number. It has up to 64 bits, or 63 without a sign, so that each one fits the reply.
@@ -164,21 +165,27 @@ impl Step {
         reply.int(self.width.load(bytes, self.at) as i64);
     }
 
-    fn run(&self, bytes: &mut [u8], reply: &mut ReplyWriter) {
+    /// Returns whether it has changed the number; `None` if it has written none.
+    fn run(&self, bytes: &mut [u8], reply: &mut ReplyWriter) -> Option<bool> {
         let old = self.width.load(bytes, self.at);
         let (number, overflow) = match self.action {
-            Action::Get => return self.read(bytes, reply),
+            Action::Get => {
+                self.read(bytes, reply);
+                return None;
+            }
             Action::Set(number, overflow) if self.width.is_signed => (number.into(), overflow),
             // Redis takes a negative number for a large one here.
             Action::Set(number, overflow) => (number.cast_unsigned().into(), overflow),
             Action::Add(number, overflow) => (old + i128::from(number), overflow),
         };
         let Some(new) = self.width.fit(number, overflow) else {
-            return reply.nil();
+            reply.nil();
+            return None;
         };
         self.width.store(bytes, self.at, new);
         let is_set = matches!(self.action, Action::Set(..));
         reply.int(if is_set { old } else { new } as i64);
+        Some(new != old)
     }
 }
 
@@ -203,10 +210,19 @@ fn run_steps(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, 
         steps.iter().for_each(|step| step.read(bytes, reply));
         return Ok(());
     };
+    let grows = payload(old.as_ref()).len() < bytes_min;
+    let mut has_event = false;
     // The string grows even if no step changes it in the end.
     edit(keys, key, old.as_ref(), bytes_min, |bytes| {
-        steps.iter().for_each(|step| step.run(bytes, reply));
+        for step in steps {
+            has_event |= step
+                .run(bytes, reply)
+                .is_some_and(|is_changed| is_changed || grows);
+        }
     })?;
+    if has_event {
+        keys.notify(Class::String, "setbit", key);
+    }
     Ok(())
 }
 

@@ -10,13 +10,16 @@ mod cursor;
 mod lzf;
 mod packed;
 mod reader;
+mod stream;
 mod writer;
 
 use bytes::Bytes;
 use quorate_proto::{Expiry, ReplyWriter};
 
 use super::{Args, Done, Failure, Spec, Stop, read, write};
+use crate::collections::stream::Stream;
 use crate::collections::{End, Hash, List, Members, Set, SortedSet};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::value::{Clock, Kind, Stored};
@@ -25,9 +28,30 @@ use cursor::Cursor;
 pub use checksum::extend as checksum;
 pub use cursor::Input;
 pub use reader::{Reader, Value, kind_of};
+pub use stream::put_stream_node;
 pub use writer::{encoding_of, put_elements, put_length, put_string};
 
 pub(super) const COMMANDS: &[Spec] = &[read("dump", 2, dump), write("restore", -4, restore)];
+pub(super) const LATER: &[Spec] = &[write(RESTORE_STREAM, -4, restore)];
+
+/// RESTORE refuses streams, as it did in the entries that older versions have logged. Under this name it takes them.
+const RESTORE_STREAM: &str = "restore stream";
+
+/// Gives a RESTORE of a stream the name under which it runs; clients cannot use that. Leaves other commands as they are.
+pub fn name_restore(args: &mut [Bytes]) {
+    if let [name, _, _, payload, ..] = args
+        && name.eq_ignore_ascii_case(b"restore")
+        && matches!(payload.first(), Some(&(stream::ENCODING | stream::OLD_ENCODING)))
+    {
+        *name = Bytes::from_static(RESTORE_STREAM.as_bytes());
+    }
+}
+
+/// What a payload holds.
+enum Restored {
+    Value(Value),
+    Stream(Box<Stream>),
+}
 
 /// The version of Redis's format that Redis 7.0 writes. It reads this one and all before.
 const VERSION: u16 = 10;
@@ -109,7 +133,11 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     }
     let time_ms = check_range(args, 2, i64::MAX, "ERR Invalid TTL value, must be >= 0")?;
     let payload = Cursor(checked(args.get(3)?)?);
-    let value = reader::read(payload)?.ok_or(BAD_FORMAT)?;
+    let restored = if args.is(0, RESTORE_STREAM) {
+        Restored::Stream(Box::new(stream::read(keys, payload)?))
+    } else {
+        Restored::Value(reader::read(payload)?.ok_or(BAD_FORMAT)?)
+    };
     let expiry = match time_ms {
         0 => None,
         at_ms if options.is_absolute => Some(Expiry::At(at_ms)),
@@ -117,10 +145,19 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     };
     let deadline_ms = expiry.map(|expiry| keys.future_ms(expiry));
     if deadline_ms == Some(None) {
-        keys.delete(key)?;
+        if keys.delete(key)? {
+            keys.notify(Class::Generic, "del", key);
+        }
     } else {
-        put(keys, key, value)?;
+        match restored {
+            Restored::Value(value) => put(keys, key, value)?,
+            Restored::Stream(mut stream) => {
+                stream.spread_if_large(keys, key)?;
+                keys.put(key, *stream)?;
+            }
+        }
         set_deadline(keys, key, deadline_ms.flatten())?;
+        keys.notify(Class::Generic, "restore", key);
     }
     reply.ok();
     Ok(())

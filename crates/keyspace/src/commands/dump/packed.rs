@@ -160,3 +160,49 @@ fn length_bytes(length: usize) -> usize {
         _ => 5,
     }
 }
+
+/// Writes what [`listpack`] reads.
+#[derive(Default)]
+pub(super) struct Listpack {
+    elements: Vec<u8>,
+    count: usize,
+}
+
+impl Listpack {
+    pub(super) fn integers(&mut self, numbers: &[i64]) {
+        for number in numbers {
+            match number {
+                0..128 => self.element(&[*number as u8], &[]),
+                -0x8000..0x8000 => self.element(&[0xf1], &(*number as i16).to_le_bytes()),
+                _ => self.element(&[0xf4], &number.to_le_bytes()),
+            }
+        }
+    }
+
+    pub(super) fn string(&mut self, string: &[u8]) {
+        match string.len() {
+            length @ 0..64 => self.element(&[0x80 | length as u8], string),
+            length => self.element(&[&[0xf0], &(length as u32).to_le_bytes()[..]].concat(), string),
+        }
+    }
+
+    fn element(&mut self, kind: &[u8], content: &[u8]) {
+        self.elements.extend_from_slice(kind);
+        self.elements.extend_from_slice(content);
+        let length = kind.len() + content.len();
+        // It is read backwards: the highest bit says that there is another byte in front.
+        let mut goes_on = 0;
+        for at in (0..length_bytes(length)).rev() {
+            self.elements.push((length >> (7 * at)) as u8 & 127 | goes_on);
+            goes_on = 128;
+        }
+        self.count += 1;
+    }
+
+    pub(super) fn finish(self) -> Vec<u8> {
+        let bytes = (self.elements.len() as u32 + 7).to_le_bytes();
+        // The greatest count stands for any that is too great.
+        let count = u16::try_from(self.count).unwrap_or(u16::MAX).to_le_bytes();
+        [&bytes[..], &count, &self.elements, &[END]].concat()
+    }
+}

@@ -31,12 +31,12 @@ pub enum Value {
 }
 
 impl Value {
-    /// One without content.
+    /// One without content. A stream is no value of this sort, and [`kind_of`] names none.
     #[must_use]
     pub fn new(kind: Kind) -> Self {
         match kind {
             Kind::String => Value::String(Bytes::new()),
-            Kind::List => Value::List(Vec::new()),
+            Kind::List | Kind::Stream => Value::List(Vec::new()),
             Kind::Set => Value::Set(Vec::new()),
             Kind::SortedSet => Value::SortedSet(Vec::new()),
             Kind::Hash => Value::Hash(Vec::new()),
@@ -188,7 +188,10 @@ impl<I: Input> Reader<I> {
         })
     }
 
-    fn packed(&mut self, elements: fn(Bytes, &mut Count) -> Option<Vec<Bytes>>) -> Option<Vec<Bytes>> {
+    pub(super) fn packed(
+        &mut self,
+        elements: fn(Bytes, &mut Count) -> Option<Vec<Bytes>>,
+    ) -> Option<Vec<Bytes>> {
         let string = self.string()?;
         if self.has_passed {
             return Some(Vec::new());

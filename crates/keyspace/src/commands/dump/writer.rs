@@ -1,6 +1,8 @@
 //! Writes a value in Redis's form. Of the forms that each type has it is the plainest one, which every version reads.
 
 use super::reader::Value;
+use super::stream;
+use crate::collections::stream::Stream;
 use crate::collections::{Collection as _, Hash, List, Set, SortedSet};
 use crate::commands::Stop;
 use crate::keys::Keys;
@@ -46,11 +48,12 @@ pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<
                 out.extend_from_slice(&score.to_le_bytes());
             }
         }
+        Kind::Stream => stream::write(keys, &Stream::decode(payload, slot)?, &mut out)?,
     }
     Ok(out)
 }
 
-/// The encoding in which values of this type are written. A collection is the number of its elements, and these.
+/// The encoding in which values of this type are written. A collection other than a stream is the number of its elements, and these.
 #[must_use]
 pub fn encoding_of(kind: Kind) -> u8 {
     match kind {
@@ -59,6 +62,7 @@ pub fn encoding_of(kind: Kind) -> u8 {
         Kind::Set => 2,
         Kind::Hash => 4,
         Kind::SortedSet => 5,
+        Kind::Stream => stream::ENCODING,
     }
 }
 

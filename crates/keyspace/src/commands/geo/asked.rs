@@ -22,7 +22,7 @@ pub(super) enum Form {
 
 /// What is asked for.
 pub(super) struct Asked {
-    form: Form,
+    pub(super) form: Form,
     pub(super) center: Option<Place>,
     pub(super) shape: Option<Shape>,
     pub(super) unit: f64,

@@ -9,6 +9,7 @@ use super::cell::Place;
 use super::{place, put_distance, put_place};
 use crate::collections::{Collection as _, SortedSet};
 use crate::commands::{Args, Done, Stop};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::txn::Order;
@@ -139,7 +140,11 @@ impl Asked {
             stored.insert(keys, slot_of(target), &one.member, score)?;
         }
         reply.length(stored.len());
-        keys.put(target, stored)
+        let event = match self.form {
+            Form::Radius { .. } => "georadiusstore",
+            Form::Search { .. } => "geosearchstore",
+        };
+        keys.store(target, stored, Class::SortedSet, event)
     }
 }
 

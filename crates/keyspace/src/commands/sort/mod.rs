@@ -11,6 +11,7 @@ use super::limits::{check_reply, check_sources};
 use super::{Args, Done, Failure, Spec, Stop, read, write};
 use crate::collections::{End, List, Set, SortedSet};
 use crate::decimal;
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::txn::Order;
@@ -78,7 +79,7 @@ fn store(
         list.push(keys, slot_of(target), End::Right, result.unwrap_or_default())?;
     }
     reply.length(list.len());
-    keys.put(target, list)
+    keys.store(target, list, Class::List, "sortstore")
 }
 
 impl Asked {

@@ -8,6 +8,7 @@ use quorate_proto::ReplyWriter;
 use super::range::put;
 use super::{Args, Done, Failure, Scored, SortedSet, Stop, number};
 use crate::collections::{Members, Set, score_of};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::value::Kind;
@@ -193,7 +194,12 @@ fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how:
         stored.insert(keys, slot_of(target), &member, score)?;
     }
     reply.length(stored.len());
-    keys.put(target, stored)
+    let event = match how {
+        How::Union => "zunionstore",
+        How::Intersection => "zinterstore",
+        How::Difference => "zdiffstore",
+    };
+    keys.store(target, stored, Class::SortedSet, event)
 }
 
 pub(super) fn union(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {

@@ -3,11 +3,13 @@
 mod combine;
 mod range;
 
+use bytes::Bytes;
 use quorate_proto::{ReplyWriter, double};
 
 use super::{Args, Done, Failure, Spec, Stop, read, scan, write};
 use crate::collections::{Scored, SortedSet, score_of};
 use crate::decimal;
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::txn::Order;
@@ -151,7 +153,8 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         }
     }
     if changed > 0 {
-        keys.close(key, set);
+        let event = if condition.increment { "zincr" } else { "zadd" };
+        keys.close_with(key, set, Class::SortedSet, event);
     }
     match (condition.increment, result) {
         (true, Some(score)) => reply.double(score),
@@ -172,7 +175,7 @@ fn increment(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
     }
     if before != Some(score) {
         set.value.insert(keys, slot_of(key), member, score)?;
-        keys.close(key, set);
+        keys.close_with(key, set, Class::SortedSet, "zincr");
     }
     reply.double(score);
     Ok(())
@@ -183,7 +186,7 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     let mut set = keys.open::<SortedSet>(key)?;
     let removed = set.value.remove(keys, args.from(2))?;
     if removed > 0 {
-        keys.close(key, set);
+        keys.close_with(key, set, Class::SortedSet, "zrem");
     }
     reply.length(removed);
     Ok(())
@@ -217,7 +220,12 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, order:
 }
 
 /// Removes the first members in an order.
-fn pop_from(keys: &mut Keys<'_, '_>, key: &[u8], order: Order, count: u64) -> Result<Vec<Scored>, Stop> {
+pub(super) fn pop_from(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    order: Order,
+    count: u64,
+) -> Result<Vec<Scored>, Stop> {
     let mut set = keys.open::<SortedSet>(key)?;
     let first: Vec<_> = set
         .value
@@ -226,22 +234,31 @@ fn pop_from(keys: &mut Keys<'_, '_>, key: &[u8], order: Order, count: u64) -> Re
         .collect::<Result<_, _>>()?;
     if !first.is_empty() {
         set.value.remove(keys, first.iter().map(|(member, _)| member))?;
-        keys.close(key, set);
+        let event = match order {
+            Order::Ascending => "zpopmin",
+            Order::Descending => "zpopmax",
+        };
+        keys.close_with(key, set, Class::SortedSet, event);
     }
     Ok(first)
 }
 
-/// ZMPOP: from the first of the sets that is not empty.
-fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+/// The sets, the order and the count of ZMPOP.
+pub(super) fn asked_of_first<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], Order, u64), Failure> {
     let (sets, at) = args.counted_keys(1)?;
     let order = if args.is(at, "min") {
         Order::Ascending
     } else if args.is(at, "max") {
         Order::Descending
     } else {
-        return Err(Failure::SYNTAX.into());
+        return Err(Failure::SYNTAX);
     };
-    let count = args.count_option(at + 1)?;
+    Ok((sets, order, args.count_option(at + 1)?))
+}
+
+/// ZMPOP: from the first of the sets that is not empty.
+pub(super) fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let (sets, order, count) = asked_of_first(args)?;
     for key in sets {
         let popped = pop_from(keys, key, order, count)?;
         if !popped.is_empty() {

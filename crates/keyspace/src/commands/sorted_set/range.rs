@@ -5,6 +5,7 @@ use quorate_proto::ReplyWriter;
 
 use super::{Args, Done, Failure, Stop};
 use crate::collections::{Ordered, Scored, SortedSet};
+use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::txn::Order;
@@ -327,7 +328,7 @@ pub(super) fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
         stored.insert(keys, slot_of(target), &member, score)?;
     }
     reply.length(stored.len());
-    keys.put(target, stored)
+    keys.store(target, stored, Class::SortedSet, "zrangestore")
 }
 
 fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, by: By) -> Done {
@@ -356,9 +357,17 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, by:
     let range = Range::parse(by, args.get(2)?, args.get(3)?)?;
     let key = args.get(1)?;
     let mut set = keys.open::<SortedSet>(key)?;
+    let event = match by {
+        By::Rank => "zremrangebyrank",
+        By::Score => "zremrangebyscore",
+        By::Member => "zremrangebylex",
+    };
     if range.has_all(set.value.len()) {
         reply.length(set.value.len());
-        keys.delete(key)?;
+        if keys.delete(key)? {
+            keys.notify(Class::SortedSet, event, key);
+            keys.notify(Class::Generic, "del", key);
+        }
         return Ok(());
     }
     let found: Vec<_> = range
@@ -369,7 +378,7 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, by:
         return Ok(());
     }
     set.value.remove(keys, found.iter().map(|(member, _)| member))?;
-    keys.close(key, set);
+    keys.close_with(key, set, Class::SortedSet, event);
     Ok(())
 }
 

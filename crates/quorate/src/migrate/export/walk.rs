@@ -70,6 +70,7 @@ impl Page {
                 Kind::List => link.push(&[b"LRANGE", name, b"0", b"-1"]),
                 Kind::Set => link.push(&[b"SMEMBERS", name]),
                 Kind::Hash => link.push(&[b"HGETALL", name]),
+                Kind::Stream => unreachable!("the reply to TYPE was refused"),
                 Kind::SortedSet => {
                     link.push(&[b"ZSCAN", name, b"0", b"COUNT", MEMBERS.to_string().as_bytes()])
                 }
@@ -220,6 +221,11 @@ fn kind(link: &mut Link) -> Result<Kind, Trouble> {
         "set" => Kind::Set,
         "zset" => Kind::SortedSet,
         "hash" => Kind::Hash,
+        "stream" => {
+            return Err(Trouble::lasting(
+                "a key is a stream, which cannot be exported; a backup has streams".to_owned(),
+            ));
+        }
         _ => {
             return Err(Trouble::lasting(format!(
                 "a key has the type {name}, which this version does not know"

@@ -3,7 +3,7 @@
 
 use super::super::table::CommandSpec;
 use super::manual::ArgumentHelp;
-use super::{data_syntax, special_syntax};
+use super::{data_syntax, queue_syntax, special_syntax, stream_syntax};
 use crate::resp::Writer;
 
 /// The arguments of a command, and its complexity.
@@ -46,12 +46,18 @@ impl Syntax {
 
     /// The syntax of a command. The test `every_command_is_documented` checks that each command has one.
     pub(super) fn find(spec: &CommandSpec) -> Option<&'static Self> {
-        [SYNTAX, data_syntax::SYNTAX, special_syntax::SYNTAX]
-            .into_iter()
-            .find_map(|table| {
-                let at = table.binary_search_by(|syntax| syntax.name.cmp(spec.name));
-                at.ok().map(|at| &table[at])
-            })
+        [
+            SYNTAX,
+            data_syntax::SYNTAX,
+            special_syntax::SYNTAX,
+            queue_syntax::SYNTAX,
+            stream_syntax::SYNTAX,
+        ]
+        .into_iter()
+        .find_map(|table| {
+            let at = table.binary_search_by(|syntax| syntax.name.cmp(spec.name));
+            at.ok().map(|at| &table[at])
+        })
     }
 }
 
@@ -217,7 +223,7 @@ pub(super) const fn pattern(name: &'static str) -> Argument {
     Argument::of(name, "pattern", &[])
 }
 
-const fn unix_time(name: &'static str) -> Argument {
+pub(super) const fn unix_time(name: &'static str) -> Argument {
     Argument::of(name, "unix-time", &[])
 }
 

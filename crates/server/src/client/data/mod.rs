@@ -1,16 +1,21 @@
 //! Commands that the keyspace runs as they were sent: on lists, sets, sorted sets and hashes, and in transactions.
 
 mod command_list;
+mod queue_list;
 mod special_list;
+mod stream_list;
 
 use bytes::Bytes;
-use quorate_proto::{ForwardBody, Op, Query, Run, RunIn};
+use quorate_proto::{Feature, Run};
 use quorate_random::mix;
-use quorate_store::RouteMode;
+use quorate_store::kv::scripts::ScriptCall;
 use quorate_store::kv::{DATABASES_SLOT, commands, slot_of};
+use quorate_store::{Blocked, RouteMode};
 
 pub(super) use command_list::COMMANDS;
+pub(super) use queue_list::QUEUES;
 pub(super) use special_list::SPECIAL;
+pub(super) use stream_list::STREAMS;
 
 use super::failure::{self, Failure};
 use super::reply::Shape;
@@ -45,6 +50,11 @@ impl Prepared {
         }
     }
 
+    /// A command that the node has made of the client's.
+    pub(super) fn own(keys: Vec<Bytes>, args: Vec<Bytes>, writes: bool) -> Self {
+        Self { keys, args, writes }
+    }
+
     pub(super) fn args(&self) -> Args {
         Args::of(&self.args)
     }
@@ -52,6 +62,13 @@ impl Prepared {
     /// The bytes of its keys, which an entry names a second time.
     pub(super) fn key_bytes(&self) -> usize {
         self.keys.iter().map(Bytes::len).sum()
+    }
+
+    /// The bytes of the script's text that it has.
+    pub(super) fn script_bytes(&self) -> usize {
+        ScriptCall::of(&self.args)
+            .and_then(|call| call.source)
+            .map_or(0, Bytes::len)
     }
 
     /// A request for the fingerprint of each key of a WATCH.
@@ -72,13 +89,25 @@ impl Prepared {
 /// Runs any command of [`COMMANDS`].
 pub(super) fn run(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !is_known(args, ctx) {
-        let text = failure::unknown_command(args.get(0), args.iter().skip(1));
-        session.reply(|writer| writer.error(&text));
-        return Ok(());
+        return unknown(session, args);
     }
     let spec = table::resolve(args).map_err(|_| Failure::Syntax)?;
     let command = Prepared::new(spec, args);
-    session.run(ctx, vec![command], None, Shape::Plain)
+    let blocks = spec.blocks && !command.keys.is_empty();
+    let Some(timeout_ms) = blocks.then(|| Blocked::timeout_ms(&command.args)).flatten() else {
+        return session.run(ctx, vec![command], None, Shape::Plain);
+    };
+    let run = session.run_of(ctx, vec![command], None);
+    let slot = session.slot_of(&run)?;
+    session.block(ctx, run, slot, timeout_ms);
+    Ok(())
+}
+
+/// Replies to a command that comes with a version to which the cluster has not switched.
+pub(super) fn unknown(session: &mut ClientSession, args: &Args) -> Handled {
+    let text = failure::unknown_command(args.get(0), args.iter().skip(1));
+    session.reply(|writer| writer.error(&text));
+    Ok(())
 }
 
 /// `SWAPDB index1 index2`, which any connection may send.
@@ -125,7 +154,7 @@ impl ClientSession {
     pub(super) fn random(&self, ctx: &ClientContext<'_>) -> u64 {
         mix(
             ctx.node.secret as u64 ^ ctx.wall_ms,
-            self.number ^ u64::from(self.ring.next()),
+            self.number << 32 ^ u64::from(self.ring.next()),
         )
     }
 
@@ -138,38 +167,56 @@ impl ClientSession {
         watched: Option<Vec<(Bytes, u128)>>,
         shape: Shape,
     ) -> Handled {
-        let is_transaction = watched.is_some();
-        let watched = watched.unwrap_or_default();
         // Only a write leaves an answer for a repeat under ONCE.
-        let writes = self.once.is_some() || !watched.is_empty() || all.iter().any(|command| command.writes);
+        let writes = self.once.is_some()
+            || watched.as_ref().is_some_and(|watched| !watched.is_empty())
+            || all.iter().any(|command| command.writes);
+        let mut run = self.run_of(ctx, all, watched);
+        // Messages and scripts without keys go through the log of the empty key's shard.
+        let is_anywhere = run.keys.is_empty() && commands::feature_of(&run) == Feature::Queues;
+        if is_anywhere {
+            run.keys.push(Bytes::new());
+        }
+        let slot = self.slot_of(&run)?;
+        self.send_single(ctx, slot, run.into_body(self.database, writes), shape)?;
+        if is_anywhere {
+            ctx.forward_last();
+        }
+        Ok(())
+    }
+
+    fn run_of(
+        &self,
+        ctx: &ClientContext<'_>,
+        all: Vec<Prepared>,
+        watched: Option<Vec<(Bytes, u128)>>,
+    ) -> Run {
         let mut run = Run {
             keys: Vec::new(),
             commands: Vec::with_capacity(all.len()),
-            is_transaction,
-            watched,
+            is_transaction: watched.is_some(),
+            watched: watched.unwrap_or_default(),
             seed: self.random(ctx),
         };
         for command in all {
             run.keys.extend(command.keys);
             let mut args = command.args;
             self.numbering.translate(&mut args);
+            if ctx.node.has_queues() {
+                commands::dump::name_restore(&mut args);
+            }
             run.commands.push(args);
         }
         // By its keys a shard sees whether a split has given the entry's slot away.
         if run.keys.is_empty() {
             run.keys.extend(run.watched.first().map(|(key, _)| key.clone()));
         }
+        run
+    }
+
+    fn slot_of(&self, run: &Run) -> Result<u16, Failure> {
         if self.database > 0 {
-            let run_in = RunIn {
-                database: self.database,
-                run,
-            };
-            let body = if writes {
-                ForwardBody::Write(Op::RunIn(Box::new(run_in)))
-            } else {
-                ForwardBody::Read(Query::RunIn(run_in))
-            };
-            return self.send_single(ctx, DATABASES_SLOT, body, shape);
+            return Ok(DATABASES_SLOT);
         }
         let watched = run.watched.iter().map(|(key, _)| key);
         let mut slots = run.keys.iter().chain(watched).map(|key| slot_of(key));
@@ -180,11 +227,6 @@ impl ClientSession {
                 _ => Failure::CrossSlot,
             });
         }
-        let body = if writes {
-            ForwardBody::Write(Op::Run(Box::new(run)))
-        } else {
-            ForwardBody::Read(Query::Run(run))
-        };
-        self.send_single(ctx, slot, body, shape)
+        Ok(slot)
     }
 }

@@ -1,0 +1,42 @@
+//! The ids of a stream's entries.
+
+/// Milliseconds in the upper half, and a number that counts within them in the lower one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct Id(pub(crate) u128);
+
+impl Id {
+    /// No entry has it.
+    pub(crate) const ZERO: Self = Self(0);
+    pub(crate) const MAX: Self = Self(u128::MAX);
+
+    pub(crate) fn new(ms: u64, number: u64) -> Self {
+        Self(u128::from(ms) << 64 | u128::from(number))
+    }
+
+    pub(crate) fn ms(self) -> u64 {
+        (self.0 >> 64) as u64
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        self.0 as u64
+    }
+
+    pub(crate) fn next(self) -> Option<Self> {
+        self.0.checked_add(1).map(Self)
+    }
+
+    pub(crate) fn previous(self) -> Option<Self> {
+        self.0.checked_sub(1).map(Self)
+    }
+
+    /// Bytes that sort as the ids do.
+    pub(crate) fn bytes(self) -> [u8; 16] {
+        self.0.to_be_bytes()
+    }
+}
+
+impl std::fmt::Display for Id {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}-{}", self.ms(), self.number())
+    }
+}

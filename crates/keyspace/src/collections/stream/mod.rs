@@ -1,0 +1,192 @@
+//! Streams. Unlike other collections, one exists without entries too.
+//!
+//! The first byte of a row's name says what it is. `counted` names have their length in front.
+//!
+//! ```text
+//! 'e' id                                   ->  fields and values
+//! 'g' group                                ->  where the group stands
+//! 'k' counted group, consumer              ->  when it was seen
+//! 'p' counted group, id                    ->  a delivery that is not acknowledged
+//! 'q' counted group, counted consumer, id  ->  (the same, to be found by its consumer)
+//! ```
+
+mod groups;
+mod id;
+mod pieces;
+mod queue;
+mod table;
+mod unread;
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use super::Collection;
+use crate::keys::{Keys, Opened};
+use crate::layout::slot_of;
+use crate::txn::Order;
+use crate::value::Kind;
+use queue::Queue;
+use table::Table;
+use unread::Unread;
+
+pub(crate) use groups::{Consumer, Delivery, Group};
+pub(crate) use id::Id;
+pub(crate) use pieces::Piece;
+
+/// The longest name of a group or a consumer. Each pending entry repeats both.
+pub(crate) const NAME_BYTES_MAX: usize = 256;
+
+const ENTRY: u8 = b'e';
+const GROUP: u8 = b'g';
+const CONSUMER: u8 = b'k';
+const PENDING: u8 = b'p';
+const OWNED: u8 = b'q';
+
+/// What a stream remembers of entries that may be gone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct History {
+    /// New entries have greater ids.
+    pub(crate) last_id: Id,
+    /// The greatest id that XDEL has removed.
+    pub(crate) deleted_id: Id,
+    /// How many entries were ever added. Clients may set it, so it wraps around.
+    pub(crate) added: i64,
+}
+
+impl History {
+    fn decode(from: &mut Unread) -> Result<Self, EngineError> {
+        Ok(Self {
+            last_id: from.id()?,
+            deleted_id: from.id()?,
+            added: from.signed()?,
+        })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let (last, deleted) = (self.last_id.bytes(), self.deleted_id.bytes());
+        [&last[..], &deleted, &self.added.to_le_bytes()].concat()
+    }
+}
+
+/// A stream.
+#[derive(Debug)]
+pub(crate) struct Stream {
+    table: Table,
+    pub(crate) history: History,
+    group_count: u64,
+    pub(crate) entries: Queue,
+}
+
+impl Default for Stream {
+    fn default() -> Self {
+        Self {
+            table: Table::default(),
+            history: History::default(),
+            group_count: 0,
+            entries: Queue::new(vec![ENTRY]),
+        }
+    }
+}
+
+impl Collection for Stream {
+    const KIND: Kind = Kind::Stream;
+
+    fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
+        let (table, head) = Table::decode(payload, slot)?;
+        let mut head = Unread(head);
+        Ok(Self {
+            table,
+            history: History::decode(&mut head)?,
+            group_count: head.number()?,
+            entries: Queue::decode(vec![ENTRY], head)?,
+        })
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        let mut head = self.history.encode();
+        head.extend_from_slice(&self.group_count.to_le_bytes());
+        self.entries.encode(&mut head);
+        self.table.encode(&head, out);
+    }
+
+    fn is_empty(&self) -> bool {
+        false
+    }
+}
+
+impl Keys<'_, '_> {
+    /// A stream to look at or to change, if there is such a key.
+    pub(crate) fn stream(&mut self, key: &[u8]) -> Result<Option<Opened<Stream>>, crate::commands::Stop> {
+        Ok(Some(self.open(key)?).filter(Opened::was_there))
+    }
+
+    /// Writes a stream back.
+    pub(crate) fn close_stream(&mut self, key: &[u8], mut opened: Opened<Stream>) -> Result<(), EngineError> {
+        opened.value.spread_if_large(self, key)?;
+        self.close(key, opened);
+        Ok(())
+    }
+}
+
+impl Stream {
+    /// Must come before a stream is stored.
+    pub(crate) fn spread_if_large(&mut self, keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<(), EngineError> {
+        self.table.spread_if_large(keys, slot_of(key))
+    }
+
+    /// The fields and values of an entry, as elements one behind the other.
+    pub(crate) fn entry(&self, keys: &Keys<'_, '_>, id: Id) -> Result<Option<Bytes>, EngineError> {
+        self.entries.get(&self.table, keys, id)
+    }
+
+    pub(crate) fn range<'k>(
+        &'k self,
+        keys: &'k Keys<'_, '_>,
+        ids: RangeInclusive<Id>,
+        order: Order,
+    ) -> impl Iterator<Item = Result<(Id, Bytes), EngineError>> + 'k {
+        self.entries.range(&self.table, keys, ids, order)
+    }
+
+    /// Adds an entry whose id is greater than the last one.
+    pub(crate) fn append(&mut self, keys: &mut Keys<'_, '_>, id: Id, fields: &[u8]) {
+        self.entries.insert(&mut self.table, keys, id, fields);
+        self.history.last_id = id;
+        self.history.added = self.history.added.wrapping_add(1);
+    }
+
+    /// Removes an entry. Returns whether it was there.
+    pub(crate) fn delete(&mut self, keys: &mut Keys<'_, '_>, id: Id) -> Result<bool, EngineError> {
+        let was_there = self.entries.remove(&mut self.table, keys, id)?.is_some();
+        if was_there {
+            self.history.deleted_id = self.history.deleted_id.max(id);
+        }
+        Ok(was_there)
+    }
+
+    /// Removes so many of the oldest entries.
+    pub(crate) fn trim(&mut self, keys: &mut Keys<'_, '_>, count: u64) -> Result<(), EngineError> {
+        self.entries.remove_first(&mut self.table, keys, count)
+    }
+
+    /// Whether an entry from this id on may have been deleted from among the others.
+    pub(crate) fn has_holes_from(&self, id: Id) -> bool {
+        let first = self.entries.first();
+        first.is_some_and(|first| first.max(id) <= self.history.deleted_id)
+    }
+
+    /// How many entries were added up to this id, where that can be told without counting.
+    pub(crate) fn added_through(&self, id: Id) -> Option<i64> {
+        let History { last_id, added, .. } = self.history;
+        if added == 0 || id == last_id {
+            return Some(added);
+        }
+        let Some(first) = self.entries.first() else {
+            return (id < last_id).then_some(added);
+        };
+        let gone = added.wrapping_sub_unsigned(self.entries.len());
+        (id <= first && !self.has_holes_from(Id::ZERO)).then(|| gone.wrapping_add((id == first).into()))
+    }
+}

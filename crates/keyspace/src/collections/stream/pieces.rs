@@ -1,0 +1,190 @@
+//! A stream as pieces that do not depend on how it is stored: what backups, COPY and RESTORE carry from one stream to another.
+
+use bytes::Bytes;
+use quorate_proto::decode_elements;
+use quorate_storage::engine::EngineError;
+
+use super::unread::{Unread, counted, damaged};
+use super::{CONSUMER, Consumer, Delivery, ENTRY, GROUP, Group, History, Id, OWNED, PENDING, Stream};
+use crate::keys::Keys;
+use crate::txn::Order;
+
+const HISTORY: u8 = b'a';
+
+/// A piece of a stream. They come in the order of these kinds, but for groups it is enough that each follows what it names.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Piece {
+    History(History),
+    /// With its fields and values.
+    Entry(Id, Bytes),
+    Group {
+        name: Bytes,
+        last_id: Id,
+        read: Option<i64>,
+    },
+    Consumer {
+        group: Bytes,
+        name: Bytes,
+        seen_ms: u64,
+    },
+    Pending {
+        group: Bytes,
+        id: Id,
+        delivery: Delivery,
+    },
+}
+
+impl Piece {
+    pub(crate) fn encode(&self) -> Bytes {
+        let bytes = match self {
+            Self::History(history) => [&[HISTORY], &history.encode()[..]].concat(),
+            Self::Entry(id, fields) => [&[ENTRY], &id.bytes()[..], fields].concat(),
+            Self::Group { name, last_id, read } => {
+                let read = read.unwrap_or(-1).to_le_bytes();
+                [&[GROUP], &counted(name)[..], &last_id.bytes(), &read].concat()
+            }
+            Self::Consumer { group, name, seen_ms } => [
+                &[CONSUMER],
+                &counted(group)[..],
+                &counted(name),
+                &seen_ms.to_le_bytes(),
+            ]
+            .concat(),
+            Self::Pending { group, id, delivery } => {
+                [&[PENDING], &counted(group)[..], &id.bytes(), &delivery.encode()].concat()
+            }
+        };
+        bytes.into()
+    }
+
+    /// `None` if the bytes are not one piece.
+    pub(crate) fn decode(bytes: &Bytes) -> Option<Self> {
+        let kind = *bytes.first()?;
+        let mut from = Unread(bytes.slice(1..));
+        Self::take(kind, &mut from).ok().filter(|_| from.0.is_empty())
+    }
+
+    fn take(kind: u8, from: &mut Unread) -> Result<Self, EngineError> {
+        Ok(match kind {
+            HISTORY => Self::History(History::decode(from)?),
+            ENTRY => {
+                let (id, fields) = (from.id()?, std::mem::take(&mut from.0));
+                let count =
+                    decode_elements(fields.clone()).try_fold(0u64, |count, one| one.map(|_| count + 1));
+                if !count.is_ok_and(|count| count > 0 && count % 2 == 0) {
+                    return Err(damaged());
+                }
+                Self::Entry(id, fields)
+            }
+            GROUP => Self::Group {
+                name: from.name()?,
+                last_id: from.id()?,
+                read: Group::known(from.signed()?),
+            },
+            CONSUMER => Self::Consumer {
+                group: from.name()?,
+                name: from.name()?,
+                seen_ms: from.number()?,
+            },
+            PENDING => Self::Pending {
+                group: from.name()?,
+                id: from.id()?,
+                delivery: Delivery::decode(from)?,
+            },
+            _ => return Err(damaged()),
+        })
+    }
+
+    fn of_row(name: &Bytes, row: Bytes) -> Result<Self, EngineError> {
+        let (mut rest, mut row) = (Unread(name.slice(1..)), Unread(row));
+        if name[0] == GROUP {
+            let Group {
+                name, last_id, read, ..
+            } = Group::decode(rest.0, row.0)?;
+            return Ok(Self::Group { name, last_id, read });
+        }
+        if name[0] == CONSUMER {
+            let (group, seen_ms) = (rest.name()?, row.number()?);
+            let name = rest.0;
+            return Ok(Self::Consumer { group, name, seen_ms });
+        }
+        // The other rows are those of queues, which begin with an ordinal.
+        row.number()?;
+        match name[0] {
+            ENTRY => Ok(Self::Entry(rest.id()?, row.0)),
+            PENDING => Ok(Self::Pending {
+                group: rest.name()?,
+                id: rest.id()?,
+                delivery: Delivery::decode(&mut row)?,
+            }),
+            _ => Err(damaged()),
+        }
+    }
+}
+
+impl Stream {
+    /// The pieces from a place on, each with its place. The first one has the empty place.
+    pub(crate) fn pieces<'k>(
+        &'k self,
+        keys: &'k Keys<'_, '_>,
+        from: &[u8],
+    ) -> impl Iterator<Item = Result<(Bytes, Piece), EngineError>> + use<'k> {
+        let history = from
+            .is_empty()
+            .then(|| Ok((Bytes::new(), Piece::History(self.history))));
+        // What was trimmed need not be passed over.
+        let first = [&[ENTRY], &self.entries.first().unwrap_or(Id::MAX).bytes()[..]].concat();
+        let rows = self
+            .table
+            .range(keys, from.max(&first), &[OWNED], Order::Ascending);
+        history.into_iter().chain(rows.map(|row| {
+            let (name, row) = row?;
+            Piece::of_row(&name, row).map(|piece| (name, piece))
+        }))
+    }
+
+    /// Adds the next piece. Returns whether it fits those before it; if not, nothing is changed.
+    pub(crate) fn add(&mut self, keys: &mut Keys<'_, '_>, piece: Piece) -> Result<bool, EngineError> {
+        match piece {
+            Piece::History(history) if self.entries.len() == 0 => self.history = history,
+            Piece::Entry(id, fields)
+                if id > self.entries.last().unwrap_or(Id::ZERO) && id <= self.history.last_id =>
+            {
+                self.entries.insert(&mut self.table, keys, id, &fields);
+            }
+            Piece::Group { name, last_id, read } if self.group(keys, &name)?.is_none() => {
+                self.save_group(keys, Group::new(name, last_id, read));
+            }
+            Piece::Consumer { group, name, seen_ms } => {
+                let Some(mut group) = self.group(keys, &group)? else {
+                    return Ok(false);
+                };
+                if self.consumer(keys, &group, &name)?.is_some() {
+                    return Ok(false);
+                }
+                let consumer = Consumer::new(&group, name, seen_ms);
+                self.save_consumer(keys, &mut group, consumer);
+                self.save_group(keys, group);
+            }
+            Piece::Pending { group, id, delivery } => {
+                let Some(mut group) = self.group(keys, &group)? else {
+                    return Ok(false);
+                };
+                let consumer = self.consumer(keys, &group, &delivery.consumer)?;
+                let (Some(mut consumer), None) = (consumer, self.delivery(keys, &group, id)?) else {
+                    return Ok(false);
+                };
+                self.deliver(
+                    keys,
+                    (&mut group, &mut consumer),
+                    id,
+                    (delivery.at_ms, delivery.count),
+                )?;
+                self.save_consumer(keys, &mut group, consumer);
+                self.save_group(keys, group);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,42 @@
+//! Reads the fields of what a stream stores.
+
+use bytes::{Buf as _, Bytes};
+use quorate_storage::engine::EngineError;
+
+use super::{Id, NAME_BYTES_MAX};
+use crate::value::malformed;
+
+/// What is left of a row.
+pub(super) struct Unread(pub(super) Bytes);
+
+impl Unread {
+    pub(super) fn number(&mut self) -> Result<u64, EngineError> {
+        self.0.try_get_u64_le().map_err(|_| damaged())
+    }
+
+    pub(super) fn signed(&mut self) -> Result<i64, EngineError> {
+        self.number().map(u64::cast_signed)
+    }
+
+    pub(super) fn id(&mut self) -> Result<Id, EngineError> {
+        self.0.try_get_u128().map(Id).map_err(|_| damaged())
+    }
+
+    /// Reads what [`counted`] makes.
+    pub(super) fn name(&mut self) -> Result<Bytes, EngineError> {
+        let length = usize::from(self.0.try_get_u16().map_err(|_| damaged())?);
+        if length > self.0.len().min(NAME_BYTES_MAX) {
+            return Err(damaged());
+        }
+        Ok(self.0.split_to(length))
+    }
+}
+
+/// The name of a group or a consumer behind its length.
+pub(super) fn counted(name: &[u8]) -> Vec<u8> {
+    [&(name.len() as u16).to_be_bytes(), name].concat()
+}
+
+pub(super) fn damaged() -> EngineError {
+    malformed("row of a stream")
+}

@@ -1,0 +1,137 @@
+//! Commands that wait for an element, in the form that they have in a transaction: they take one if there is one, and
+//! answer nil otherwise. An entry cannot wait, so the server does, and sends the command again.
+
+use bytes::Bytes;
+use quorate_proto::ReplyWriter;
+
+use super::{Args, Done, Failure, Spec, list, sorted_set, write};
+use crate::collections::{End, List};
+use crate::decimal;
+use crate::key_events::Class;
+use crate::keys::Keys;
+use crate::txn::Order;
+
+pub(super) const COMMANDS: &[Spec] = &[
+    write("blpop", -3, pop_element),
+    write("brpop", -3, pop_element),
+    write("blmove", 6, move_between),
+    write("brpoplpush", 4, move_right_to_left),
+    write("blmpop", -5, pop_elements),
+    write("bzpopmin", -3, pop_member),
+    write("bzpopmax", -3, pop_member),
+    write("bzmpop", -5, pop_members),
+];
+
+/// How long a blocking command on lists or sorted sets may wait; 0 is for ever. Fractions of a millisecond are rounded up.
+/// `None` for any other command, and for one that is refused whatever its keys hold.
+#[must_use]
+pub fn timeout_ms(args: &[Bytes]) -> Option<u64> {
+    let args = Args(args);
+    let spec = COMMANDS.iter().find(|spec| args.is(0, spec.name))?;
+    let wanted = spec.arity.unsigned_abs() as usize;
+    if args.len() < wanted || spec.arity > 0 && args.len() != wanted {
+        return None;
+    }
+    check(&args).ok()
+}
+
+/// Checks the arguments in Redis's order, in which the timeout is last, wherever it stands. Returns it.
+fn check(args: &Args<'_>) -> Result<u64, Failure> {
+    let mut at = args.len() - 1;
+    if args.is(0, "blmove") {
+        list::end_at(args, 3)?;
+        list::end_at(args, 4)?;
+    } else if args.is(0, "blmpop") {
+        list::asked_of_first(&without_timeout(args))?;
+        at = 1;
+    } else if args.is(0, "bzmpop") {
+        sorted_set::asked_of_first(&without_timeout(args))?;
+        at = 1;
+    }
+    milliseconds(args.get(at)?)
+}
+
+fn milliseconds(seconds: &[u8]) -> Result<u64, Failure> {
+    let seconds =
+        decimal::argument(seconds).ok_or(Failure::new("ERR timeout is not a float or out of range"))?;
+    let nearest = (seconds * 1000.0).round();
+    // Redis cuts the milliseconds to a signed integer: what is just below 0 is 0, and what is too large is negative.
+    if seconds < -0.001 || nearest >= i64::MAX as f64 {
+        return Err(Failure::new("ERR timeout is negative"));
+    }
+    // Not `ceil`: the product for 2.007 is a little more than 2007.
+    Ok(nearest as u64 + u64::from(seconds > 0.0 && nearest / 1000.0 < seconds))
+}
+
+/// BLMPOP and BZMPOP as LMPOP and ZMPOP read them: the timeout stands in for the name.
+fn without_timeout<'a>(args: &Args<'a>) -> Args<'a> {
+    Args(args.from(1))
+}
+
+/// What stands between the name and the timeout.
+fn named_keys<'a>(args: &Args<'a>) -> &'a [Bytes] {
+    &args.0[1..args.len() - 1]
+}
+
+/// BLPOP and BRPOP: from the first of the lists that is not empty.
+fn pop_element(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    check(args)?;
+    let end = if args.is(0, "blpop") {
+        End::Left
+    } else {
+        End::Right
+    };
+    for key in named_keys(args) {
+        let mut list = keys.open::<List>(key)?;
+        if list.was_there() {
+            reply.array(2);
+            reply.bulk(key);
+            reply.bulk(&list.value.pop(keys, end)?);
+            keys.close_with(key, list, Class::List, list::pop_event(end));
+            return Ok(());
+        }
+    }
+    reply.nil_array();
+    Ok(())
+}
+
+fn move_between(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    check(args)?;
+    list::move_between(keys, args, reply)
+}
+
+fn move_right_to_left(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    check(args)?;
+    list::move_right_to_left(keys, args, reply)
+}
+
+fn pop_elements(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    check(args)?;
+    list::pop_first(keys, &without_timeout(args), reply)
+}
+
+/// BZPOPMIN and BZPOPMAX: from the first of the sets that is not empty.
+fn pop_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    check(args)?;
+    let order = if args.is(0, "bzpopmin") {
+        Order::Ascending
+    } else {
+        Order::Descending
+    };
+    for key in named_keys(args) {
+        if let Some((member, score)) = sorted_set::pop_from(keys, key, order, 1)?.pop() {
+            reply.array(3);
+            reply.bulk(key);
+            reply.bulk(&member);
+            reply.double(score);
+            return Ok(());
+        }
+    }
+    reply.nil_array();
+    Ok(())
+}
+
+fn pop_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    check(args)?;
+    sorted_set::pop_first(keys, &without_timeout(args), reply)
+}

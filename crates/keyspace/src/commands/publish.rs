@@ -1,0 +1,46 @@
+//! PUBLISH and SPUBLISH. They change nothing, and go through the log so that a message is out only if its entry is
+//! committed.
+
+use bytes::Bytes;
+use quorate_proto::{Publication, ReplyWriter};
+
+use super::{Args, Done, Failure, Spec, write};
+use crate::integer;
+use crate::keys::Keys;
+
+pub(super) const COMMANDS: &[Spec] = &[write("publish", -3, publish), write("spublish", -3, publish)];
+
+/// The longest name of a channel. Every node tries each pattern on it.
+pub const CHANNEL_BYTES_MAX: usize = 64 << 10;
+
+/// How many clients would get a message on a channel, which may be a sharded one.
+pub type Receivers<'a> = &'a dyn Fn(&[u8], bool) -> u64;
+
+/// If this command publishes, adds the number of its receivers, which it will reply. Only the leader knows it, and all
+/// replicas must keep the same reply for a session.
+pub fn count_receivers(args: &mut Vec<Bytes>, receivers: Receivers<'_>) {
+    let [name, channel, _, ..] = &args[..] else { return };
+    let is_sharded = name.eq_ignore_ascii_case(b"spublish");
+    if (is_sharded || name.eq_ignore_ascii_case(b"publish")) && channel.len() <= CHANNEL_BYTES_MAX {
+        let count = receivers(channel, is_sharded);
+        // It may have been proposed before.
+        args.truncate(3);
+        args.push(count.to_string().into());
+    }
+}
+
+/// `PUBLISH channel message [receivers]`, and SPUBLISH
+fn publish(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    if args.get(1)?.len() > CHANNEL_BYTES_MAX {
+        return Err(Failure::new("ERR a channel has at most 65536 bytes").into());
+    }
+    // Copies, because a slice would keep all that was read with the entry in memory.
+    keys.publications.push(Publication::Message {
+        channel: Bytes::copy_from_slice(args.get(1)?),
+        is_sharded: args.is(0, "spublish"),
+        payload: Bytes::copy_from_slice(args.get(2)?),
+    });
+    let receivers = args.from(3).first().and_then(|count| integer::parse(count));
+    reply.int(receivers.unwrap_or(0));
+    Ok(())
+}

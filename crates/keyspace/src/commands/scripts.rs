@@ -1,0 +1,113 @@
+//! The texts of scripts. They are three hashes, from digest to text, in a database that clients cannot select. It lies with
+//! the databases from 1 on.
+//!
+//! What SCRIPT LOAD has brought stays until SCRIPT FLUSH. Clients also count on what EVAL has brought, but some make a new
+//! script for each call. So of these only the most recently used are kept.
+
+use bytes::Bytes;
+use quorate_proto::{ReplyWriter, Token};
+
+use super::{Args, Done, Failure, Spec, Stop, find, read, write};
+use crate::databases::home_of_scripts;
+use crate::keys::Keys;
+
+/// The command that a [`ScriptCall`](crate::scripts::ScriptCall) travels as. Clients cannot send this one or those below.
+pub const RUN_SCRIPT: &str = "run script";
+/// Replies with the text that has a digest, or with nil.
+pub const FIND_SCRIPT: &str = "find script";
+/// SCRIPT EXISTS
+pub const SCRIPTS_EXIST: &str = "scripts exist";
+/// SCRIPT FLUSH
+pub const FORGET_SCRIPTS: &str = "forget scripts";
+/// Replies with its argument as an error. It takes the place of a malformed EVAL in a transaction, whose other commands run.
+pub const FAIL: &str = "fail with";
+
+pub(super) const COMMANDS: &[Spec] = &[
+    write(RUN_SCRIPT, -6, refuse),
+    read(FIND_SCRIPT, 2, find_script),
+    read(SCRIPTS_EXIST, -2, exist),
+    write(FORGET_SCRIPTS, 1, forget),
+    read(FAIL, 2, fail),
+];
+
+const LOADED: &[u8] = b"loaded";
+const SEEN: &[u8] = b"seen";
+const SEEN_BEFORE: &[u8] = b"seen before";
+
+/// When so many scripts were seen, those seen before them are forgotten.
+const SEEN_MAX: i64 = 1000;
+
+/// Runs a command in the database of scripts. Returns the first token of its reply.
+fn call(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> Result<Option<Token>, Stop> {
+    let spec = find(name.as_bytes()).ok_or(Failure::UNKNOWN_COMMAND)?;
+    let words = std::iter::once(name.as_bytes()).chain(words.iter().copied());
+    let args: Vec<Bytes> = words.map(Bytes::copy_from_slice).collect();
+    let selected = std::mem::replace(&mut keys.home, home_of_scripts(keys.generations.space()));
+    let key_events = std::mem::take(&mut keys.key_events);
+    let mut reply = ReplyWriter::default();
+    let done = (spec.run)(keys, &Args(&args), &mut reply);
+    (keys.home, keys.key_events) = (selected, key_events);
+    done.map(|()| reply.finish().tokens().next())
+}
+
+fn text_in(keys: &mut Keys<'_, '_>, hashes: &[&[u8]], digest: &[u8]) -> Result<Option<Bytes>, Stop> {
+    for hash in hashes {
+        if let Some(Token::Bulk(source)) = call(keys, "hget", &[hash, digest])? {
+            return Ok(Some(source));
+        }
+    }
+    Ok(None)
+}
+
+/// The text of a script that is about to run.
+pub(crate) fn use_script(keys: &mut Keys<'_, '_>, digest: &[u8]) -> Result<Option<Bytes>, Stop> {
+    if let source @ Some(_) = text_in(keys, &[LOADED, SEEN], digest)? {
+        return Ok(source);
+    }
+    let source = text_in(keys, &[SEEN_BEFORE], digest)?;
+    if let Some(source) = &source {
+        keep_script(keys, digest, source, false)?;
+    }
+    Ok(source)
+}
+
+pub(crate) fn keep_script(keys: &mut Keys<'_, '_>, digest: &[u8], source: &[u8], is_loaded: bool) -> Done {
+    let hashes: &[&[u8]] = if is_loaded { &[LOADED] } else { &[SEEN, LOADED] };
+    if text_in(keys, hashes, digest)?.is_some() {
+        return Ok(());
+    }
+    if !is_loaded && call(keys, "hlen", &[SEEN])? == Some(Token::Int(SEEN_MAX)) {
+        call(keys, "rename", &[SEEN, SEEN_BEFORE])?;
+    }
+    call(keys, "hset", &[hashes[0], digest, source]).map(drop)
+}
+
+/// Replicas apply what a script has done, and never its text.
+fn refuse(_: &mut Keys<'_, '_>, _: &Args<'_>, _: &mut ReplyWriter) -> Done {
+    Err(Failure::new("ERR only a shard's leader runs scripts").into())
+}
+
+fn find_script(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    reply.bulk_or_nil(text_in(keys, &[LOADED, SEEN, SEEN_BEFORE], args.get(1)?)?.as_deref());
+    Ok(())
+}
+
+fn exist(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    reply.array(args.len() - 1);
+    for digest in args.from(1) {
+        let source = text_in(keys, &[LOADED, SEEN, SEEN_BEFORE], &digest.to_ascii_lowercase())?;
+        reply.int(source.is_some().into());
+    }
+    Ok(())
+}
+
+fn forget(keys: &mut Keys<'_, '_>, _: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    call(keys, "del", &[LOADED, SEEN, SEEN_BEFORE])?;
+    reply.ok();
+    Ok(())
+}
+
+fn fail(_: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    reply.error(args.get(1)?);
+    Ok(())
+}

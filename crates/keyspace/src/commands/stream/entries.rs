@@ -1,0 +1,171 @@
+//! The commands of streams that know nothing of groups.
+
+use bytes::Bytes;
+use quorate_proto::{ReplyWriter, encode_element};
+
+use super::ids::{self, Wanted};
+use super::trim::Trim;
+use super::{at_most, put_entries, put_id};
+use crate::collections::stream::{Id, Stream};
+use crate::commands::{Args, Done, Failure};
+use crate::key_events::Class;
+use crate::keys::Keys;
+use crate::txn::Order;
+use crate::value::VALUE_BYTES_MAX;
+
+/// No less than what a reply needs around a string.
+const AROUND_BYTES: usize = 5;
+
+/// `XADD key [NOMKSTREAM] [trim] id field value [field value ...]`
+pub(super) fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let key = args.get(1)?;
+    let (mut trim, mut creates, mut wanted) = (Trim::default(), true, None);
+    let mut at = 2;
+    while wanted.is_none() && at < args.len() {
+        let taken = trim.take_option(args, at)?;
+        if args.is(at, "nomkstream") {
+            creates = false;
+        } else if taken == 0 {
+            wanted = Some(Wanted::parse(args.get(at)?)?);
+        }
+        at += taken.max(1);
+    }
+    trim.check(false)?;
+    let strings = args.pairs_from(at)?.as_flattened();
+    let wanted = wanted.ok_or_else(|| args.wrong_number())?;
+    if wanted == Wanted::Exactly(Id::ZERO) {
+        return Err(Failure::new("ERR The ID specified in XADD must be greater than 0-0").into());
+    }
+    let mut opened = keys.open::<Stream>(key)?;
+    if !creates && !opened.was_there() {
+        reply.nil();
+        return Ok(());
+    }
+    let stream = &mut opened.value;
+    let id = wanted.behind(stream.history.last_id, keys.now_ms())?;
+    stream.append(keys, id, &fields_of(strings)?);
+    let removed = trim.apply(keys, stream)?;
+    keys.close_stream(key, opened)?;
+    keys.notify(Class::Stream, "xadd", key);
+    if removed > 0 {
+        keys.notify(Class::Stream, "xtrim", key);
+    }
+    put_id(reply, id);
+    Ok(())
+}
+
+/// An entry that no reply could hold would stop its readers for ever, so it is refused.
+pub(in crate::commands) fn fields_of(strings: &[Bytes]) -> Result<Vec<u8>, Failure> {
+    let bytes: usize = strings.iter().map(|string| string.len() + AROUND_BYTES).sum();
+    if bytes as u64 > VALUE_BYTES_MAX {
+        return Err(Failure::new("ERR Elements are too large to be stored"));
+    }
+    let mut fields = Vec::with_capacity(bytes);
+    for string in strings {
+        encode_element(&mut fields, string);
+    }
+    Ok(fields)
+}
+
+pub(super) fn trim(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let (key, mut trim) = (args.get(1)?, Trim::default());
+    let mut at = 2;
+    while at < args.len() {
+        match trim.take_option(args, at)? {
+            0 => return Err(Failure::SYNTAX.into()),
+            taken => at += taken,
+        }
+    }
+    trim.check(true)?;
+    let mut opened = keys.open::<Stream>(key)?;
+    let removed = trim.apply(keys, &mut opened.value)?;
+    if removed > 0 {
+        keys.notify(Class::Stream, "xtrim", key);
+        keys.close_stream(key, opened)?;
+    }
+    reply.length(removed);
+    Ok(())
+}
+
+pub(super) fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let (key, mut removed) = (args.get(1)?, 0);
+    if let Some(mut opened) = keys.stream(key)? {
+        for id in ids::sorted(args.from(2))? {
+            removed += u64::from(opened.value.delete(keys, id)?);
+        }
+        if removed > 0 {
+            keys.notify(Class::Stream, "xdel", key);
+            keys.close_stream(key, opened)?;
+        }
+    }
+    reply.length(removed);
+    Ok(())
+}
+
+/// `XSETID key last-id [ENTRIESADDED count] [MAXDELETEDID id]`
+pub(super) fn set_id(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let refuse = |text| Err(Failure::new(text).into());
+    let (key, id) = (args.get(1)?, ids::exact(args.get(2)?)?);
+    let (mut added, mut deleted_id) = (None, Id::ZERO);
+    for at in (3..args.len()).step_by(2) {
+        let has = |word| args.is(at, word) && at + 1 < args.len();
+        if has("entriesadded") {
+            added = Some(args.int(at + 1)?);
+            if added < Some(0) {
+                return refuse("ERR entries_added must be positive");
+            }
+        } else if has("maxdeletedid") {
+            deleted_id = ids::exact(args.get(at + 1)?)?;
+            if id < deleted_id {
+                return refuse(
+                    "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
+                );
+            }
+        } else {
+            return Err(Failure::SYNTAX.into());
+        }
+    }
+    let mut opened = keys.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
+    let Stream { history, entries, .. } = &mut opened.value;
+    if Some(id) < entries.last() {
+        return refuse("ERR The ID specified in XSETID is smaller than the target stream top item");
+    }
+    if added.is_some_and(|added| added.unsigned_abs() < entries.len()) {
+        return refuse("ERR The entries_added specified in XSETID is smaller than the target stream length");
+    }
+    history.last_id = id;
+    history.added = added.unwrap_or(history.added);
+    if deleted_id != Id::ZERO {
+        history.deleted_id = deleted_id;
+    }
+    keys.notify(Class::Stream, "xsetid", key);
+    reply.ok();
+    Ok(keys.close_stream(key, opened)?)
+}
+
+pub(super) fn length(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    reply.length(keys.read::<Stream>(args.get(1)?)?.entries.len());
+    Ok(())
+}
+
+/// `XRANGE key start end [COUNT count]`, and XREVRANGE with the end first.
+pub(super) fn range(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let (ids, order) = if args.is(0, "xrange") {
+        (ids::range(args.get(2)?, args.get(3)?)?, Order::Ascending)
+    } else {
+        (ids::range(args.get(3)?, args.get(2)?)?, Order::Descending)
+    };
+    let mut count = i64::MAX;
+    for at in (4..args.len()).step_by(2) {
+        if !args.is(at, "count") || at + 1 == args.len() {
+            return Err(Failure::SYNTAX.into());
+        }
+        count = args.int(at + 1)?;
+    }
+    match keys.stream(args.get(1)?)? {
+        None => reply.array(0),
+        Some(_) if count <= 0 => reply.nil_array(),
+        Some(opened) => put_entries(reply, opened.value.range(keys, ids, order).take(at_most(count)))?,
+    }
+    Ok(())
+}

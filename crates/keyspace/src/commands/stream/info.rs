@@ -1,0 +1,169 @@
+//! XINFO.
+
+use quorate_proto::ReplyWriter;
+
+use super::{
+    at_most, bad_options, named_group, put_all, put_entries, put_entry, put_help, put_id, subcommand,
+};
+use crate::collections::stream::{Consumer, Group, Id, Stream};
+use crate::commands::{Args, Done, Failure};
+use crate::keys::Keys;
+use crate::txn::Order;
+
+const SUBCOMMANDS: &[(&str, i32)] = &[("stream", -3), ("groups", 3), ("consumers", 4), ("help", 2)];
+
+const HELP: &[&str] = &[
+    "XINFO STREAM <key> [FULL [COUNT <count>]]",
+    "    Describes a stream. FULL adds entries, groups and what is pending: 10 of each, or the count; 0 is all.",
+    "XINFO GROUPS <key>",
+    "    Lists the groups of a stream.",
+    "XINFO CONSUMERS <key> <group>",
+    "    Lists the consumers of a group.",
+];
+
+/// What FULL shows without a COUNT.
+const SHOWN: i64 = 10;
+/// There is no radix tree here. Its size is told as if each key stood for so many entries.
+const ENTRIES_PER_KEY: u64 = 100;
+
+pub(super) fn run(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let name = subcommand(args, SUBCOMMANDS)?;
+    if name == "help" {
+        return put_help(reply, HELP);
+    }
+    let stream = keys.stream(args.get(2)?)?.ok_or(Failure::NO_SUCH_KEY)?.value;
+    match (name, args.len()) {
+        ("groups", _) => groups(keys, &stream, reply),
+        ("consumers", _) => consumers(keys, &stream, &named_group(keys, &stream, args)?, reply),
+        (_, 3) => brief(keys, &stream, reply),
+        (_, 4) if args.is(3, "full") => full(keys, &stream, at_most(SHOWN), reply),
+        (_, 6) if args.is(3, "full") && args.is(4, "count") => {
+            let count = args.int(5)?;
+            full(
+                keys,
+                &stream,
+                at_most(if count < 0 { SHOWN } else { count }),
+                reply,
+            )
+        }
+        _ => Err(bad_options(args)?.into()),
+    }
+}
+
+/// Writes the name of a field, whose value is to follow.
+fn field<'r>(reply: &'r mut ReplyWriter, name: &str) -> &'r mut ReplyWriter {
+    reply.bulk(name.as_bytes());
+    reply
+}
+
+/// Seven fields.
+fn put_counts(stream: &Stream, reply: &mut ReplyWriter) {
+    let length = stream.entries.len();
+    let tree_keys = length.div_ceil(ENTRIES_PER_KEY);
+    field(reply, "length").length(length);
+    field(reply, "radix-tree-keys").length(tree_keys);
+    field(reply, "radix-tree-nodes").length(tree_keys + 1);
+    put_id(field(reply, "last-generated-id"), stream.history.last_id);
+    put_id(field(reply, "max-deleted-entry-id"), stream.history.deleted_id);
+    field(reply, "entries-added").int(stream.history.added);
+    let first = stream.entries.first().unwrap_or(Id::ZERO);
+    put_id(field(reply, "recorded-first-entry-id"), first);
+}
+
+/// Three fields.
+fn put_progress(stream: &Stream, group: &Group, reply: &mut ReplyWriter) {
+    let added = stream.history.added;
+    let counted = group
+        .read
+        .filter(|_| added != 0 && !stream.has_holes_from(group.last_id));
+    let read = counted.or_else(|| stream.added_through(group.last_id));
+    put_id(field(reply, "last-delivered-id"), group.last_id);
+    for (name, count) in [
+        ("entries-read", group.read),
+        ("lag", read.map(|read| added.wrapping_sub(read))),
+    ] {
+        match count {
+            Some(count) => field(reply, name).int(count),
+            None => field(reply, name).nil(),
+        }
+    }
+}
+
+fn brief(keys: &Keys<'_, '_>, stream: &Stream, reply: &mut ReplyWriter) -> Done {
+    reply.map(10);
+    put_counts(stream, reply);
+    field(reply, "groups").length(stream.group_count());
+    for (name, order) in [
+        ("first-entry", Order::Ascending),
+        ("last-entry", Order::Descending),
+    ] {
+        match stream.range(keys, Id::ZERO..=Id::MAX, order).next().transpose()? {
+            Some((id, fields)) => put_entry(field(reply, name), id, fields)?,
+            None => field(reply, name).nil(),
+        }
+    }
+    Ok(())
+}
+
+fn full(keys: &Keys<'_, '_>, stream: &Stream, count: usize, reply: &mut ReplyWriter) -> Done {
+    let put_pending = |reply: &mut ReplyWriter, group: &Group, consumer: Option<&Consumer>| {
+        let queue = consumer.map_or(&group.pending, |consumer| &consumer.pending);
+        field(reply, "pel-count").length(queue.len());
+        let pending = stream.deliveries(keys, group, consumer, Id::ZERO..=Id::MAX);
+        put_all(
+            field(reply, "pending"),
+            pending.take(count),
+            |reply, (id, delivery)| {
+                reply.array(if consumer.is_some() { 3 } else { 4 });
+                put_id(reply, id);
+                if consumer.is_none() {
+                    reply.bulk(&delivery.consumer);
+                }
+                reply.length(delivery.at_ms);
+                reply.int(delivery.count.cast_signed());
+                Ok(())
+            },
+        )
+    };
+    reply.map(9);
+    put_counts(stream, reply);
+    let entries = stream.range(keys, Id::ZERO..=Id::MAX, Order::Ascending);
+    put_entries(field(reply, "entries"), entries.take(count))?;
+    put_all(field(reply, "groups"), stream.groups(keys), |reply, group| {
+        reply.map(7);
+        field(reply, "name").bulk(&group.name);
+        put_progress(stream, &group, reply);
+        put_pending(reply, &group, None)?;
+        put_all(
+            field(reply, "consumers"),
+            stream.consumers(keys, &group),
+            |reply, consumer| {
+                reply.map(4);
+                field(reply, "name").bulk(&consumer.name);
+                field(reply, "seen-time").length(consumer.seen_ms);
+                put_pending(reply, &group, Some(&consumer))
+            },
+        )
+    })
+}
+
+fn groups(keys: &Keys<'_, '_>, stream: &Stream, reply: &mut ReplyWriter) -> Done {
+    put_all(reply, stream.groups(keys), |reply, group| {
+        reply.map(6);
+        field(reply, "name").bulk(&group.name);
+        field(reply, "consumers").length(group.consumer_count);
+        field(reply, "pending").length(group.pending.len());
+        put_progress(stream, &group, reply);
+        Ok(())
+    })
+}
+
+fn consumers(keys: &Keys<'_, '_>, stream: &Stream, group: &Group, reply: &mut ReplyWriter) -> Done {
+    put_all(reply, stream.consumers(keys, group), |reply, consumer| {
+        reply.map(3);
+        field(reply, "name").bulk(&consumer.name);
+        field(reply, "pending").length(consumer.pending.len());
+        field(reply, "idle").length(keys.now_ms().saturating_sub(consumer.seen_ms));
+        Ok(())
+    })
+}

@@ -1,0 +1,185 @@
+//! Streams.
+
+mod entries;
+mod group;
+mod ids;
+mod info;
+mod pending;
+mod read;
+mod trim;
+
+use bytes::Bytes;
+use quorate_proto::{ReplyWriter, decode_elements};
+use quorate_storage::engine::EngineError;
+
+use super::limits::check_reply;
+use super::{Args, Done, Failure, Spec, Stop, read, write};
+use crate::collections::stream::{Consumer, Group, Id, NAME_BYTES_MAX, Stream};
+use crate::key_events::Class;
+use crate::keys::{Keys, Opened};
+use crate::value::malformed;
+
+pub(super) use entries::fields_of;
+pub use read::{LAST_IDS, StreamRead, stream_read};
+
+pub(super) const COMMANDS: &[Spec] = &[
+    write("xadd", -5, entries::add),
+    write("xdel", -3, entries::delete),
+    write("xtrim", -4, entries::trim),
+    write("xsetid", -3, entries::set_id),
+    read("xlen", 2, entries::length),
+    read("xrange", -4, entries::range),
+    read("xrevrange", -4, entries::range),
+    read("xread", -4, read::read),
+    write("xreadgroup", -7, read::read),
+    read(read::LAST_IDS_NAME, -2, read::last_ids),
+    write("xgroup", -2, group::run),
+    write("xack", -4, pending::acknowledge),
+    read("xpending", -3, pending::list),
+    write("xclaim", -6, pending::claim),
+    write("xautoclaim", -6, pending::claim_idle),
+    read("xinfo", -2, info::run),
+];
+
+fn put_id(reply: &mut ReplyWriter, id: Id) {
+    reply.bulk(id.to_string().as_bytes());
+}
+
+fn put_entry(reply: &mut ReplyWriter, id: Id, fields: Bytes) -> Done {
+    reply.array(2);
+    put_id(reply, id);
+    let (array, mut count) = (reply.open_array(), 0);
+    for string in decode_elements(fields) {
+        reply.bulk(&string.map_err(|_| malformed("fields of an entry"))?);
+        count += 1;
+    }
+    reply.close(array, count);
+    Ok(check_reply(reply.len())?)
+}
+
+/// Replies with an array of these things, and stops when it is too long.
+fn put_all<T>(
+    reply: &mut ReplyWriter,
+    all: impl Iterator<Item = Result<T, EngineError>>,
+    mut put: impl FnMut(&mut ReplyWriter, T) -> Done,
+) -> Done {
+    let (array, mut count) = (reply.open_array(), 0);
+    for one in all {
+        put(reply, one?)?;
+        check_reply(reply.len())?;
+        count += 1;
+    }
+    reply.close(array, count);
+    Ok(())
+}
+
+fn put_entries(reply: &mut ReplyWriter, all: impl Iterator<Item = Result<(Id, Bytes), EngineError>>) -> Done {
+    put_all(reply, all, |reply, (id, fields)| put_entry(reply, id, fields))
+}
+
+/// A count of which 0 and less mean no limit.
+fn at_most(count: i64) -> usize {
+    let count = usize::try_from(count).ok();
+    count.filter(|count| *count > 0).unwrap_or(usize::MAX)
+}
+
+/// A name as an error quotes it.
+fn quoted(name: &[u8]) -> String {
+    format!("'{}'", String::from_utf8_lossy(name))
+}
+
+/// A stream and one of its groups. The error for a missing one ends with `context`.
+fn open_group(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    name: &Bytes,
+    context: &str,
+) -> Result<(Opened<Stream>, Group), Stop> {
+    let opened = keys.open::<Stream>(key)?;
+    let Some(group) = opened.value.group(keys, name)? else {
+        let (key, name) = (quoted(key), quoted(name));
+        return Err(Failure::from(format!(
+            "NOGROUP No such key {key} or consumer group {name}{context}"
+        ))
+        .into());
+    };
+    Ok((opened, group))
+}
+
+/// The group that the fourth argument names, of the stream that the third one names.
+fn named_group(keys: &Keys<'_, '_>, stream: &Stream, args: &Args<'_>) -> Result<Group, Stop> {
+    let (key, name) = (args.get(2)?, args.get(3)?);
+    stream.group(keys, name)?.ok_or_else(|| {
+        let (key, name) = (quoted(key), quoted(name));
+        Failure::from(format!(
+            "NOGROUP No such consumer group {name} for key name {key}"
+        ))
+        .into()
+    })
+}
+
+fn check_name(name: &[u8]) -> Result<(), Failure> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(
+            format!("ERR the name of a group or a consumer is longer than {NAME_BYTES_MAX} bytes").into(),
+        );
+    }
+    Ok(())
+}
+
+/// The consumer of this name, or a new one that is not saved yet.
+fn consumer_or_new(
+    keys: &Keys<'_, '_>,
+    stream: &Stream,
+    group: &Group,
+    name: &Bytes,
+) -> Result<Consumer, Stop> {
+    check_name(name)?;
+    let found = stream.consumer(keys, group, name)?;
+    Ok(found.unwrap_or_else(|| Consumer::new(group, name.clone(), keys.now_ms())))
+}
+
+/// Writes back a stream with a group that has changed, and a consumer if one has.
+fn close_group(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    mut opened: Opened<Stream>,
+    mut group: Group,
+    consumer: Option<Consumer>,
+) -> Done {
+    if let Some(consumer) = consumer {
+        if consumer.is_new {
+            keys.notify(Class::Stream, "xgroup-createconsumer", key);
+        }
+        opened.value.save_consumer(keys, &mut group, consumer);
+    }
+    opened.value.save_group(keys, group);
+    Ok(keys.close_stream(key, opened)?)
+}
+
+/// The name of the subcommand, out of a table of names and arities.
+fn subcommand(args: &Args<'_>, table: &[(&'static str, i32)]) -> Result<&'static str, Failure> {
+    let Some((name, arity)) = table.iter().find(|(name, _)| args.is(1, name)) else {
+        return Err(args.unknown_subcommand()?);
+    };
+    let wanted = arity.unsigned_abs() as usize;
+    if args.len() < wanted || *arity > 0 && args.len() != wanted {
+        return Err(Failure::arity(&format!("{}|{name}", args.name())));
+    }
+    Ok(name)
+}
+
+/// The options of a subcommand make no sense.
+fn bad_options(args: &Args<'_>) -> Result<Failure, Failure> {
+    let (name, container) = (quoted(args.get(1)?), args.name().to_uppercase());
+    Ok(
+        format!("ERR unknown subcommand or wrong number of arguments for {name}. Try {container} HELP.")
+            .into(),
+    )
+}
+
+fn put_help(reply: &mut ReplyWriter, lines: &[&'static str]) -> Done {
+    reply.array(lines.len());
+    lines.iter().for_each(|line| reply.status(line));
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! The options of XADD and XTRIM, and which entries they remove.
+
+use quorate_storage::engine::EngineError;
+
+use super::ids;
+use crate::collections::stream::{Id, Stream};
+use crate::commands::{Args, Failure};
+use crate::keys::Keys;
+use crate::txn::Order;
+
+/// With `~`, entries go in blocks of so many, or of about so many bytes if that is less. Redis's nodes have these sizes.
+const BLOCK_ENTRIES: u64 = 100;
+const BLOCK_BYTES: u64 = 4096;
+/// The most that `~` removes without a LIMIT.
+const LIMIT: u64 = 100 * BLOCK_ENTRIES;
+
+#[derive(Clone, Copy)]
+enum Keep {
+    Newest(u64),
+    From(Id),
+}
+
+/// `[MAXLEN | MINID [= | ~] threshold] [LIMIT count]`
+#[derive(Default)]
+pub(super) struct Trim {
+    keep: Option<Keep>,
+    is_rough: bool,
+    /// 0 is no limit.
+    limit: Option<u64>,
+}
+
+impl Trim {
+    /// Reads the option at a position. Returns how many arguments it has; 0 if it is none of these.
+    pub(super) fn take_option(&mut self, args: &Args<'_>, at: usize) -> Result<usize, Failure> {
+        let count = |at, otherwise| u64::try_from(args.int(at)?).map_err(|_| Failure::new(otherwise));
+        let by_length = args.is(at, "maxlen");
+        if at + 1 == args.len() {
+            return Ok(0);
+        }
+        if args.is(at, "limit") {
+            self.limit = Some(count(at + 1, "ERR The LIMIT argument must be >= 0.")?);
+            return Ok(2);
+        }
+        if !by_length && !args.is(at, "minid") {
+            return Ok(0);
+        }
+        if self.keep.is_some() {
+            return Err(Failure::new(
+                "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+            ));
+        }
+        let has_sign = at + 2 < args.len() && (args.is(at + 1, "~") || args.is(at + 1, "="));
+        self.is_rough = has_sign && args.is(at + 1, "~");
+        let threshold = at + 1 + usize::from(has_sign);
+        self.keep = Some(if by_length {
+            Keep::Newest(count(threshold, "ERR The MAXLEN argument must be >= 0.")?)
+        } else {
+            Keep::From(ids::exact(args.get(threshold)?)?)
+        });
+        Ok(threshold + 1 - at)
+    }
+
+    /// Whether the options fit together.
+    pub(super) fn check(&self, needs_threshold: bool) -> Result<(), Failure> {
+        Err(Failure::new(match (self.keep, self.limit) {
+            (None, Some(1..)) => {
+                "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
+            }
+            (None, _) if needs_threshold => "ERR syntax error, XTRIM must be called with a trimming strategy",
+            (_, Some(_)) if !self.is_rough => {
+                "ERR syntax error, LIMIT cannot be used without the special ~ option"
+            }
+            _ => return Ok(()),
+        }))
+    }
+
+    /// Removes the oldest entries. Returns how many they were.
+    pub(super) fn apply(&self, keys: &mut Keys<'_, '_>, stream: &mut Stream) -> Result<u64, EngineError> {
+        let length = stream.entries.len();
+        let limit = match self.limit.unwrap_or(LIMIT) {
+            limit @ 1.. if self.is_rough => limit,
+            _ => u64::MAX,
+        };
+        let mut count = match self.keep {
+            None => 0,
+            Some(Keep::Newest(kept)) => length.saturating_sub(kept).min(limit),
+            Some(Keep::From(id)) => {
+                let older = Id::ZERO..=id.previous().unwrap_or(Id::ZERO);
+                let mut older = stream.range(keys, older, Order::Ascending).take(limit as usize);
+                older.try_fold(0, |count, entry| entry.map(|_| count + 1))?
+            }
+        };
+        // The last block need not be full.
+        if self.is_rough && count < length {
+            count -= count % (BLOCK_BYTES / stream.entries.bytes_each().max(1)).clamp(1, BLOCK_ENTRIES);
+        }
+        if count > 0 {
+            stream.trim(keys, count)?;
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,101 @@
+//! How a script travels to its shard's leader: as one of the commands of a [`Run`].
+
+use bytes::Bytes;
+use quorate_proto::{Op, Run};
+
+use crate::commands::RUN_SCRIPT;
+use crate::integer;
+
+/// The digest of the script without text.
+const EMPTY: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";
+
+/// What is to be done with a script.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ScriptMode {
+    /// It runs.
+    Run,
+    /// It runs, and must not write.
+    Read,
+    /// It is kept until SCRIPT FLUSH. The reply is its digest.
+    Load,
+    /// It is kept like one that has run in this shard. The reply is its digest.
+    Keep,
+}
+
+const MODES: [(ScriptMode, &str); 4] = [
+    (ScriptMode::Run, "run"),
+    (ScriptMode::Read, "read"),
+    (ScriptMode::Load, "load"),
+    (ScriptMode::Keep, "keep"),
+];
+
+/// A script and what it is given.
+#[derive(Clone, Copy, Debug)]
+pub struct ScriptCall<'a> {
+    /// Who has sent it. Only the driver reads this.
+    pub caller: &'a Bytes,
+    /// Its text, if the node has it. A shard looks for it only in the databases from 1 on.
+    pub source: Option<&'a Bytes>,
+    /// What is to be done.
+    pub mode: ScriptMode,
+    /// The SHA-1 of its text, in lower case.
+    pub digest: &'a Bytes,
+    /// `KEYS`.
+    pub keys: &'a [Bytes],
+    /// `ARGV`.
+    pub args: &'a [Bytes],
+}
+
+impl<'a> ScriptCall<'a> {
+    /// The call that a command stands for, if it is one.
+    #[must_use]
+    pub fn of(command: &'a [Bytes]) -> Option<Self> {
+        let [name, caller, source, mode, digest, keys, rest @ ..] = command else {
+            return None;
+        };
+        if name != RUN_SCRIPT {
+            return None;
+        }
+        let (keys, args) = rest.split_at_checked(usize::try_from(integer::parse(keys)?).ok()?)?;
+        Some(Self {
+            caller,
+            source: (!source.is_empty() || digest == EMPTY).then_some(source),
+            mode: MODES.iter().find(|(_, name)| name == mode)?.0,
+            digest,
+            keys,
+            args,
+        })
+    }
+
+    /// The command that stands for it.
+    #[must_use]
+    pub fn command(&self) -> Vec<Bytes> {
+        let head = [
+            Bytes::from_static(RUN_SCRIPT.as_bytes()),
+            self.caller.clone(),
+            self.source.cloned().unwrap_or_default(),
+            Bytes::from_static(MODES[self.mode as usize].1.as_bytes()),
+            self.digest.clone(),
+            self.keys.len().to_string().into(),
+        ];
+        [&head, self.keys, self.args].concat()
+    }
+}
+
+/// Removes from a command what may differ when its client repeats it on another node.
+pub(crate) fn strip(command: &mut [Bytes]) {
+    if let [name, caller, source, ..] = command
+        && name == RUN_SCRIPT
+    {
+        (*caller, *source) = Default::default();
+    }
+}
+
+/// The database and the commands of a write that has a script among them.
+#[must_use]
+#[inline]
+pub fn scripted(op: &Op) -> Option<(u8, &Run)> {
+    let is_script = |command: &Vec<Bytes>| command.first().is_some_and(|name| name == RUN_SCRIPT);
+    op.commands()
+        .filter(|(_, run)| run.commands.iter().any(is_script))
+}

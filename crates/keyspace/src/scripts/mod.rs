@@ -1,0 +1,304 @@
+//! Scripts. A shard's leader runs them on a transaction ([`run`]), and every replica applies what they have done ([`apply`]).
+//!
+//! The interpreter is the caller's ([`Runner`]).
+
+mod call;
+
+use bytes::Bytes;
+use quorate_proto::{Answer, Publication, Ran, Reply, ReplyWriter, Run, ScanIn};
+use quorate_random::mix;
+use quorate_storage::engine::EngineError;
+
+pub(crate) use call::strip;
+pub use call::{ScriptCall, ScriptMode, scripted};
+
+use crate::collections::Generations;
+use crate::commands::{self, Receivers, Stop};
+use crate::key_events::KeyEvents;
+use crate::keys::Keys;
+use crate::layout::{self, HEADER_BYTES, Spaces};
+use crate::times::EntryTime;
+use crate::txn::Txn;
+use crate::value::{VALUE_BYTES_MAX, malformed};
+
+/// What a script changes, publishes and replies must fit into one entry.
+const EFFECTS_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
+/// What an entry takes for a row besides its bytes, at most.
+const ROW_BYTES: usize = 16;
+
+const TOO_MUCH: &[u8] =
+    b"ERR what the script writes, publishes and replies has more than 64 MiB; it has changed nothing";
+const NO_SCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
+
+/// An interpreter. Its errors are the texts of error replies.
+pub trait Runner {
+    /// Checks a script's text.
+    ///
+    /// # Errors
+    ///
+    /// It does not compile.
+    fn compile(&mut self, digest: &[u8], source: &[u8]) -> Result<(), Vec<u8>>;
+
+    /// Runs a script. If it fails by itself, that is its reply, and what it has done until then stays, as in Redis.
+    ///
+    /// # Errors
+    ///
+    /// It was cut off. Nothing of it stays.
+    fn run(
+        &mut self,
+        call: &ScriptCall<'_>,
+        source: &[u8],
+        shard: &mut Shard<'_, '_>,
+    ) -> Result<Reply, Vec<u8>>;
+
+    /// Whether there is time for another script before those that have run are proposed.
+    fn has_time(&self) -> bool;
+}
+
+/// What the leader knows when it runs scripts.
+#[derive(Clone, Copy)]
+pub struct Setting<'a> {
+    /// Where the shard's state lies.
+    pub spaces: Spaces,
+    /// The time of the entries.
+    pub time: EntryTime,
+    /// The events of keys that are published.
+    pub key_events: KeyEvents,
+    /// Counts the receivers of a message.
+    pub receivers: Receivers<'a>,
+}
+
+/// The shard as one script sees it.
+pub struct Shard<'t, 'v> {
+    /// In database 0, the slot whose keys the script may use. The caller sees to that.
+    pub only_slot: Option<u16>,
+    /// Where its random numbers start.
+    pub seed: u64,
+    keys: Keys<'t, 'v>,
+    setting: Setting<'t>,
+    published_bytes: usize,
+    failure: Option<EngineError>,
+}
+
+impl Shard<'_, '_> {
+    /// Runs a command. `None`: the script must be cut off.
+    pub fn call(&mut self, mut args: Vec<Bytes>) -> Option<Reply> {
+        commands::count_receivers(&mut args, self.setting.receivers);
+        let (mut reply, before) = (ReplyWriter::default(), self.keys.publications.len());
+        self.failure = commands::run(&mut self.keys, &args, &mut reply)
+            .err()
+            .map(engine_error);
+        self.published_bytes += published_bytes(&self.keys.publications[before..]);
+        (self.failure.is_none() && self.bytes() <= EFFECTS_BYTES_MAX).then(|| reply.finish())
+    }
+
+    /// Answers a page of a scan, in the script's database. `None`: the script must be cut off.
+    pub fn scan(&mut self, mut asked: ScanIn) -> Option<Answer> {
+        asked.database = self.keys.database;
+        let page = crate::scan::scan(self.keys.txn, self.setting.spaces, self.keys.read_time(), &asked);
+        page.map_err(|error| self.failure = Some(error)).ok()
+    }
+
+    /// The time, which stands still while the script runs.
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
+        self.keys.now_ms()
+    }
+
+    fn bytes(&self) -> usize {
+        changed_bytes(self.keys.txn) + self.published_bytes
+    }
+}
+
+impl std::fmt::Debug for Shard<'_, '_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.keys.fmt(f)
+    }
+}
+
+impl std::fmt::Debug for Setting<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Setting")
+            .field("time", &self.time)
+            .finish_non_exhaustive()
+    }
+}
+
+fn changed_bytes(txn: &Txn<'_>) -> usize {
+    txn.bytes() + txn.len() * ROW_BYTES
+}
+
+fn published_bytes(publications: &[Publication]) -> usize {
+    publications.iter().map(Publication::bytes).sum()
+}
+
+/// A write ends with no other error.
+fn engine_error(stop: Stop) -> EngineError {
+    match stop {
+        Stop::Engine(error) => error,
+        Stop::Refused(_) | Stop::Expired(_) => malformed("table of scripts"),
+    }
+}
+
+/// Runs commands with scripts among them, which were routed by `slot`. `state` is left as it is.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn run(
+    state: &Txn<'_>,
+    setting: Setting<'_>,
+    (database, slot): (u8, u16),
+    run: &Run,
+    runner: &mut dyn Runner,
+) -> Result<Ran, EngineError> {
+    let mut txn = Txn::new(state);
+    let (mut publications, mut reply) = (Vec::new(), ReplyWriter::default());
+    let place = (database, slot);
+    let is_unchanged = |shard: &mut Shard<'_, '_>| {
+        for (key, fingerprint) in &run.watched {
+            if shard.keys.fingerprint(key)? != *fingerprint {
+                return Ok(Ok(false));
+            }
+        }
+        Ok(Ok(true))
+    };
+    let may_run = step(&mut txn, &mut publications, setting, place, 0, is_unchanged)? == Ok(true);
+    if !may_run {
+        reply.nil_array();
+    } else if run.is_transaction {
+        reply.array(run.commands.len());
+    }
+    for (at, command) in run.commands.iter().enumerate().filter(|_| may_run) {
+        let seed = mix(run.seed, at as u64);
+        let replied = step(
+            &mut txn,
+            &mut publications,
+            setting,
+            place,
+            seed,
+            |shard| match ScriptCall::of(command) {
+                Some(call) => script(shard, &call, runner),
+                None => Ok(shard.call(command.clone()).ok_or_else(|| TOO_MUCH.to_vec())),
+            },
+        )?;
+        match replied {
+            Ok(replied) => reply.reply(&replied),
+            Err(text) => reply.error(&text),
+        }
+        if changed_bytes(&txn) + published_bytes(&publications) + reply.len() > EFFECTS_BYTES_MAX {
+            return Ok(nothing(slot, TOO_MUCH));
+        }
+    }
+    // Spaces differ between stores.
+    let without_space = |(row, value): (Bytes, _)| ([&row[..1], &row[HEADER_BYTES..]].concat().into(), value);
+    Ok(Ran {
+        slot,
+        changes: txn.into_batch().changes.into_iter().map(without_space).collect(),
+        publications,
+        reply: reply.finish(),
+    })
+}
+
+/// The effects of commands that have done nothing, and reply with an error.
+#[must_use]
+pub fn nothing(slot: u16, error: &[u8]) -> Ran {
+    Ran {
+        slot,
+        changes: Vec::new(),
+        publications: Vec::new(),
+        reply: Reply::of(|reply| reply.error(error)),
+    }
+}
+
+/// Does `work` aside, and adds its effects to `txn` and `publications` unless it is cut off.
+fn step<T>(
+    txn: &mut Txn<'_>,
+    publications: &mut Vec<Publication>,
+    setting: Setting<'_>,
+    (database, slot): (u8, u16),
+    seed: u64,
+    work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
+) -> Result<Result<T, Vec<u8>>, EngineError> {
+    let (mut aside, mut generations) = (Txn::new(txn), Generations::new(setting.spaces.sessions));
+    let mut keys = Keys::for_write(
+        &mut aside,
+        setting.spaces.data,
+        setting.time,
+        &mut generations,
+        seed,
+    );
+    keys.key_events = setting.key_events;
+    if database > 0 {
+        keys.enter(database)?;
+    }
+    let mut shard = Shard {
+        only_slot: (database == 0).then_some(slot),
+        seed,
+        keys,
+        setting,
+        published_bytes: 0,
+        failure: None,
+    };
+    let done = work(&mut shard).map_err(engine_error)?;
+    shard.failure.take().map_or(Ok(()), Err)?;
+    if shard.bytes() > EFFECTS_BYTES_MAX {
+        return Ok(Err(TOO_MUCH.to_vec()));
+    }
+    if done.is_ok() {
+        publications.append(&mut shard.keys.publications);
+        for (row, value) in aside.into_batch().changes {
+            txn.change(row, value);
+        }
+    }
+    Ok(done)
+}
+
+fn script(
+    shard: &mut Shard<'_, '_>,
+    call: &ScriptCall<'_>,
+    runner: &mut dyn Runner,
+) -> Result<Result<Reply, Vec<u8>>, Stop> {
+    let has_texts = shard.only_slot.is_none();
+    let source = match call.source {
+        Some(source) => Some(source.clone()),
+        None if has_texts => commands::use_script(&mut shard.keys, call.digest)?,
+        None => None,
+    };
+    let Some(source) = source else {
+        return Ok(Err(NO_SCRIPT.to_vec()));
+    };
+    if let Err(text) = runner.compile(call.digest, &source) {
+        return Ok(Err(text));
+    }
+    if has_texts && call.source.is_some() {
+        commands::keep_script(
+            &mut shard.keys,
+            call.digest,
+            &source,
+            call.mode == ScriptMode::Load,
+        )?;
+    }
+    Ok(match call.mode {
+        ScriptMode::Load | ScriptMode::Keep => Ok(Reply::of(|reply| reply.bulk(call.digest))),
+        ScriptMode::Run | ScriptMode::Read => runner.run(call, &source, shard),
+    })
+}
+
+/// Applies what [`run`] has returned. What the shard has cached of its generations is out of date afterwards.
+///
+/// # Errors
+///
+/// A row without a kind.
+pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, EngineError> {
+    for (row, value) in &ran.changes {
+        let (kind, body) = row.split_first().ok_or_else(|| malformed("row of a script"))?;
+        let is_data = [layout::DATA, layout::EXPIRY, layout::ELEMENT, layout::BURIED].contains(kind);
+        let space = if is_data { spaces.data } else { spaces.sessions };
+        txn.change(
+            [&[*kind][..], &space.0.to_be_bytes(), body].concat().into(),
+            value.clone(),
+        );
+    }
+    Ok(Answer::Reply(ran.reply.clone()))
+}

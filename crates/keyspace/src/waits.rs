@@ -1,0 +1,112 @@
+//! What a leader needs to know for clients that are blocked: which keys a batch has changed, and whether a command would find
+//! something.
+
+use bytes::Bytes;
+use quorate_proto::{Answer, Token, Wait};
+use quorate_storage::engine::EngineError;
+
+use crate::collections::Generations;
+use crate::commands::{self, Stop};
+use crate::home::{self, Home};
+use crate::keys::Keys;
+use crate::layout::{self, Space, Spaces};
+use crate::times::EntryTime;
+use crate::txn::Txn;
+use crate::value::malformed;
+
+/// What a changed row means for those who wait.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Changed {
+    /// This key has changed, in some database.
+    Key(Bytes),
+    /// A database was flushed or swapped.
+    Database,
+}
+
+/// What a change of this row of the engine means, if anything.
+#[must_use]
+pub fn changed(row: &Bytes) -> Option<Changed> {
+    // Where the key begins does not depend on the space.
+    let home = match *row.first()? {
+        layout::DATA => Home::Slots(Space(0)),
+        home::KEY => Home::Together(Space(0), 0),
+        home::TABLE => return Some(Changed::Database),
+        _ => return None,
+    };
+    home.split_key(row).map(|(_, key)| Changed::Key(key))
+}
+
+/// The keys on which a client waits.
+#[must_use]
+pub fn sources(wait: &Wait) -> &[Bytes] {
+    match (&name(wait)[..], &wait.run.keys[..]) {
+        (b"blmove" | b"brpoplpush", [source, _]) => std::slice::from_ref(source),
+        (_, keys) => keys,
+    }
+}
+
+fn name(wait: &Wait) -> Vec<u8> {
+    let name = wait.run.commands.iter().flatten().next();
+    name.map(|name| name.to_ascii_lowercase()).unwrap_or_default()
+}
+
+/// What a blocking command would find.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Prospect {
+    /// An element, or an error.
+    Something,
+    /// Nothing.
+    Nothing,
+    /// A key of another type. That refuses a new command, and does not end a wait.
+    OtherType,
+}
+
+/// Runs the command of a wait on a transaction that will be thrown away.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn try_out(
+    txn: &mut Txn<'_>,
+    spaces: Spaces,
+    time: EntryTime,
+    wait: &Wait,
+) -> Result<Prospect, EngineError> {
+    let mut generations = Generations::new(spaces.sessions);
+    let mut keys = Keys::for_write(txn, spaces.data, time, &mut generations, 0);
+    if wait.database > 0 {
+        keys.enter(wait.database)?;
+    }
+    match prospect(&mut keys, wait) {
+        Ok(prospect) => Ok(prospect),
+        Err(Stop::Engine(error)) => Err(error),
+        Err(Stop::Refused(_) | Stop::Expired(_)) => Err(malformed("wait")),
+    }
+}
+
+fn prospect(keys: &mut Keys<'_, '_>, wait: &Wait) -> Result<Prospect, Stop> {
+    let Answer::Reply(reply) = commands::run_all(keys, &wait.run)? else {
+        return Ok(Prospect::Something);
+    };
+    match reply.tokens().next() {
+        Some(Token::Nil | Token::NilArray) => return Ok(Prospect::Nothing),
+        Some(Token::Error(text)) if text.starts_with(b"WRONGTYPE") => {}
+        _ => return Ok(Prospect::Something),
+    }
+    let awaited = match &name(wait)[..] {
+        // Its group is gone.
+        b"xreadgroup" => return Ok(Prospect::Something),
+        b"xread" => "stream",
+        [b'b', b'z', ..] => "zset",
+        _ => "list",
+    };
+    for key in sources(wait) {
+        if keys
+            .find(key)?
+            .is_some_and(|stored| stored.kind.name() == awaited)
+        {
+            return Ok(Prospect::Something);
+        }
+    }
+    Ok(Prospect::OtherType)
+}

@@ -1,0 +1,106 @@
+//! Publish/subscribe: what entries publish, and what stores tell each other of it (rules E).
+
+use bytes::Bytes;
+use quorate_raft::{Index, Term};
+use quorate_storage::ShardId;
+
+use crate::codec::{Fixed, wire};
+
+wire! {
+    /// What an entry publishes when it is applied.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum Publication {
+        /// A message of PUBLISH or SPUBLISH.
+        Message {
+            /// The channel.
+            channel: Bytes,
+            /// It came from SPUBLISH.
+            is_sharded: bool,
+            /// The message.
+            payload: Bytes,
+        } = 1,
+        /// Something has happened to a key. The names of its channels depend on how a subscriber counts databases.
+        KeyEvent {
+            /// The key's database.
+            database: u8,
+            /// Redis's name of the event.
+            event: Bytes,
+            /// The key.
+            key: Bytes,
+        } = 2,
+    }
+
+    /// All that one entry has published.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Published {
+        /// The entry's shard.
+        pub shard: ShardId,
+        /// Its term.
+        pub term: Term,
+        /// Its index.
+        pub index: Index,
+        /// Its leader's wall clock when it was proposed.
+        pub wall_ms: u64 as Fixed,
+        /// It is sent again, or by a later leader, so it may be older than a subscription.
+        pub is_late: bool,
+        /// In order.
+        pub publications: Vec<Publication>,
+    }
+
+    /// The command with which a subscription was made.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub enum TopicKind {
+        /// SUBSCRIBE
+        Channel = 1,
+        /// PSUBSCRIBE
+        Pattern = 2,
+        /// SSUBSCRIBE
+        Sharded = 3,
+    }
+
+    /// What a client subscribes to.
+    #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub struct Topic {
+        /// How.
+        pub kind: TopicKind,
+        /// The channel or the pattern.
+        pub name: Bytes,
+    }
+
+    /// A value of `notify-keyspace-events`. The greater of two is the newer one.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+    pub struct KeyEventsSetting {
+        /// The wall clock when it was set, or just behind that of the value before.
+        pub set_ms: u64 as Fixed,
+        /// A bit for each letter.
+        pub flags: u16,
+    }
+
+    /// What stores tell each other of publish/subscribe.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum PubSubMessage {
+        /// A leader has applied an entry that publishes.
+        Published(Published) = 1,
+        /// So many of the sender's clients subscribe to a topic now.
+        Subscribers {
+            /// The topic.
+            topic: Topic,
+            /// How many.
+            count: u32,
+        } = 2,
+        /// The newest setting that the sender knows.
+        KeyEvents(KeyEventsSetting) = 3,
+    }
+}
+
+impl Publication {
+    /// About the memory that it takes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Message { channel, payload, .. } => channel.len() + payload.len(),
+                Self::KeyEvent { event, key, .. } => event.len() + key.len(),
+            }
+    }
+}

@@ -1,0 +1,195 @@
+//! What a script may spend, of time and of memory.
+
+use std::cell::Cell;
+use std::ops::Deref;
+use std::rc::Rc;
+
+use crate::CutOff;
+use crate::raise::{Done, Raise};
+
+/// A step is about the work of one instruction.
+pub(crate) const STEPS_PER_POLL: usize = 1024;
+/// How many bytes are copied or compared in a step.
+const BYTES_PER_STEP: usize = 64;
+
+/// The accounts of one interpreter.
+pub(crate) struct Budget {
+    must_stop: Rc<dyn Fn() -> bool>,
+    /// What one script may add to the memory that it finds in use.
+    allowance: usize,
+    /// Nobody is asked while the state is being built.
+    has_begun: Cell<bool>,
+    steps: Cell<usize>,
+    /// Lua's blocks and what is [`Held`].
+    used: Cell<usize>,
+    ceiling: Cell<usize>,
+    collect_at: Cell<usize>,
+    /// The largest block that this script has seen. It bounds the work of a single instruction.
+    largest: Cell<usize>,
+    cut_off: Cell<Option<CutOff>>,
+}
+
+impl Budget {
+    pub(crate) fn new(allowance: usize, must_stop: Rc<dyn Fn() -> bool>) -> Self {
+        Self {
+            must_stop,
+            allowance,
+            has_begun: Cell::new(false),
+            steps: Cell::new(0),
+            used: Cell::new(0),
+            ceiling: Cell::new(usize::MAX),
+            collect_at: Cell::new(usize::MAX),
+            largest: Cell::new(0),
+            cut_off: Cell::new(None),
+        }
+    }
+
+    /// Opens the accounts of a script.
+    pub(crate) fn begin(&self) {
+        self.has_begun.set(true);
+        self.steps.set(0);
+        self.largest.set(0);
+        self.ceiling.set(self.used().saturating_add(self.allowance));
+        self.collected();
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.used.get()
+    }
+
+    pub(crate) fn largest(&self) -> usize {
+        self.largest.get()
+    }
+
+    pub(crate) fn cut_off(&self) -> Option<CutOff> {
+        self.cut_off.get()
+    }
+
+    /// Ends the script for good. The first reason counts.
+    pub(crate) fn cut(&self, reason: CutOff) -> Raise {
+        self.cut_off.set(self.cut_off().or(Some(reason)));
+        Raise::CutOff
+    }
+
+    pub(crate) fn check(&self) -> Done {
+        self.cut_off().map_or(Ok(()), |_| Err(Raise::CutOff))
+    }
+
+    pub(crate) fn spend(&self, steps: usize) -> Done {
+        let steps = self.steps.get().saturating_add(steps);
+        self.steps.set(if steps < STEPS_PER_POLL { steps } else { 0 });
+        if steps >= STEPS_PER_POLL && self.has_begun.get() && (self.must_stop)() {
+            return Err(self.cut(CutOff::Stopped));
+        }
+        self.check()
+    }
+
+    pub(crate) fn spend_bytes(&self, bytes: usize) -> Done {
+        self.spend(1 + bytes / BYTES_PER_STEP)
+    }
+
+    /// Cuts the script off unless so many more bytes are within its limit.
+    pub(crate) fn afford(&self, bytes: usize) -> Done {
+        if self.used().saturating_add(bytes) > self.ceiling.get() {
+            return Err(self.cut(CutOff::Memory));
+        }
+        self.check()
+    }
+
+    pub(crate) fn resized(&self, old: usize, new: usize) {
+        self.used.set(self.used() - old + new);
+    }
+
+    pub(crate) fn saw_block(&self, bytes: usize) {
+        self.largest.set(self.largest().max(bytes));
+    }
+
+    /// Lua 5.1 does not collect when an allocation fails, so garbage must go before the limit is reached.
+    pub(crate) fn is_pressed(&self) -> bool {
+        self.used() > self.collect_at.get()
+    }
+
+    pub(crate) fn collected(&self) {
+        let free = self.ceiling.get().saturating_sub(self.used());
+        let growth = (free / 3).max(self.allowance / 32);
+        self.collect_at.set(self.used().saturating_add(growth));
+    }
+}
+
+/// Memory outside of Lua that counts against the limit while this lives.
+pub(crate) struct Held<'a> {
+    budget: &'a Budget,
+    bytes: usize,
+}
+
+impl<'a> Held<'a> {
+    pub(crate) fn new(budget: &'a Budget) -> Self {
+        Self { budget, bytes: 0 }
+    }
+
+    pub(crate) fn add(&mut self, bytes: usize) -> Done {
+        self.budget.afford(bytes)?;
+        self.budget.resized(0, bytes);
+        self.bytes += bytes;
+        Ok(())
+    }
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.budget.resized(self.bytes, 0);
+    }
+}
+
+/// A growing string that pays for its room and for its copying.
+pub(crate) struct Buffer<'a> {
+    bytes: Vec<u8>,
+    held: Held<'a>,
+}
+
+impl<'a> Buffer<'a> {
+    pub(crate) fn new(budget: &'a Budget) -> Self {
+        Self {
+            bytes: Vec::new(),
+            held: Held::new(budget),
+        }
+    }
+
+    pub(crate) fn reserve(&mut self, more: usize) -> Done {
+        let needed = self.bytes.len().saturating_add(more);
+        if needed > self.held.bytes {
+            let room = needed.max(self.held.bytes + self.held.bytes / 2).max(128);
+            self.held.add(room - self.held.bytes)?;
+            self.bytes.reserve_exact(room - self.bytes.len());
+        }
+        self.held.budget.spend_bytes(more)
+    }
+
+    pub(crate) fn put(&mut self, bytes: &[u8]) -> Done {
+        self.reserve(bytes.len())?;
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Repeats the content until it has this length.
+    pub(crate) fn repeat_to(&mut self, length: usize) -> Done {
+        while !self.bytes.is_empty() && self.bytes.len() < length {
+            let more = self.bytes.len().min(length - self.bytes.len());
+            self.reserve(more)?;
+            self.bytes.extend_from_within(..more);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.bytes.clear();
+    }
+}
+
+impl Deref for Buffer<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

@@ -1,0 +1,66 @@
+//! The libraries of a script: those that Redis adds, and the parts of Lua's own that could run for long without an
+//! instruction, write to a read-only table, or tell of an address or of an earlier script.
+
+mod base;
+mod bit;
+mod json;
+mod math;
+mod msgpack;
+mod pattern;
+mod redis;
+mod string;
+mod structs;
+mod table;
+
+use std::cell::Cell;
+
+use quorate_proto::Resp;
+
+pub(crate) use self::base::{open as open_base, push_as_text};
+use crate::raise::Done;
+use crate::vm::Stack;
+
+/// Fills the table at a place.
+type Open = fn(&mut Stack<'_>, i32) -> Done;
+
+pub(crate) const LIBRARIES: [(&str, Open); 9] = [
+    ("coroutine", |_, _| Ok(())),
+    ("table", table::open),
+    ("string", string::open),
+    ("math", math::open),
+    ("redis", redis::open),
+    ("cjson", json::open),
+    ("cmsgpack", msgpack::open),
+    ("struct", structs::open),
+    ("bit", bit::open),
+];
+
+/// What a script can set in the libraries. Each script begins anew.
+pub(crate) struct Session {
+    /// In which version it sees the replies of commands.
+    pub(crate) version: Cell<Resp>,
+    random: Cell<u64>,
+    /// How many objects `tostring` has numbered.
+    named: Cell<u32>,
+    json: Cell<json::Settings>,
+}
+
+impl Default for Session {
+    fn default() -> Self {
+        Self {
+            version: Cell::new(Resp::Two),
+            random: Cell::default(),
+            named: Cell::default(),
+            json: Cell::default(),
+        }
+    }
+}
+
+impl Session {
+    pub(crate) fn begin(&self, seed: u64) {
+        self.version.set(Resp::Two);
+        self.random.set(quorate_random::scatter(seed));
+        self.named.set(0);
+        self.json.take();
+    }
+}

@@ -1,0 +1,60 @@
+//! The first line of a script, if it begins with `#!`.
+
+use crate::Flags;
+
+/// These allow a script to run in states of Redis that Quorate does not have.
+const WITHOUT_EFFECT: [&[u8]; 4] = [
+    b"allow-oom",
+    b"allow-stale",
+    b"no-cluster",
+    b"allow-cross-slot-keys",
+];
+
+/// The flags, and the text to compile. That begins with the line's end, so that lines keep their numbers.
+pub(crate) fn split(source: &[u8]) -> Result<(Flags, &[u8]), Vec<u8>> {
+    let mut flags = Flags::default();
+    if !source.starts_with(b"#!") {
+        return Ok((flags, source));
+    }
+    flags.has_shebang = true;
+    let refuse = |text: &str, word: &[u8]| Err([b"ERR ", text.as_bytes(), word].concat());
+    let Some(end) = crate::text::until_nul(source)
+        .iter()
+        .position(|&byte| byte == b'\n')
+    else {
+        return refuse("Invalid script shebang", b"");
+    };
+    let words = source[..end]
+        .split(u8::is_ascii_whitespace)
+        .filter(|word| !word.is_empty());
+    if words.clone().any(|word| unquoted(word).is_none()) {
+        return refuse("Invalid engine in script shebang", b"");
+    }
+    let mut words = words.filter_map(unquoted);
+    let engine = words.next().unwrap_or_default();
+    if engine != b"#!lua" {
+        return refuse("Unexpected engine in script shebang: ", &engine);
+    }
+    for word in words {
+        let Some(list) = word.strip_prefix(b"flags=") else {
+            return refuse("Unknown lua shebang option: ", &word);
+        };
+        for flag in list.split(|&byte| byte == b',').filter(|_| !list.is_empty()) {
+            match flag {
+                b"no-writes" => flags.no_writes = true,
+                _ if WITHOUT_EFFECT.contains(&flag) => {}
+                _ => return refuse("Unexpected flag in script shebang: ", flag),
+            }
+        }
+    }
+    Ok((flags, &source[end..]))
+}
+
+/// A quote may open anywhere in a word, and must close at its end.
+fn unquoted(word: &[u8]) -> Option<Vec<u8>> {
+    let Some(open) = word.iter().position(|byte| matches!(byte, b'"' | b'\'')) else {
+        return Some(word.to_vec());
+    };
+    let inside = word[open + 1..].strip_suffix(&word[open..=open])?;
+    Some([&word[..open], inside].concat())
+}

@@ -1,0 +1,188 @@
+//! Calls, compilation, metatables and the collector, for [`Stack`].
+
+use std::ffi::{CStr, CString, c_char, c_void};
+
+use mlua::ffi::{self, lua_State};
+
+use super::{Kind, Shared, Stack, entries};
+use crate::raise::{Done, Raise};
+
+/// The compiler is given its text in pieces, so that it can be stopped between them.
+const PIECE_BYTES: usize = 1024;
+const STEPS_PER_PIECE: usize = 128;
+/// The first byte of a compiled chunk. Lua trusts those blindly.
+const ESCAPE: u8 = 27;
+
+/// A function that is written against the C interface.
+#[derive(Clone, Copy)]
+pub(crate) enum Builtin {
+    OpenBase,
+    OpenTable,
+    OpenString,
+    OpenMath,
+    ProtectedCall,
+    LessThan,
+    Index,
+}
+
+/// A call that is under way.
+pub(crate) struct Frame {
+    /// The name of its chunk.
+    pub(crate) source: Vec<u8>,
+    /// The same as messages show it.
+    pub(crate) short_source: Vec<u8>,
+    /// -1 if there is none.
+    pub(crate) line: i32,
+    pub(crate) is_native: bool,
+    /// What the caller calls it.
+    pub(crate) name: Option<Vec<u8>>,
+    pub(crate) is_method: bool,
+}
+
+struct Source<'a> {
+    shared: &'a Shared,
+    rest: &'a [u8],
+}
+
+unsafe extern "C-unwind" fn read(_: *mut lua_State, data: *mut c_void, size: *mut usize) -> *const c_char {
+    // SAFETY: `compile` passes a `Source` that nothing else uses meanwhile.
+    let source = unsafe { &mut *data.cast::<Source<'_>>() };
+    let shared = source.shared;
+    let goes_on = entries::in_rust(shared, || shared.budget.spend(STEPS_PER_PIECE)).is_ok();
+    let length = if goes_on {
+        source.rest.len().min(PIECE_BYTES)
+    } else {
+        0
+    };
+    let (piece, rest) = source.rest.split_at(length);
+    source.rest = rest;
+    // SAFETY: Lua passes a place for the size.
+    unsafe { *size = length };
+    piece.as_ptr().cast()
+}
+
+impl Stack<'_> {
+    pub(crate) fn push_builtin(&mut self, builtin: Builtin) -> Done {
+        let function: ffi::lua_CFunction = match builtin {
+            Builtin::OpenBase => ffi::luaopen_base,
+            Builtin::OpenTable => ffi::luaopen_table,
+            Builtin::OpenString => ffi::luaopen_string,
+            Builtin::OpenMath => ffi::luaopen_math,
+            Builtin::ProtectedCall => entries::protected_call,
+            Builtin::LessThan => entries::less_than,
+            Builtin::Index => entries::index,
+        };
+        // SAFETY: `push` makes room.
+        self.push(|state| unsafe { ffi::lua_pushcclosure(state, function, 0) })
+    }
+
+    /// Lets Lua work, in a call that catches its errors and returns a status.
+    fn in_lua(&mut self, work: impl FnOnce(*mut lua_State) -> i32) -> Done {
+        self.budget().check()?;
+        self.shared.is_in_rust.set(false);
+        let status = work(self.state);
+        self.shared.is_in_rust.set(true);
+        self.budget().check()?;
+        if status == 0 { Ok(()) } else { Err(Raise::Top) }
+    }
+
+    /// Replaces a function and the arguments above it by its first result, or by its error.
+    pub(crate) fn call(&mut self, arguments: i32) -> Done {
+        // The callee may be C's, which no hook interrupts.
+        self.budget().spend_bytes(self.budget().largest())?;
+        self.call_with_handler(arguments, None)
+    }
+
+    /// The same, with the error passed through the function at `handler` where it happens.
+    pub(crate) fn call_with_handler(&mut self, arguments: i32, handler: Option<i32>) -> Done {
+        assert!(arguments >= 0 && handler.is_none_or(|at| self.kind(at) == Kind::Function));
+        self.assert_removable(arguments + 1);
+        // SAFETY: the values are there, and the one result takes the place of the function.
+        self.in_lua(|state| unsafe { ffi::lua_pcall(state, arguments, 1, handler.unwrap_or(0)) })
+    }
+
+    /// Pushes the function of a text, or the compiler's error.
+    pub(crate) fn compile(&mut self, text: &[u8], name: &[u8]) -> Done {
+        let name = CString::new(crate::text::until_nul(name)).unwrap_or_default();
+        // Behind a space it is text to Lua, and is refused as such.
+        let rest = if text.first() == Some(&ESCAPE) {
+            &[b' ', ESCAPE]
+        } else {
+            text
+        };
+        let mut source = Source {
+            shared: self.shared,
+            rest,
+        };
+        self.reserve(4)?;
+        // SAFETY: there is room, and `read` gets the `Source` that it expects. It does not run the collector, from which
+        // the compiler does not protect the chunk's name.
+        self.in_lua(|state| unsafe { ffi::lua_load(state, read, (&raw mut source).cast(), name.as_ptr()) })
+    }
+
+    /// Pushes the metatable of a value, if it has one.
+    pub(crate) fn push_metatable(&mut self, at: i32) -> Done<bool> {
+        self.reserve(1)?;
+        // SAFETY: the place is valid, and there is room.
+        Ok(self.kind(at) != Kind::Absent && unsafe { ffi::lua_getmetatable(self.state, at) } != 0)
+    }
+
+    /// Makes the top, a table or nil, the metatable of a table.
+    pub(crate) fn set_metatable(&mut self, table: i32) {
+        self.assert_table(table);
+        self.assert_removable(1);
+        assert!(matches!(self.kind(self.top()), Kind::Table | Kind::Nil));
+        // SAFETY: both are there.
+        unsafe { ffi::lua_setmetatable(self.state, table) };
+    }
+
+    /// Pushes the table in which new functions look for globals, and tells its place.
+    pub(crate) fn push_environment(&mut self) -> Done<i32> {
+        // SAFETY: `push` makes room.
+        self.push(|state| unsafe { ffi::lua_pushvalue(state, ffi::LUA_GLOBALSINDEX) })?;
+        Ok(self.top())
+    }
+
+    /// Makes the top that table.
+    pub(crate) fn set_environment(&mut self) {
+        self.assert_table(self.top());
+        self.assert_removable(1);
+        // SAFETY: there is a table on top.
+        unsafe { ffi::lua_replace(self.state, ffi::LUA_GLOBALSINDEX) };
+    }
+
+    /// Frees all garbage.
+    pub(crate) fn collect(&mut self) {
+        // SAFETY: what is borrowed is on the stack, and by the rules of the module this raises nothing.
+        unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOLLECT, 0) };
+        self.budget().collected();
+    }
+
+    pub(super) fn collect_if_pressed(&mut self) {
+        if self.budget().is_pressed() && self.budget().cut_off().is_none() {
+            self.collect();
+        }
+    }
+
+    /// The running function at level 0, its caller at 1, and so on.
+    pub(crate) fn frame(&self, level: i32) -> Option<Frame> {
+        // SAFETY: the record is plain data, Lua fills it for a level that exists, and its strings are null or end in a
+        // zero and live as long as that call.
+        unsafe {
+            let mut record: ffi::lua_Debug = std::mem::zeroed();
+            if ffi::lua_getstack(self.state, level, &raw mut record) == 0 {
+                return None;
+            }
+            ffi::lua_getinfo(self.state, c"nSl".as_ptr(), &raw mut record);
+            let text = |start: *const c_char| (!start.is_null()).then(|| CStr::from_ptr(start).to_bytes());
+            Some(Frame {
+                source: text(record.source)?.to_vec(),
+                short_source: text(record.short_src.as_ptr())?.to_vec(),
+                line: record.currentline,
+                is_native: text(record.what)? == b"C",
+                name: text(record.name).map(<[u8]>::to_vec),
+                is_method: text(record.namewhat) == Some(b"method"),
+            })
+        }
+    }
+}

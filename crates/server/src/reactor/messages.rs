@@ -1,0 +1,146 @@
+//! Brings messages to the subscribers of this node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_proto::{Publication, Topic, TopicKind};
+use quorate_store::Input;
+use quorate_store::kv::glob_match;
+
+use super::Reactor;
+use crate::client::{Message, Numbering, SUBSCRIBER_BYTES_MAX};
+use crate::run::RunError;
+
+/// The connections that subscribe to each topic.
+pub(super) type Subscribers = BTreeMap<Topic, BTreeSet<u32>>;
+
+impl Reactor {
+    /// A subscription begins or ends.
+    pub(super) fn subscribe(&mut self, connection: u32, topic: Topic, is_on: bool) -> Result<(), RunError> {
+        let subscribers = self.subscribers.entry(topic.clone()).or_default();
+        if is_on {
+            subscribers.insert(connection);
+        } else {
+            subscribers.remove(&connection);
+        }
+        let count = subscribers.len() as u32;
+        if count == 0 {
+            self.subscribers.remove(&topic);
+        }
+        Ok(self
+            .store
+            .handle(self.times, Input::Subscribers { topic, count })?)
+    }
+
+    /// Ends the subscriptions of connections that were closed.
+    pub(super) fn unsubscribe_closed(&mut self) -> Result<(), RunError> {
+        if !self.connections.unsubscribed.is_empty() {
+            for (connection, topic) in std::mem::take(&mut self.connections.unsubscribed) {
+                self.subscribe(connection, topic, false)?;
+            }
+            self.send();
+        }
+        Ok(())
+    }
+
+    /// Delivers what the store has got.
+    pub(super) fn deliver(&mut self) {
+        let all = std::mem::take(&mut self.store.effects().published);
+        if self.subscribers.is_empty() {
+            return;
+        }
+        let events = self.store.key_events();
+        for published in all {
+            // E3
+            let until_ms = if published.is_late {
+                published.wall_ms
+            } else {
+                u64::MAX
+            };
+            for publication in published.publications {
+                match publication {
+                    Publication::Message {
+                        channel,
+                        is_sharded,
+                        payload,
+                    } => {
+                        let kind = if is_sharded {
+                            TopicKind::Sharded
+                        } else {
+                            TopicKind::Channel
+                        };
+                        self.deliver_on(Topic { kind, name: channel }, &payload, until_ms, None);
+                    }
+                    Publication::KeyEvent { database, event, key } => {
+                        let by_key = events.by_key().then_some(("keyspace", &key, &event));
+                        let by_event = events.by_event().then_some(("keyevent", &event, &key));
+                        for (prefix, name, payload) in by_key.into_iter().chain(by_event) {
+                            for numbering in [Numbering::CLUSTER, Numbering::SINGLE] {
+                                let prefix = format!("__{prefix}@{}__:", numbering.shown(database));
+                                let name = [prefix.as_bytes(), name].concat().into();
+                                let channel = Topic {
+                                    kind: TopicKind::Channel,
+                                    name,
+                                };
+                                self.deliver_on(channel, payload, until_ms, Some(numbering));
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Delivers a message on a channel. With a numbering it is only for those who count databases so.
+    fn deliver_on(&mut self, channel: Topic, payload: &[u8], until_ms: u64, numbering: Option<Numbering>) {
+        let first = |kind| Topic {
+            kind,
+            name: Bytes::new(),
+        };
+        let patterns = self
+            .subscribers
+            .range(first(TopicKind::Pattern)..first(TopicKind::Sharded));
+        let patterns = patterns
+            .take_while(|_| channel.kind == TopicKind::Channel)
+            .filter(|(pattern, _)| glob_match(&pattern.name, &channel.name));
+        for (topic, subscribers) in self
+            .subscribers
+            .get_key_value(&channel)
+            .into_iter()
+            .chain(patterns)
+        {
+            let message = Message {
+                topic,
+                channel: &channel.name,
+                payload,
+                until_ms,
+            };
+            for id in subscribers {
+                let Some(at) = self.connections.place_of(*id) else {
+                    continue;
+                };
+                let Some(session) = self.connections.get(at).map(|connection| &mut connection.session) else {
+                    continue;
+                };
+                if numbering.is_some_and(|numbering| numbering != session.numbering()) {
+                    continue;
+                }
+                if session.deliver(message) {
+                    self.connections.touch(at);
+                    continue;
+                }
+                self.counters.subscribers_cut_off += 1;
+                let times = self.counters.subscribers_cut_off;
+                if crate::is_told(times) {
+                    tracing::warn!(
+                        client = session.peer(),
+                        unread_bytes = SUBSCRIBER_BYTES_MAX,
+                        times,
+                        "client connection closed: its client subscribes, and does not read its messages"
+                    );
+                }
+                self.connections.close(at, self.poll.registry());
+            }
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! The clients of a seed. Producers pipeline writes and reads, and workers block. Both lose their connections now and then.
+//! Those with a session then send their job again through another node.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::{Answer, Feature, Session, Topic, TopicKind, UnknownReason};
+use quorate_request::session_id;
+use quorate_store::kv::{self, KeyEvents};
+use quorate_store::{ClientOutcome, Input, Refusal};
+
+use super::connections::{Commands, Connections, FIRST};
+use super::jobs::{self, CHANNEL, Drafts, Part, Place, Source, Step};
+use super::model::leaves;
+use crate::cluster::{Cluster, Event, QueueStep, Ticket, WALL_START_MS};
+use crate::plan::QueuePlan;
+use crate::rng::{Rng, mix};
+use crate::violation::Violation;
+
+/// The other clients flush and swap databases 1 and 2.
+const DATABASE: u8 = 3;
+
+/// What a client has asked, over all its attempts.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) place: usize,
+    pub(super) parts: Vec<Part>,
+    pub(super) sent_us: u64,
+    /// Of its last attempt.
+    pub(super) connection: u64,
+    pub(super) attempts: u64,
+    /// What its client was told, and when.
+    pub(super) answer: Option<(u64, Answer)>,
+    /// An attempt ended without an outcome.
+    pub(super) is_in_doubt: bool,
+    /// None in the last phase.
+    client: Option<usize>,
+    pub(super) session: Option<Session>,
+}
+
+impl Job {
+    pub(super) fn blocks(&self) -> bool {
+        matches!(self.parts[..], [Part::Plain(Step::Await(..))])
+    }
+}
+
+struct Client {
+    is_worker: bool,
+    has_session: bool,
+    /// The session's id and its last number, once it is open.
+    session: Option<(u128, u64)>,
+    /// Its jobs that have not ended.
+    open: usize,
+    /// The place and the id of the stream's entry that it has got.
+    unacknowledged: Option<(usize, String)>,
+}
+
+pub(super) struct Clients {
+    pub(super) rng: Rng,
+    pub(super) places: Vec<Place>,
+    pub(super) jobs: Vec<Job>,
+    pub(super) drafts: Drafts,
+    plan: QueuePlan,
+    clients: Vec<Client>,
+    attempts: BTreeMap<Ticket, usize>,
+    connections: u64,
+    /// Jobs that have not ended.
+    pub(super) open: usize,
+}
+
+/// Whether a node's server would take these commands.
+pub(super) fn has_queues(cluster: &Cluster, node: usize) -> bool {
+    let process = cluster.nodes[node].process.as_ref();
+    process.is_some_and(|process| process.store.knows(Feature::Queues))
+}
+
+/// So many clients of a node subscribe to the channel, and one of them asks for the events of expired keys.
+pub(super) fn subscribe(cluster: &mut Cluster, node: usize, count: u32) {
+    let topic = Topic {
+        kind: TopicKind::Channel,
+        name: CHANNEL.into(),
+    };
+    cluster.input(node, Input::Subscribers { topic, count });
+    let events = KeyEvents::parse(b"Ex").expect("valid letters");
+    cluster.input(node, Input::KeyEvents(events));
+}
+
+impl Clients {
+    pub(super) fn new(seed: u64, plan: QueuePlan, cluster: &mut Cluster) -> Self {
+        let mut rng = Rng::new(mix(seed, FIRST));
+        let mut place = |database| Place {
+            tag: format!("jobs{}", rng.below(10_000)),
+            database,
+        };
+        let mut places = vec![place(DATABASE), place(0), place(0)];
+        places.dedup_by_key(|place| (place.database, kv::slot_of(place.tag.as_bytes())));
+        let clients = (0..plan.producers + plan.workers).map(|client| {
+            cluster.sim.after(
+                rng.below(plan.think_us_max),
+                Event::Queues(QueueStep::Next(client as usize)),
+            );
+            Client {
+                is_worker: client >= plan.producers,
+                has_session: !rng.one_in(3),
+                session: None,
+                open: 0,
+                unacknowledged: None,
+            }
+        });
+        Self {
+            clients: clients.collect(),
+            rng,
+            places,
+            jobs: Vec::new(),
+            drafts: Drafts::default(),
+            plan,
+            attempts: BTreeMap::new(),
+            connections: 0,
+            open: 0,
+        }
+    }
+
+    pub(super) fn go_on(&mut self, cluster: &mut Cluster, connections: &mut Connections, step: QueueStep) {
+        let node = self.rng.below(cluster.nodes.len() as u64) as usize;
+        let is_ready = has_queues(cluster, node);
+        match step {
+            QueueStep::Next(_) if cluster.sim.is_healing => {}
+            QueueStep::Next(_) | QueueStep::Repeat(_) if !is_ready => {
+                cluster
+                    .sim
+                    .after(self.rng.range(10_000, 100_000), Event::Queues(step));
+            }
+            QueueStep::Next(client) => self.next(cluster, connections, client, node),
+            QueueStep::Repeat(job) => {
+                self.connections += 1;
+                self.attempt(cluster, connections, job, node);
+            }
+            QueueStep::Cut(ticket) if connections.outcome(ticket).is_some() => {}
+            QueueStep::Cut(ticket) => match self.rng.below(4) {
+                0 => connections.unblock(cluster, ticket),
+                1 if !cluster.sim.is_healing => connections.vanish(ticket),
+                _ => connections.hang_up(cluster, ticket),
+            },
+        }
+    }
+
+    fn next(&mut self, cluster: &mut Cluster, connections: &mut Connections, client: usize, node: usize) {
+        let (rng, state) = (&mut self.rng, &mut self.clients[client]);
+        if rng.one_in(30) {
+            subscribe(cluster, node, rng.below(3) as u32);
+        }
+        // Most of the time all meet in one place, so that rounds have several scripts and lines several waits.
+        let busiest = cluster.sim.now_us / 2_000_000;
+        let place = if rng.one_in(4) { rng.next_u64() } else { busiest };
+        let mut place = (place % self.places.len() as u64) as usize;
+        let batch = if let Some((of, id)) = state.unacknowledged.take() {
+            place = of;
+            vec![vec![Part::Plain(Step::Acknowledge(id))]]
+        } else if state.is_worker {
+            let source = *rng.pick(&[
+                Source::Either,
+                Source::Either,
+                Source::Move,
+                Source::Ranked,
+                Source::Stream,
+            ]);
+            let ms = if rng.one_in(4) {
+                0
+            } else {
+                rng.range_log(10, 3_000)
+            };
+            vec![vec![Part::Plain(Step::Await(source, ms))]]
+        } else {
+            let count = rng.range_log(1, 6);
+            let job = |_| {
+                if rng.one_in(4) {
+                    jobs::look()
+                } else {
+                    self.drafts.write(rng)
+                }
+            };
+            (0..count).map(job).collect()
+        };
+        if state.has_session && state.session.is_none() {
+            let opened_ms = WALL_START_MS as u64 + cluster.sim.now_us / 1000;
+            state.session = Some((session_id(opened_ms, rng.next_u64().into()), 0));
+        }
+        let first = state.session.map(|(client, last)| (client, last + 1));
+        state
+            .session
+            .iter_mut()
+            .for_each(|(_, last)| *last += batch.len() as u64);
+        state.open = batch.len();
+        self.connections += 1;
+        for (at, parts) in (0..).zip(batch) {
+            let job = self.add(cluster, place, parts);
+            self.jobs[job].client = Some(client);
+            self.jobs[job].session = first.map(|(client, lowest)| Session {
+                client,
+                seq: lowest + at,
+                lowest,
+                position: 0,
+            });
+            self.attempt(cluster, connections, job, node);
+        }
+    }
+
+    fn add(&mut self, cluster: &Cluster, place: usize, parts: Vec<Part>) -> usize {
+        self.open += 1;
+        self.jobs.push(Job {
+            place,
+            parts,
+            sent_us: cluster.sim.now_us,
+            connection: 0,
+            attempts: 0,
+            answer: None,
+            is_in_doubt: false,
+            client: None,
+            session: None,
+        });
+        self.jobs.len() - 1
+    }
+
+    /// A job of the last phase. It is sent once, on a connection of its own.
+    pub(super) fn once(
+        &mut self,
+        cluster: &mut Cluster,
+        connections: &mut Connections,
+        (node, place): (usize, usize),
+        parts: Vec<Part>,
+    ) -> Ticket {
+        self.connections += 1;
+        let job = self.add(cluster, place, parts);
+        self.attempt(cluster, connections, job, node)
+    }
+
+    fn attempt(
+        &mut self,
+        cluster: &mut Cluster,
+        connections: &mut Connections,
+        at: usize,
+        node: usize,
+    ) -> Ticket {
+        let job = &mut self.jobs[at];
+        job.attempts += 1;
+        job.connection = self.connections;
+        let place = &self.places[job.place];
+        let is_calm = cluster.sim.is_healing;
+        let commands = Commands {
+            connection: job.connection,
+            database: place.database,
+            run: place.run(at, &job.parts),
+            session: job.session,
+            timeout_ms: if is_calm {
+                2_000
+            } else {
+                self.rng.range_log(50, 3_000) as u32
+            },
+        };
+        let is_endless = commands.blocks_ms() == Some(0);
+        let ticket = connections.send(cluster, node, commands);
+        self.attempts.insert(ticket, at);
+        if job.client.is_some() && is_calm {
+            connections.unblock(cluster, ticket);
+        } else if job.client.is_some() && (is_endless || self.rng.one_in(6)) {
+            let least_us = if is_endless { 10_000 } else { 100 };
+            let after_us = self.rng.range_log(least_us, 400 * least_us);
+            cluster.sim.after(after_us, Event::Queues(QueueStep::Cut(ticket)));
+        }
+        ticket
+    }
+
+    /// An attempt has ended.
+    pub(super) fn ended(
+        &mut self,
+        cluster: &mut Cluster,
+        ticket: Ticket,
+        outcome: &ClientOutcome,
+    ) -> Result<(), Violation> {
+        let Some(at) = self.attempts.remove(&ticket) else {
+            return Ok(());
+        };
+        let job = &mut self.jobs[at];
+        let wrong = |property| Err(Violation::new(property, format!("{job:?} is told {outcome:?}")));
+        let mut is_session_over = false;
+        match outcome {
+            ClientOutcome::Done(answer) => job.answer = Some((cluster.sim.now_us, answer.clone())),
+            ClientOutcome::NotApplied(Refusal::OtherCommand | Refusal::NeverRuns) => {
+                return wrong("a repeat is taken for what it repeats");
+            }
+            ClientOutcome::NotApplied(
+                Refusal::NoLeader(_)
+                | Refusal::Superseded
+                | Refusal::ShardSplit
+                | Refusal::Overtaken
+                | Refusal::Behind,
+            ) if job.blocks() => return wrong("a change of leader is no error for who is blocked"),
+            ClientOutcome::NotApplied(Refusal::SessionFromFuture) => is_session_over = true,
+            ClientOutcome::NotApplied(_) | ClientOutcome::Redirect { .. } => {}
+            ClientOutcome::Unknown(reason) => {
+                job.is_in_doubt = true;
+                is_session_over = *reason == UnknownReason::Forgotten;
+            }
+        }
+        if job.session.is_some() && job.answer.is_none() && !is_session_over {
+            let pause_us = self.rng.range_log(100, 200_000);
+            cluster.sim.after(pause_us, Event::Queues(QueueStep::Repeat(at)));
+            return Ok(());
+        }
+        self.open -= 1;
+        let Some(client) = job.client else {
+            return Ok(());
+        };
+        let state = &mut self.clients[client];
+        state.session.take_if(|_| is_session_over);
+        if let ([Part::Plain(Step::Await(Source::Stream, _))], Some((_, answer))) =
+            (&job.parts[..], &job.answer)
+        {
+            state.unacknowledged = leaves(answer).into_iter().nth(1).map(|id| (job.place, id));
+        }
+        state.open -= 1;
+        if state.open == 0 {
+            let think_us = self.rng.below(self.plan.think_us_max);
+            cluster
+                .sim
+                .after(think_us, Event::Queues(QueueStep::Next(client)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,235 @@
+//! What nodes deliver to their subscribers, and what leaders send (rules E).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use quorate_proto::{PeerMessage, PubSubMessage, Publication, Published};
+use quorate_raft::{Index, Payload, Role, Term};
+use quorate_storage::{ShardId, StoreId};
+
+use super::jobs::{CHANNEL, lease_of};
+use crate::cluster::{Node, Turn};
+use crate::violation::Violation;
+
+const COMMITTED: &str = "only what is committed is delivered";
+const ONCE: &str = "messages are delivered once and in order";
+
+/// For how long a replica keeps messages at least.
+const KEPT_US: u64 = 9_000_000;
+
+/// Where an entry is.
+pub(super) type Position = (ShardId, Index);
+
+/// What is known of one process.
+#[derive(Default)]
+struct Process {
+    delivered: Vec<Published>,
+    last: BTreeMap<ShardId, (Term, Index)>,
+    /// The entries that it has applied and that may publish, with its time.
+    kept: VecDeque<(u64, Position)>,
+    /// For each store that is connected, those of them that were not sent on this connection.
+    owed: BTreeMap<StoreId, BTreeSet<Position>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Messages {
+    processes: BTreeMap<usize, Process>,
+    /// The messages of each entry that any node has delivered, and when the first did.
+    delivered: BTreeMap<Position, (u64, Vec<u64>)>,
+    /// The entry by which each key with a deadline has expired.
+    expired: BTreeMap<u64, Position>,
+    /// Entries that a leader has not sent to a store. That is right if they turn out to publish nothing.
+    unsent: BTreeMap<Position, (usize, StoreId, u64)>,
+    pub(super) late: u64,
+}
+
+/// What the logs say.
+#[derive(Default)]
+pub(super) struct Committed {
+    /// The messages of each entry that has some, and when it was first applied.
+    pub(super) messages: BTreeMap<Position, (u64, Vec<u64>)>,
+    /// The keys with deadlines that were made and not deleted in time.
+    pub(super) leases: BTreeSet<u64>,
+}
+
+/// The tokens of the clients' messages.
+pub(super) fn tokens(publications: &[Publication]) -> impl Iterator<Item = u64> {
+    publications.iter().filter_map(|publication| match publication {
+        Publication::Message { channel, payload, .. } if channel == CHANNEL => {
+            str::from_utf8(payload).ok()?.parse().ok()
+        }
+        _ => None,
+    })
+}
+
+/// The tokens of the clients' keys that have expired.
+pub(super) fn expired(publications: &[Publication]) -> impl Iterator<Item = u64> {
+    publications.iter().filter_map(|publication| match publication {
+        Publication::KeyEvent { event, key, .. } if event == "expired" => lease_of(key),
+        _ => None,
+    })
+}
+
+impl Messages {
+    /// What a node's process has delivered.
+    pub(crate) fn delivered(&self, node: usize) -> &[Published] {
+        self.processes
+            .get(&node)
+            .map_or(&[], |process| &process.delivered)
+    }
+
+    pub(super) fn lost(&mut self, node: usize) {
+        self.processes.remove(&node);
+    }
+
+    /// A node has delivered the messages of an entry.
+    pub(super) fn deliver(
+        &mut self,
+        now_us: u64,
+        node: usize,
+        published: Published,
+    ) -> Result<(), Violation> {
+        let wrong = |property, what: &str| {
+            Err(Violation::new(
+                property,
+                format!("node {} delivers {published:?}, {what}", node + 1),
+            ))
+        };
+        let process = self.processes.entry(node).or_default();
+        let (at, order) = (
+            (published.shard, published.index),
+            (published.term, published.index),
+        );
+        if process.last.insert(published.shard, order) >= Some(order) {
+            return wrong(ONCE, "and has delivered it or a later entry before");
+        }
+        let messages: Vec<u64> = tokens(&published.publications).collect();
+        if !messages.is_empty()
+            && self.delivered.entry(at).or_insert((now_us, messages.clone())).1 != messages
+        {
+            return wrong(COMMITTED, "and another node other messages for this entry");
+        }
+        for lease in expired(&published.publications) {
+            if *self.expired.entry(lease).or_insert(at) != at {
+                return wrong(ONCE, "and the key has expired by another entry");
+            }
+        }
+        self.late += u64::from(published.is_late);
+        process.delivered.push(published);
+        Ok(())
+    }
+
+    /// E1, E2: after its turn, a leader has sent all that it keeps on every connection that it has.
+    pub(super) fn turned(&mut self, now_us: u64, at: usize, node: &Node, turn: &Turn) {
+        let Process { kept, owed, .. } = self.processes.entry(at).or_default();
+        while let Some(&(applied_us, old)) = kept.front()
+            && applied_us + KEPT_US < turn.mono_us
+        {
+            kept.pop_front();
+            owed.values_mut().for_each(|owed| _ = owed.remove(&old));
+        }
+        for (store, is_up) in &turn.peers {
+            owed.remove(store);
+            if *is_up {
+                owed.insert(*store, kept.iter().map(|(_, entry)| *entry).collect());
+            }
+        }
+        for (shard, entry) in &turn.applied {
+            if let Payload::Normal(data) = &entry.payload
+                && data.windows(CHANNEL.len()).any(|part| part == CHANNEL.as_bytes())
+            {
+                kept.push_back((turn.mono_us, (*shard, entry.index)));
+                owed.values_mut()
+                    .for_each(|owed| _ = owed.insert((*shard, entry.index)));
+            }
+        }
+        for (to, message) in &turn.sends {
+            if let (PeerMessage::PubSub(message), Some(owed)) = (message, owed.get_mut(to))
+                && let PubSubMessage::Published(published) = &**message
+            {
+                owed.remove(&(published.shard, published.index));
+            }
+        }
+        let led = node.status.iter().filter(|replica| replica.role == Role::Leader);
+        for shard in led.map(|replica| replica.shard) {
+            for (to, owed) in owed.iter_mut() {
+                while let Some(&entry) = owed.range((shard, Index(0))..=(shard, Index(u64::MAX))).next() {
+                    owed.remove(&entry);
+                    self.unsent.insert(entry, (at, *to, now_us));
+                }
+            }
+        }
+    }
+
+    /// Compares with the logs. Returns the entries whose messages were delivered, and the keys that have expired.
+    pub(super) fn judge(&self, committed: &Committed) -> Result<(u64, u64), Violation> {
+        for (at, (delivered_us, messages)) in &self.delivered {
+            let found = committed.messages.get(at);
+            if !found.is_some_and(|(applied_us, own)| applied_us <= delivered_us && own == messages) {
+                let detail = format!("{messages:?} of {at:?} at {delivered_us} us; the log has {found:?}");
+                return Err(Violation::new(COMMITTED, detail));
+            }
+        }
+        if let Some((lease, at)) = self
+            .expired
+            .iter()
+            .find(|(lease, _)| !committed.leases.contains(lease))
+        {
+            let detail = format!("lease {lease} expires by {at:?}, and was never made or was deleted");
+            return Err(Violation::new(COMMITTED, detail));
+        }
+        if let Some((at, (node, to, at_us))) = self
+            .unsent
+            .iter()
+            .find(|(at, _)| committed.messages.contains_key(at))
+        {
+            let detail = format!(
+                "node {} leads at {at_us} us, and has not sent {at:?} to store {to}",
+                node + 1
+            );
+            return Err(Violation::new(
+                "a leader sends every message that it keeps",
+                detail,
+            ));
+        }
+        Ok((self.delivered.len() as u64, self.expired.len() as u64))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn published(index: u64, token: u64) -> Published {
+        Published {
+            shard: ShardId(1),
+            term: Term(1),
+            index: Index(index),
+            wall_ms: 0,
+            is_late: false,
+            publications: vec![Publication::Message {
+                channel: CHANNEL.into(),
+                is_sharded: false,
+                payload: token.to_string().into(),
+            }],
+        }
+    }
+
+    #[test]
+    fn a_message_that_comes_twice_or_early_or_from_no_entry_is_seen() {
+        let mut messages = Messages::default();
+        assert_eq!(messages.deliver(50, 0, published(4, 7)), Ok(()));
+        assert_eq!(messages.deliver(60, 1, published(4, 7)), Ok(()));
+        let broken = |result: Result<(), Violation>| result.err().map(|violation| violation.property);
+        assert_eq!(broken(messages.deliver(70, 0, published(4, 7))), Some(ONCE));
+        assert_eq!(broken(messages.deliver(70, 1, published(3, 6))), Some(ONCE));
+        assert_eq!(broken(messages.deliver(70, 2, published(4, 8))), Some(COMMITTED));
+        let mut committed = Committed::default();
+        assert!(messages.judge(&committed).is_err());
+        for (applied_us, is_right) in [(51, false), (50, true)] {
+            committed
+                .messages
+                .insert((ShardId(1), Index(4)), (applied_us, vec![7]));
+            assert_eq!(messages.judge(&committed).is_ok(), is_right);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Connections that send commands as they are, also Lua scripts and commands that block, and what subscribers get.
+
+use quorate_proto::{Feature, Published, Topic};
+use quorate_store::kv::KeyEvents;
+use quorate_store::{ClientOutcome, Input};
+
+use super::SECOND;
+use crate::cluster::Ticket;
+use crate::queues::Commands;
+use crate::violation::Violation;
+use crate::world::World;
+
+impl World {
+    /// Lets time pass until the cluster has switched to a version with scripts, waits and messages.
+    ///
+    /// # Errors
+    ///
+    /// As [`World::wait_until`].
+    pub fn await_queues(&mut self) -> Result<u64, Violation> {
+        self.wait_until("the cluster switches its version", 30 * SECOND, |world| {
+            let mut processes = world.cluster.nodes.iter().map(|node| node.process.as_ref());
+            processes.all(|process| process.is_some_and(|process| process.store.knows(Feature::Queues)))
+        })
+    }
+
+    /// Commands reach a node.
+    pub fn send(&mut self, node: usize, commands: Commands) -> Ticket {
+        self.queues.connections.send(&mut self.cluster, node, commands)
+    }
+
+    /// How commands have ended, once they have.
+    #[must_use]
+    pub fn outcome(&self, ticket: Ticket) -> Option<&ClientOutcome> {
+        self.queues.connections.outcome(ticket)
+    }
+
+    /// The connection of a command is closed, and its node knows.
+    pub fn hang_up(&mut self, ticket: Ticket) {
+        self.queues.connections.hang_up(&mut self.cluster, ticket);
+    }
+
+    /// The connection of a command is gone, and its node does not notice.
+    pub fn vanish(&mut self, ticket: Ticket) {
+        self.queues.connections.vanish(ticket);
+    }
+
+    /// Rounds of scripts that begin from now on take so long.
+    pub fn set_round_us(&mut self, us: u64) {
+        self.cluster.sim.plan.round_us = Some(us);
+    }
+
+    /// So many clients of a node subscribe to a topic.
+    pub fn subscribe(&mut self, node: usize, topic: Topic, count: u32) {
+        self.cluster.input(node, Input::Subscribers { topic, count });
+    }
+
+    /// A client of a node sets which events of keys are published.
+    pub fn set_key_events(&mut self, node: usize, events: KeyEvents) {
+        self.cluster.input(node, Input::KeyEvents(events));
+    }
+
+    /// What a node has delivered to its subscribers since it started.
+    #[must_use]
+    pub fn delivered(&self, node: usize) -> &[Published] {
+        self.queues.messages.delivered(node)
+    }
+}

@@ -1,0 +1,37 @@
+//! Races of scripts, waits and messages that random runs seldom meet (rules X, W and E), and generated scripts.
+
+/// A scene takes a seed. An even one plays in database 0, an odd one in database 1.
+type Play = fn(u64) -> Result<(), quorate_sim::Violation>;
+
+/// Makes a test of each function, and lists them for the mutants.
+macro_rules! scenes {
+    ($($name:ident)*) => {
+        pub(super) const SCENES: &[super::Play] = &[$($name),*];
+
+        #[cfg(test)]
+        mod tests {
+            $(
+                #[test]
+                fn $name() {
+                    for seed in 0..2 {
+                        super::$name(seed).unwrap();
+                    }
+                }
+            )*
+        }
+    };
+}
+
+mod generated;
+mod messages;
+mod scene;
+mod scripts;
+mod waits;
+
+/// Plays one scene after the other as the seed grows.
+#[allow(dead_code, reason = "the search for mutants calls it")]
+pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
+    let scenes = [scripts::SCENES, waits::SCENES, messages::SCENES].concat();
+    let count = scenes.len() as u64;
+    scenes[(seed % count) as usize](seed / count)
+}

@@ -1,0 +1,79 @@
+//! What a leader holds back while scripts run, or wait for their turn (rules X).
+//!
+//! A script must see the state behind all entries before its own. So nothing is proposed between the moment at which its
+//! view is taken and its entry.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use quorate_proto::{Op, SessionWrite};
+use quorate_raft::{Index, Term};
+
+use super::{NewWrite, PendingRead};
+use crate::io::Times;
+
+/// A write that is not proposed yet.
+#[derive(Debug)]
+pub(crate) struct QueuedWrite {
+    pub(crate) op: Op,
+    pub(crate) session: Option<SessionWrite>,
+    pub(crate) write: NewWrite,
+    /// The shard's version when it came.
+    pub(crate) version: u64,
+}
+
+/// A round that the driver runs.
+#[derive(Debug)]
+pub(crate) struct Running {
+    pub(crate) number: u64,
+    /// The end of the log when its view was taken.
+    pub(crate) behind: (Term, Index),
+    pub(crate) began: Times,
+    pub(crate) is_killed: Arc<AtomicBool>,
+    pub(crate) writes: Vec<QueuedWrite>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    pub(crate) running: Option<Running>,
+    /// Those that follow the writes of the round, in order.
+    pub(crate) writes: VecDeque<QueuedWrite>,
+    /// Reads, each with the number of writes that must have left the queue before it. No later write of a read's connection
+    /// is under way, so it holds up none.
+    pub(super) reads: VecDeque<(u64, PendingRead)>,
+    /// How many writes have ever come.
+    pub(super) came: u64,
+}
+
+impl Queue {
+    /// Whether a write must go behind others.
+    #[inline]
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.writes.is_empty() || self.running.is_some()
+    }
+
+    /// Whether a read must go behind others, if it must not overtake.
+    #[inline]
+    pub(crate) fn holds_any(&self) -> bool {
+        self.is_busy() || !self.reads.is_empty()
+    }
+
+    pub(crate) fn hold_write(&mut self, write: QueuedWrite) {
+        self.writes.push_back(write);
+        self.came += 1;
+    }
+
+    pub(crate) fn hold_read(&mut self, read: PendingRead) {
+        self.reads.push_back((self.came, read));
+    }
+
+    /// Takes out the next read, if all writes before it have left.
+    pub(crate) fn next_read(&mut self) -> Option<PendingRead> {
+        let held = self.writes.len() + self.running.as_ref().map_or(0, |round| round.writes.len());
+        if self.reads.front()?.0 > self.came - held as u64 {
+            return None;
+        }
+        self.reads.pop_front().map(|(_, read)| read)
+    }
+}
