@@ -57,6 +57,17 @@ pub enum AttemptEnd {
     Silence(Duration),
 }
 
+/// The times of a command that blocks. Each attempt has the same arguments, and so waits anew.
+#[derive(Clone, Copy, Debug)]
+struct Blocking {
+    /// For how long a node may hold an attempt.
+    timeout: Duration,
+    /// For how long it is repeated after a node that held it has failed.
+    patience: Duration,
+    /// When the last attempt began.
+    sent_at: Moment,
+}
+
 /// The state of a command between its attempts.
 #[derive(Debug)]
 pub(crate) struct Call {
@@ -65,6 +76,7 @@ pub(crate) struct Call {
     deadline: Moment,
     /// The longest time to wait for one attempt, if the command can be repeated.
     attempt_max: Duration,
+    blocking: Option<Blocking>,
     failures: u32,
     hints: u32,
     wake_at: Option<Moment>,
@@ -90,6 +102,7 @@ impl Call {
             slot,
             deadline,
             attempt_max,
+            blocking: None,
             failures: 0,
             hints: 0,
             wake_at: None,
@@ -107,6 +120,25 @@ impl Call {
     pub(crate) fn outage_ends(mut self, ends: bool) -> Self {
         self.outage_ends = ends;
         self
+    }
+
+    /// See [`Machine::begin_blocking`](crate::Machine::begin_blocking).
+    pub(crate) fn blocks(mut self, timeout: Duration, patience: Duration) -> Self {
+        self.blocking = Some(Blocking {
+            timeout,
+            patience,
+            sent_at: Moment::ZERO,
+        });
+        self
+    }
+
+    pub(crate) fn is_blocking(&self) -> bool {
+        self.blocking.is_some()
+    }
+
+    /// No attempt begins from then on.
+    pub(crate) fn deadline(&self) -> Moment {
+        self.deadline
     }
 
     /// Says what to do next.
@@ -140,9 +172,14 @@ impl Call {
                 mode: Mode::Proxy,
             };
         }
-        let until = match self.effect {
-            Effect::Read | Effect::Once => self.deadline.min(now + self.attempt_max),
-            Effect::Plain => self.deadline,
+        let until = match (&mut self.blocking, self.effect) {
+            // It is not cut off at the deadline: only its reply can tell that it has taken nothing.
+            (Some(blocking), _) => {
+                blocking.sent_at = now;
+                now + blocking.timeout + blocking.patience
+            }
+            (None, Effect::Read | Effect::Once) => self.deadline.min(now + self.attempt_max),
+            (None, Effect::Plain) => self.deadline,
         };
         Step::Send { route, until }
     }
@@ -161,6 +198,14 @@ impl Call {
         routes: &mut Routes,
         rng: &mut SplitMix64,
     ) {
+        if let Some(blocking) = self.blocking
+            && matches!(end, AttemptEnd::Lost(_))
+            && now > blocking.sent_at + self.attempt_max
+        {
+            // The time for which a node has held it is no time of failures.
+            self.deadline = self.deadline.max(now + blocking.patience);
+            self.failures = 0;
+        }
         let addr = || route.addr.clone();
         let has_no_majority = match &end {
             AttemptEnd::NotSent(_) => true,

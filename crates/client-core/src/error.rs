@@ -24,13 +24,14 @@ pub enum Error {
     Unknown {
         /// Why the outcome is unknown.
         reason: Reason,
-        /// To be used with `Client::status`. `None` for a command that was sent without a session.
+        /// To be used with `Client::status`. `None` for a command that was sent without a session, and for one that
+        /// blocks.
         write: Option<WriteId>,
     },
     /// The read got no answer within its deadline.
     #[error("no answer: {0}")]
     Unavailable(Reason),
-    /// The server refused the command. Nothing was changed.
+    /// The server refused the command. Nothing was changed, except by a script before it failed.
     #[error("{0}")]
     Refused(ServerError),
 }

@@ -29,6 +29,7 @@ pub mod resp;
 mod routes;
 mod sessions;
 pub mod slots;
+mod usage;
 mod verdict;
 
 pub use call::{AttemptEnd, Effect};
@@ -36,6 +37,7 @@ pub use error::{BadSessionId, Error, Outcome, Reason, ServerError, SessionId, Wr
 pub use machine::{Command, Errand, Machine, Once, Settings, Step};
 pub use quorate_request::Identity;
 pub use routes::{Mode, Route};
+pub use usage::{FOREVER, Usage};
 
 /// A point in time, as the time since the client began.
 pub type Moment = Duration;

@@ -11,6 +11,7 @@ use crate::error::{Error, Reason, SessionId};
 use crate::resp::Reply;
 use crate::routes::{Route, Routes};
 use crate::sessions::Sessions;
+use crate::usage::FOREVER;
 
 /// The settings that decisions depend on.
 #[derive(Clone, Debug)]
@@ -58,7 +59,6 @@ impl Errand {
 pub struct Command {
     call: Call,
     effect: Effect,
-    deadline: Moment,
     identity: Option<Identity>,
     /// Whether it ended, and it is not known whether it ran.
     is_unsettled: bool,
@@ -132,20 +132,37 @@ impl Machine {
         Command {
             call: call.outage_ends(self.settings.outage_ends),
             effect,
-            deadline,
             identity: None,
             is_unsettled: false,
             asked: Route::default(),
         }
     }
 
+    /// Begins a command that a node may hold for `timeout`, at most [`FOREVER`]. It is repeated until `patience` after
+    /// that, or after the loss of a node that held it. The driver gives each attempt a connection of its own.
+    ///
+    /// A write gets a session of its own, because a shard keeps all answers of a session from the oldest open one on.
+    #[must_use]
+    pub fn begin_blocking(
+        &self,
+        effect: Effect,
+        slot: Option<u16>,
+        (timeout, patience): (Duration, Duration),
+        now: Moment,
+    ) -> Command {
+        let timeout = timeout.min(FOREVER);
+        let mut command = self.begin(effect, slot, now + timeout + patience);
+        command.call = command.call.blocks(timeout, patience);
+        command
+    }
+
     /// Says what to do next for a command.
     pub fn next(&mut self, command: &mut Command, now: Moment) -> Step {
         loop {
             if command.effect == Effect::Once && command.identity.is_none() {
-                command.identity = self.assign(now);
-                if command.identity.is_none() && now < command.deadline {
-                    return Step::AwaitSession(command.deadline);
+                command.identity = self.assign(command.call.is_blocking(), now);
+                if command.identity.is_none() && now < command.call.deadline() {
+                    return Step::AwaitSession(command.call.deadline());
                 }
                 if command.identity.is_none() {
                     return Step::End(Err(Error::NotApplied(Reason::NoSession)));
@@ -179,8 +196,13 @@ impl Machine {
         })
     }
 
-    fn assign(&mut self, now: Moment) -> Option<Identity> {
-        let assigned = self.sessions.assign(now.as_millis() as u64);
+    fn assign(&mut self, is_alone: bool, now: Moment) -> Option<Identity> {
+        let now_ms = now.as_millis() as u64;
+        let assigned = if is_alone {
+            self.sessions.assign_alone(now_ms)
+        } else {
+            self.sessions.assign(now_ms)
+        };
         if assigned.must_open {
             self.errands.push(Errand::OpenSession);
         }
@@ -309,6 +331,60 @@ mod tests {
         let mut next = machine.begin(Effect::Once, Some(5), LATER);
         let next = attempt(&mut machine, &mut next, AttemptEnd::Reply(Reply::Nil));
         assert_eq!(next.map(|once| (once.write.seq, once.lowest)), Some((2, 2)));
+    }
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn blocking(machine: &Machine) -> Command {
+        machine.begin_blocking(Effect::Once, Some(5), (MINUTE, LATER), Moment::ZERO)
+    }
+
+    #[test]
+    fn a_blocking_write_shares_its_session_with_no_other() {
+        let mut machine = machine();
+        let mut write = machine.begin(Effect::Once, Some(5), LATER);
+        machine.next(&mut write, Moment::ZERO);
+        opened(&mut machine, 7);
+        let identity = |machine: &mut Machine, command: &mut Command| {
+            let once = attempt(machine, command, AttemptEnd::Reply(Reply::Nil)).unwrap();
+            machine.errands.clear();
+            (once.write.session, once.write.seq, once.lowest)
+        };
+        let [mut first, mut second, mut third] = [0; 3].map(|_| blocking(&machine));
+        for (command, id) in [(&mut first, 8), (&mut second, 9)] {
+            assert!(matches!(
+                machine.next(command, Moment::ZERO),
+                Step::AwaitSession(_)
+            ));
+            opened(&mut machine, id);
+            assert_eq!(identity(&mut machine, command), (id, 1, 1));
+        }
+        assert_eq!(identity(&mut machine, &mut write), (7, 1, 1));
+        machine.release(&mut first);
+        assert_eq!(identity(&mut machine, &mut third), (8, 2, 2));
+    }
+
+    #[test]
+    fn each_attempt_at_a_blocking_write_has_its_whole_timeout() {
+        let mut machine = machine();
+        let mut command = blocking(&machine);
+        machine.next(&mut command, Moment::ZERO);
+        opened(&mut machine, 7);
+        let mut lose = |sent_s, lost_s| {
+            let sent_at = Moment::from_secs(sent_s);
+            let Step::Send { route, until, once } = machine.next(&mut command, sent_at) else {
+                panic!("it is sent at {sent_s}");
+            };
+            assert_eq!((until, once.unwrap().write.seq), (sent_at + MINUTE + LATER, 1));
+            let lost = AttemptEnd::Lost("reset".into());
+            machine.attempt_ended(&mut command, lost, route, Moment::from_secs(lost_s));
+        };
+        lose(0, 50);
+        lose(50, 100);
+        // A node that closes the connection at once has not held it.
+        lose(109, 109);
+        let end = machine.next(&mut command, Moment::from_secs(110));
+        assert!(matches!(end, Step::End(Err(Error::Unknown { .. }))), "{end:?}");
     }
 
     #[test]

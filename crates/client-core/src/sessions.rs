@@ -1,5 +1,6 @@
 //! Under which identity a write is sent. Sessions are opened by the nodes, so writes may have to wait for one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_request::Identity;
@@ -22,7 +23,13 @@ pub(crate) struct Assigned {
 #[derive(Debug)]
 pub(crate) struct Sessions {
     sessions: quorate_request::Sessions<()>,
+    /// Sessions for one blocking write at a time, with the time of their opening: those that have one, and those that are
+    /// free, with their next number.
+    lent: BTreeMap<u128, u64>,
+    free: Vec<(Identity, u64)>,
     is_opening: bool,
+    /// Whether the session that is being opened is for blocking writes.
+    opens_alone: bool,
     /// A session is given no more writes when it is so old.
     reopen_ms: u64,
 }
@@ -31,7 +38,10 @@ impl Sessions {
     pub(crate) fn new(reopen: Duration) -> Self {
         Self {
             sessions: quorate_request::Sessions::new(SESSIONS_MAX),
+            lent: BTreeMap::new(),
+            free: Vec::new(),
             is_opening: false,
+            opens_alone: false,
             reopen_ms: reopen.as_millis() as u64,
         }
     }
@@ -46,11 +56,28 @@ impl Sessions {
         Assigned { identity, must_open }
     }
 
+    /// An identity in a session that has no other write until this one has ended.
+    pub(crate) fn assign_alone(&mut self, now_ms: u64) -> Assigned {
+        let reopen_ms = self.reopen_ms;
+        self.free
+            .retain(|(_, opened_ms)| now_ms < opened_ms.saturating_add(reopen_ms));
+        let identity = self.free.pop().map(|(write, opened_ms)| {
+            self.lent.insert(write.session, opened_ms);
+            write
+        });
+        let must_open = identity.is_none() && !self.is_opening;
+        self.is_opening |= must_open;
+        self.opens_alone |= must_open;
+        Assigned { identity, must_open }
+    }
+
     /// The session that was to be opened is, or could not be.
     pub(crate) fn opened(&mut self, id: Option<SessionId>, now_ms: u64) {
         self.is_opening = false;
-        if let Some(SessionId(id)) = id {
-            self.sessions.open((), id, now_ms);
+        match (id, std::mem::take(&mut self.opens_alone)) {
+            (Some(SessionId(session)), true) => self.free.push((Identity { session, seq: 1 }, now_ms)),
+            (Some(SessionId(session)), false) => self.sessions.open((), session, now_ms),
+            (None, _) => {}
         }
     }
 
@@ -61,16 +88,22 @@ impl Sessions {
 
     /// Nobody waits for this write any more.
     pub(crate) fn ended(&mut self, write: Identity) {
+        if let Some(opened_ms) = self.lent.remove(&write.session) {
+            let seq = write.seq + 1;
+            self.free.push((Identity { seq, ..write }, opened_ms));
+        }
         self.sessions.end(write);
     }
 
     /// It ended, and nobody knows how.
     pub(crate) fn unsettled(&mut self, write: Identity) {
+        self.lent.remove(&write.session);
         self.sessions.end_unsettled(write);
     }
 
     /// A shard does not know the session, or takes it for one from the future.
     pub(crate) fn refused(&mut self, write: Identity) {
+        self.lent.remove(&write.session);
         self.sessions.refuse(write);
     }
 }

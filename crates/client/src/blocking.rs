@@ -1,5 +1,6 @@
 //! The client for programs without an asynchronous runtime.
 
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use tokio::runtime::Runtime;
 
 use crate::resp::Reply;
 use crate::{
-    Command, Counters, Error, Expiry, MultiError, Options, Reason, SetOptions, Shard, Status, Store, Swapped,
-    WriteId,
+    Command, Consumer, Counters, End, Entry, EntryId, Error, Event, Expiry, MultiError, Options, Reason,
+    ScriptCall, SetOptions, Shard, Status, Store, Swapped, Topic, Wait, WriteId,
 };
 
 /// A [`Client`](crate::Client) whose methods wait for their result. It has a runtime of its own, which runs on the
@@ -79,6 +80,18 @@ impl Client {
         self.client.counters()
     }
 
+    /// As [`Client::subscribe`](crate::Client::subscribe).
+    ///
+    /// # Errors
+    ///
+    /// As there.
+    pub fn subscribe(&self, topics: impl IntoIterator<Item = Topic>) -> Result<Subscription, Error> {
+        Ok(Subscription {
+            inner: self.runtime.block_on(self.client.subscribe(topics))?,
+            runtime: self.runtime.clone(),
+        })
+    }
+
     /// As [`Client::scan`](crate::Client::scan), key by key.
     pub fn scan(&self) -> Scan {
         Scan {
@@ -123,6 +136,33 @@ blocking! {
     fn get_many(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<Option<Bytes>>, Error>;
     fn set_many(pairs: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>) -> Result<(), MultiError>;
     fn delete_many(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<u64, MultiError>;
+    fn eval(call: &ScriptCall) -> Result<Reply, Error>;
+    fn publish(channel: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Result<u64, Error>;
+    fn push(key: impl AsRef<[u8]>, end: End, element: impl AsRef<[u8]>) -> Result<u64, Error>;
+    fn pop(
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>, end: End, wait: Wait
+    ) -> Result<Option<(Bytes, Bytes)>, Error>;
+    fn pop_and_push(
+        from: (impl AsRef<[u8]>, End), to: (impl AsRef<[u8]>, End), wait: Wait
+    ) -> Result<Option<Bytes>, Error>;
+    fn pop_scored(
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>, end: End, wait: Wait
+    ) -> Result<Option<(Bytes, Bytes, f64)>, Error>;
+    fn stream_add(
+        key: impl AsRef<[u8]>, fields: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>
+    ) -> Result<EntryId, Error>;
+    fn stream_length(key: impl AsRef<[u8]>) -> Result<u64, Error>;
+    fn stream_last_id(key: impl AsRef<[u8]>) -> Result<EntryId, Error>;
+    fn stream_trim(key: impl AsRef<[u8]>, length: u64) -> Result<u64, Error>;
+    fn stream_range(key: impl AsRef<[u8]>, ids: impl RangeBounds<EntryId>, most: u32) -> Result<Vec<Entry>, Error>;
+    fn stream_read(key: impl AsRef<[u8]>, after: EntryId, most: u32, wait: Wait) -> Result<Vec<Entry>, Error>;
+    fn group_create(key: impl AsRef<[u8]>, group: impl AsRef<[u8]>, after: EntryId) -> Result<bool, Error>;
+    fn group_read(consumer: &Consumer, most: u32, wait: Wait) -> Result<Vec<Entry>, Error>;
+    fn group_pending(consumer: &Consumer, after: EntryId, most: u32) -> Result<Vec<Entry>, Error>;
+    fn group_claim(
+        consumer: &Consumer, idle: Duration, from: EntryId, most: u32
+    ) -> Result<(Vec<Entry>, Option<EntryId>), Error>;
+    fn group_acknowledge(consumer: &Consumer, ids: impl IntoIterator<Item = EntryId>) -> Result<u64, Error>;
     fn status(write: &WriteId) -> Result<Status, Error>;
     fn command(command: &Command) -> Result<Reply, Error>;
     fn transaction(commands: &[Command]) -> Result<Vec<Reply>, Error>;
@@ -168,5 +208,37 @@ impl Iterator for Scan {
                 }
             }
         }
+    }
+}
+
+/// A [`Subscription`](crate::Subscription) whose methods wait. [`Client::subscribe`] creates it.
+#[derive(Debug)]
+pub struct Subscription {
+    // Declared before the runtime, so that the connection is closed first.
+    inner: crate::Subscription,
+    runtime: Arc<Runtime>,
+}
+
+#[allow(clippy::missing_errors_doc, reason = "as in the asynchronous form")]
+impl Subscription {
+    /// As [`Subscription::receive`](crate::Subscription::receive).
+    pub fn receive(&mut self) -> Result<Event, Error> {
+        self.runtime.block_on(self.inner.receive())
+    }
+
+    /// As [`Subscription::receive`], but `None` if nothing comes in this time.
+    pub fn receive_within(&mut self, time: Duration) -> Result<Option<Event>, Error> {
+        let receive = async { tokio::time::timeout(time, self.inner.receive()).await };
+        self.runtime.block_on(receive).ok().transpose()
+    }
+
+    /// As [`Subscription::add`](crate::Subscription::add).
+    pub fn add(&mut self, topic: Topic) -> Result<(), Error> {
+        self.runtime.block_on(self.inner.add(topic))
+    }
+
+    /// As [`Subscription::remove`](crate::Subscription::remove).
+    pub fn remove(&mut self, topic: &Topic) {
+        self.runtime.block_on(self.inner.remove(topic));
     }
 }

@@ -1,22 +1,25 @@
 //! The client: the state that its handles share, and how it runs a command.
 
+mod running;
+
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_client_core::{
-    AttemptEnd, Command, Effect, Errand, Machine, Mode, Moment, Once, Route, Settings, Step,
+    AttemptEnd, Effect, Errand, Machine, Mode, Moment, Once, Route, Settings, Step, unexpected,
 };
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep_until, timeout_at};
 
 use crate::counters::{Counters, Counting, count};
-use crate::net::{Frame, Pool};
+use crate::net::{Frame, Listener, Pool};
 use crate::options::Options;
 use crate::resp::{self, Reply};
 use crate::slots::{DATABASES_SLOT, slot_of};
 use crate::{Endpoint, Error, Reason, SessionId, WriteId};
+use running::{Running, RunningErrand};
 
 /// A client of a cluster. It is cheap to clone, and clones share connections, sessions and the map of shards.
 ///
@@ -69,6 +72,16 @@ pub(crate) struct Request<'a> {
     /// The key that decides which shard the command is for.
     pub(crate) key: Option<&'a [u8]>,
     pub(crate) args: &'a [&'a [u8]],
+}
+
+/// The connection that the attempts at a command take.
+enum Via<'a> {
+    /// The one that all commands share, behind these.
+    Shared(&'a Frame),
+    /// One of its own, because it blocks.
+    Own,
+    /// A new one, which is kept if the node confirms all these subscriptions.
+    Listener(&'a Frame, &'a mut Option<Listener>),
 }
 
 impl Client {
@@ -203,7 +216,10 @@ impl Client {
         };
         let mut running = Running::new(shared, request.effect, slot, deadline);
         let attempts = &shared.counting.attempts;
-        match self.repeat(&mut running, queued, request.args, attempts).await {
+        match self
+            .repeat(&mut running, Via::Shared(queued), request.args, attempts)
+            .await
+        {
             Err(Error::Unknown { reason, .. }) => {
                 let once = shared.machine().once(&running.command);
                 let write = once.map(|Once { write, .. }| WriteId {
@@ -217,11 +233,55 @@ impl Client {
         }
     }
 
+    /// Runs a command that a node may hold for `timeout`. It takes no permit, because the write that it waits for may need
+    /// one. If its outcome stays unknown, it names no write: a status would only see the first of the node's attempts.
+    pub(crate) async fn run_blocking(&self, request: Request<'_>, timeout: Duration) -> Result<Reply, Error> {
+        let shared = self.shared.clone();
+        count(&shared.counting.commands);
+        let (slot, times) = (
+            request.key.map(|key| shared.slot_of(key)),
+            (timeout, self.deadline),
+        );
+        let command = shared
+            .machine()
+            .begin_blocking(request.effect, slot, times, shared.now());
+        let attempts = &self.shared.counting.attempts;
+        self.repeat(&mut Running { shared, command }, Via::Own, request.args, attempts)
+            .await
+    }
+
+    /// Subscribes on any node, and first on another one than that which was `lost`.
+    pub(crate) async fn listen(
+        &self,
+        subscriptions: &Frame,
+        lost: Option<(Route, String)>,
+    ) -> Result<Listener, Error> {
+        let shared = &self.shared;
+        count(&shared.counting.commands);
+        let mut running = Running::new(shared, Effect::Read, None, shared.now() + self.deadline);
+        if let Some((route, why)) = lost {
+            self.decide(|machine, now| {
+                machine.attempt_ended(&mut running.command, AttemptEnd::Lost(why), route, now)
+            });
+        }
+        let mut listener = None;
+        let via = Via::Listener(subscriptions, &mut listener);
+        let reply = self
+            .repeat(&mut running, via, &[], &shared.counting.attempts)
+            .await?;
+        listener.ok_or_else(|| unexpected(&reply))
+    }
+
+    /// The time within which its commands end.
+    pub(crate) fn deadline(&self) -> Duration {
+        self.deadline
+    }
+
     /// Does what the machine says until the command has ended.
     async fn repeat(
         &self,
         running: &mut Running,
-        queued: &Frame,
+        mut via: Via<'_>,
         args: &[&[u8]],
         attempts: &AtomicU64,
     ) -> Result<Reply, Error> {
@@ -239,7 +299,16 @@ impl Client {
                 Step::Send { route, until, once } => {
                     count(attempts);
                     let until = shared.at(until).into_std();
-                    let end = shared.pool.ask(&route, frame(queued, args, once), until).await;
+                    let pool = &shared.pool;
+                    let end = match &mut via {
+                        Via::Shared(queued) => pool.ask(&route, frame(queued, args, once), until).await,
+                        // Boxed, so that the futures of ordinary commands stay small.
+                        Via::Own => {
+                            Box::pin(pool.ask_alone(&route, frame(&Frame::default(), args, once), until))
+                                .await
+                        }
+                        Via::Listener(frame, kept) => Box::pin(pool.listen(&route, frame, until, kept)).await,
+                    };
                     if matches!(&end, AttemptEnd::Reply(Reply::Error(text)) if text.starts_with("MOVED ")) {
                         count(&shared.counting.hints);
                     }
@@ -274,7 +343,12 @@ impl Client {
         tokio::spawn(async move {
             let attempts = &client.shared.counting.own_attempts;
             let result = client
-                .repeat(&mut own.running, &Frame::default(), errand.args(), attempts)
+                .repeat(
+                    &mut own.running,
+                    Via::Shared(&Frame::default()),
+                    errand.args(),
+                    attempts,
+                )
                 .await;
             own.ended(result);
         });
@@ -331,54 +405,5 @@ impl Shared {
     /// A panic elsewhere cannot leave the machine half changed, so poisoning is ignored.
     fn machine(&self) -> MutexGuard<'_, Machine> {
         self.machine.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A command that is under way. Dropping this releases it, also when the future of the command is dropped.
-#[derive(Debug)]
-struct Running {
-    shared: Arc<Shared>,
-    command: Command,
-}
-
-impl Running {
-    fn new(shared: &Arc<Shared>, effect: Effect, slot: Option<u16>, deadline: Moment) -> Self {
-        let command = shared.machine().begin(effect, slot, deadline);
-        let shared = shared.clone();
-        Self { shared, command }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let has_changed = self.shared.machine().release(&mut self.command);
-        if has_changed {
-            self.shared.sessions_changed.notify_waiters();
-        }
-    }
-}
-
-/// An errand that is under way. Dropping this reports how it ended, also when the runtime stops.
-struct RunningErrand {
-    errand: Errand,
-    running: Running,
-    reply: Option<Reply>,
-}
-
-impl RunningErrand {
-    fn ended(&mut self, result: Result<Reply, Error>) {
-        self.reply = result.ok();
-    }
-}
-
-impl Drop for RunningErrand {
-    fn drop(&mut self) {
-        let Running { shared, command } = &self.running;
-        let (reply, now) = (self.reply.as_ref(), shared.now());
-        let has_opened = shared.machine().errand_ended(self.errand, command, reply, now);
-        if has_opened {
-            count(&shared.counting.sessions_opened);
-        }
-        shared.sessions_changed.notify_waiters();
     }
 }

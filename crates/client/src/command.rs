@@ -1,6 +1,6 @@
 //! Commands without a method of their own.
 
-use quorate_client_core::Effect;
+use quorate_client_core::{Effect, Usage, invalid};
 
 use crate::Error;
 use crate::client::{Client, Request};
@@ -8,6 +8,9 @@ use crate::net::Frame;
 use crate::resp::Reply;
 
 /// A command for [`Client::command`].
+///
+/// Of scripts, PUBLISH, XREAD, XREADGROUP and the blocking pops the client knows by itself where their keys are, whether
+/// they write, and for how long they [wait](crate::Wait).
 ///
 /// ```no_run
 /// use quorate_client::{Client, Command};
@@ -23,7 +26,7 @@ use crate::resp::Reply;
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command {
-    pub(crate) effect: Effect,
+    effect: Effect,
     args: Vec<Vec<u8>>,
     /// The position of the first key.
     key: Option<usize>,
@@ -64,7 +67,27 @@ impl Command {
     }
 
     pub(crate) fn first_key(&self) -> Option<&[u8]> {
-        self.key.map(|at| self.args[at].as_slice())
+        let usage = self.usage();
+        let key = if usage.effect.is_some() {
+            usage.key
+        } else {
+            self.key
+        };
+        key.map(|at| self.args[at].as_slice())
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        Usage::of(&self.args)
+    }
+
+    pub(crate) fn effect(&self) -> Effect {
+        let known = self.usage().effect.filter(|_| self.effect != Effect::Plain);
+        known.unwrap_or(self.effect)
+    }
+
+    /// Adds arguments.
+    pub(crate) fn args(self, args: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        args.into_iter().fold(self, Self::arg)
     }
 
     /// Adds a key as the next argument. The first key decides which node is asked. A command without keys goes to a
@@ -101,16 +124,45 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`Error`].
+    /// See [`Error`]. SUBSCRIBE and its like are refused: they need [`Client::subscribe`].
     pub async fn command(&self, command: &Command) -> Result<Reply, Error> {
-        let request = Request {
-            effect: command.effect,
-            key: command.first_key(),
-            args: &command.words(),
-        };
-        match command.slot {
-            None => self.run(request).await,
-            slot => self.run_at(slot, &Frame::default(), request).await,
+        let usage = command.usage();
+        if usage.subscribes {
+            return Err(invalid(
+                "a subscription needs a connection of its own: use Client::subscribe",
+            ));
         }
+        let mut words = command.words();
+        let last_ids = self.last_ids(&words, &usage).await?;
+        for (at, id) in &last_ids {
+            words[*at] = id.as_bytes();
+        }
+        // Messages and scripts without keys go through the shard of the empty key.
+        let keyless = (usage.effect == Some(Effect::Once)).then_some(&b""[..]);
+        let request = Request {
+            effect: command.effect(),
+            key: command.first_key().or(keyless),
+            args: &words,
+        };
+        match (usage.blocks, command.slot) {
+            (Some(timeout), _) => self.run_blocking(request, timeout).await,
+            (None, None) => self.run(request).await,
+            (None, slot) => self.run_at(slot, &Frame::default(), request).await,
+        }
+    }
+
+    /// What each `$` of a blocking XREAD stands for now, with its position. In a later attempt it would skip what was
+    /// added in between.
+    async fn last_ids(&self, words: &[&[u8]], usage: &Usage) -> Result<Vec<(usize, String)>, Error> {
+        let mut ids = Vec::new();
+        let is_waiting_read = usage.blocks.is_some() && usage.effect == Some(Effect::Read);
+        let Some(first) = usage.key.filter(|_| is_waiting_read) else {
+            return Ok(ids);
+        };
+        let streams = (words.len() - first) / 2;
+        for at in (first + streams..words.len()).filter(|at| words[*at] == b"$") {
+            ids.push((at, self.stream_last_id(words[at - streams]).await?.to_string()));
+        }
+        Ok(ids)
     }
 }

@@ -8,6 +8,7 @@ use quorate_client_core::{Effect, unexpected};
 use tokio::task::JoinSet;
 
 use crate::client::{Client, Request};
+use crate::replies::{count, flag, int, value};
 use crate::resp::Reply;
 use crate::{Error, Reason, WriteId};
 
@@ -116,33 +117,6 @@ fn ms(time: Duration) -> Vec<u8> {
         .clamp(1, i64::MAX as u128)
         .to_string()
         .into_bytes()
-}
-
-fn flag(reply: Reply) -> Result<bool, Error> {
-    match reply {
-        Reply::Int(number) => Ok(number == 1),
-        other => Err(unexpected(&other)),
-    }
-}
-
-fn int(reply: Reply) -> Result<i64, Error> {
-    match reply {
-        Reply::Int(number) => Ok(number),
-        other => Err(unexpected(&other)),
-    }
-}
-
-fn count(reply: Reply) -> Result<u64, Error> {
-    let number = int(reply)?;
-    u64::try_from(number).map_err(|_| unexpected(&Reply::Int(number)))
-}
-
-fn value(reply: Reply) -> Result<Option<Bytes>, Error> {
-    match reply {
-        Reply::Bulk(value) => Ok(Some(value.into())),
-        Reply::Nil => Ok(None),
-        other => Err(unexpected(&other)),
-    }
 }
 
 /// See [`Error`] for the errors of all methods.

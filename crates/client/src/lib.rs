@@ -8,6 +8,8 @@
 //! - **Commands go straight to leaders.** The client keeps the map of shards and follows redirections. While a leader
 //!   is away, it asks another node, which forwards the command.
 //! - **There is one connection to each node**, on which many commands can be under way.
+//! - **Scripts, blocking pops, streams and messages** run once, too: [`Client::eval`], [`Client::pop`],
+//!   [`Client::stream_add`], [`Client::publish`]. A [`Subscription`] moves to another node when its own fails.
 //!
 //! [`Client`] has the commands. It needs a [tokio](https://docs.rs/tokio) runtime with I/O and time drivers.
 //! [`blocking::Client`] has the same commands for programs without one.
@@ -34,7 +36,8 @@
 //!
 //! Each command has a deadline: 10 s, unless [`Options::deadline`] or [`Client::within`] set another. It ends within
 //! that time, whatever happens in the cluster. When a leader dies, commands for its shards wait for the next leader,
-//! which takes about a second. Commands for other shards are not affected.
+//! which takes about a second. Commands for other shards are not affected. For a command that blocks, the deadline
+//! counts from the end of its [`Wait`].
 //!
 //! # What it costs
 //!
@@ -57,7 +60,12 @@ mod lookups;
 mod net;
 mod options;
 pub mod plain;
+mod queues;
+mod replies;
 mod scan;
+mod script;
+mod streams;
+mod subscription;
 mod transaction;
 
 pub use client::Client;
@@ -67,9 +75,13 @@ pub use counters::Counters;
 pub use endpoint::{Credentials, Endpoint, Login};
 pub use lookups::{Shard, Store};
 pub use options::Options;
+pub use queues::{End, Wait};
 #[doc(inline)]
 pub use quorate_client_core::{
     BadSessionId, Error, Outcome, Reason, ServerError, SessionId, WriteId, resp, slots,
 };
 pub use quorate_tls::ClientFiles as Tls;
 pub use scan::Scan;
+pub use script::{Script, ScriptCall};
+pub use streams::{Consumer, Entry, EntryId};
+pub use subscription::{Event, Message, Subscription, Topic};

@@ -7,6 +7,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
+use quorate_client_core::{FOREVER, Usage};
 use quorate_tls::rustls::{ClientConnection, Stream};
 
 use crate::Endpoint;
@@ -161,21 +162,46 @@ impl Client {
 
     /// Sends a command and waits for its reply. An error reply of the node is returned as [`Reply::Error`].
     pub fn command(&mut self, args: &[&[u8]]) -> Result<Reply, ClientError> {
-        self.exchange(args).map_err(|source| ClientError::Broken {
+        self.exchange(args).map_err(|source| self.broken(source))
+    }
+
+    /// As [`Client::command`], but for a command that blocks the timeout counts from the end of its own.
+    pub fn blocking_command(&mut self, args: &[&[u8]]) -> Result<Reply, ClientError> {
+        let deadline = Instant::now() + Usage::of(args).blocks.unwrap_or_default() + self.timeout;
+        let reply = self.send(args).and_then(|()| self.read(deadline));
+        reply.map_err(|source| self.broken(source))
+    }
+
+    /// Waits without a limit for what the node sends next to a subscriber.
+    pub fn receive(&mut self) -> Result<Reply, ClientError> {
+        self.read(Instant::now() + FOREVER)
+            .map_err(|source| self.broken(source))
+    }
+
+    fn broken(&self, source: io::Error) -> ClientError {
+        ClientError::Broken {
             addr: self.addr.clone(),
             source: quorate_tls::explain(source),
-        })
+        }
     }
 
     fn exchange(&mut self, args: &[&[u8]]) -> io::Result<Reply> {
         let deadline = Instant::now() + self.timeout;
+        self.send(args)?;
+        self.read(deadline)
+    }
+
+    fn send(&mut self, args: &[&[u8]]) -> io::Result<()> {
         self.out.clear();
         resp::encode(&mut self.out, args);
         self.stream.set_write_timeout(Some(self.timeout))?;
         match &mut self.tls {
-            Some(tls) => Stream::new(tls, &mut self.stream).write_all(&self.out)?,
-            None => self.stream.write_all(&self.out)?,
+            Some(tls) => Stream::new(tls, &mut self.stream).write_all(&self.out),
+            None => self.stream.write_all(&self.out),
         }
+    }
+
+    fn read(&mut self, deadline: Instant) -> io::Result<Reply> {
         let mut filled = self.buf.len();
         loop {
             match resp::decode(&self.buf[..filled]) {

@@ -40,6 +40,9 @@ impl Client {
             queued: 1 + commands.len(),
         };
         resp::encode(&mut queued.bytes, &[b"MULTI"]);
+        if commands.iter().any(|command| command.usage().subscribes) {
+            return Err(invalid("subscriptions are not allowed in transactions"));
+        }
         for words in commands.iter().map(Command::words) {
             if let Some(name) = NOT_QUEUED
                 .iter()
@@ -50,7 +53,7 @@ impl Client {
             resp::encode(&mut queued.bytes, &words);
         }
         let key = commands.iter().find_map(Command::first_key);
-        let only_reads = commands.iter().all(|command| command.effect == Effect::Read);
+        let only_reads = commands.iter().all(|command| command.effect() == Effect::Read);
         match self.check_transactions(key.unwrap_or_default()).await {
             Err(Error::Unavailable(reason)) if !only_reads => return Err(Error::NotApplied(reason)),
             checked => checked?,

@@ -1,6 +1,9 @@
-//! Sockets: one connection for each node and mode, shared by all commands.
+//! Sockets: one connection for each node and mode, shared by all commands. Commands that block and subscriptions have
+//! their own.
 
+mod alone;
 mod connection;
+mod listener;
 mod opening;
 
 use std::collections::HashMap;
@@ -13,8 +16,8 @@ use tokio::sync::{Mutex as AsyncMutex, oneshot};
 use tokio::time::{timeout, timeout_at};
 
 use crate::Endpoint;
-use crate::resp::Reply;
 use connection::Connection;
+pub(crate) use listener::Listener;
 use opening::NotOpened;
 
 /// For this long, a failure to connect also counts for the other commands that wait for the connection.
@@ -39,6 +42,8 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct Pool {
     entries: Mutex<HashMap<Route, Arc<AsyncMutex<Entry>>>>,
+    /// Connections on which a blocking command was answered, for the next ones.
+    idle: Mutex<HashMap<Route, Vec<Connection>>>,
     connect_max: Duration,
     /// A connection is closed if a command was sent and nothing arrived for this long.
     silence_max: Duration,
@@ -54,6 +59,7 @@ impl Pool {
     ) -> Self {
         Self {
             entries: Mutex::default(),
+            idle: Mutex::default(),
             connect_max,
             silence_max,
             common,
@@ -65,8 +71,7 @@ impl Pool {
         let begun = Instant::now();
         let connection = match timeout_at(until.into(), self.connection(route)).await {
             Ok(Ok(connection)) => connection,
-            Ok(Err(NotOpened::Failed(why))) => return AttemptEnd::NotSent(why),
-            Ok(Err(NotOpened::Refused(text))) => return AttemptEnd::Reply(Reply::Error(text)),
+            Ok(Err(not_opened)) => return not_opened.into(),
             Err(_) => return AttemptEnd::NotSent("it takes too long".to_owned()),
         };
         let (sender, receiver) = oneshot::channel();
@@ -90,11 +95,20 @@ impl Pool {
         }
     }
 
-    async fn connection(&self, route: &Route) -> Result<Connection, NotOpened> {
-        let common = self
-            .common
+    fn common(&self) -> Result<&Endpoint, NotOpened> {
+        self.common
             .as_ref()
-            .map_err(|why| NotOpened::Refused(format!("ERR {why}")))?;
+            .map_err(|why| NotOpened::Refused(format!("ERR {why}")))
+    }
+
+    /// Gives the opening of a connection its time.
+    async fn in_time<T>(&self, opening: impl Future<Output = Result<T, NotOpened>>) -> Result<T, NotOpened> {
+        let opened = timeout(self.connect_max, opening).await;
+        opened.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+    }
+
+    async fn connection(&self, route: &Route) -> Result<Connection, NotOpened> {
+        let common = self.common()?;
         let entry = {
             let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
             match entries.get(route) {
@@ -115,9 +129,7 @@ impl Pool {
         {
             return Err(why.clone());
         }
-        let opened = timeout(self.connect_max, Connection::open(route, common)).await;
-        let opened = opened.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()));
-        match opened {
+        match self.in_time(Connection::open(route, common)).await {
             Ok(connection) => {
                 entry.failed = None;
                 entry.connection = Some(connection.clone());

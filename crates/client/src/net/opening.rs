@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::Pin;
 
-use quorate_client_core::Mode;
+use quorate_client_core::{AttemptEnd, Mode};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -29,6 +29,15 @@ pub(super) enum NotOpened {
 impl From<io::Error> for NotOpened {
     fn from(error: io::Error) -> Self {
         Self::Failed(quorate_tls::explain(error).to_string())
+    }
+}
+
+impl From<NotOpened> for AttemptEnd {
+    fn from(not_opened: NotOpened) -> Self {
+        match not_opened {
+            NotOpened::Failed(why) => Self::NotSent(why),
+            NotOpened::Refused(text) => Self::Reply(Reply::Error(text)),
+        }
     }
 }
 

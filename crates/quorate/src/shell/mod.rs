@@ -180,10 +180,33 @@ impl Shell<'_> {
             _ => {
                 let reply = self.session.command(words)?;
                 self.print(&names, &reply);
+                if matches!(reply, Reply::Array(_)) {
+                    self.follow_up(&names, words.len())?;
+                }
                 return Ok(failure_of(&reply));
             }
         }
         Ok(None)
+    }
+
+    /// Prints what follows the first reply to a command of so many words.
+    fn follow_up(&mut self, names: &[&str], words: usize) -> Result<(), Failure> {
+        let replies = match names[0] {
+            "subscribe" | "psubscribe" | "ssubscribe" => {
+                if std::io::stderr().is_terminal() {
+                    eprintln!("Waiting for messages; Ctrl-C ends the shell.");
+                }
+                usize::MAX
+            }
+            // Each name is confirmed.
+            "unsubscribe" | "punsubscribe" | "sunsubscribe" => words.saturating_sub(2),
+            _ => 0,
+        };
+        for _ in 0..replies {
+            let reply = self.session.listen()?;
+            self.print(names, &reply);
+        }
+        Ok(())
     }
 
     fn print(&self, names: &[&str], reply: &Reply) {

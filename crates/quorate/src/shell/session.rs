@@ -92,7 +92,7 @@ impl Session {
             // AUTH must get through even if the earlier password no longer holds.
             None => self.open_any(login_of(&names, words).as_ref())?,
         };
-        let reply = client.command(words).map_err(|error| {
+        let reply = client.blocking_command(words).map_err(|error| {
             let may_have_written = match names[0] {
                 "exec" => true,
                 _ => !self.is_queuing() && help::may_write(&names),
@@ -112,6 +112,16 @@ impl Session {
         self.client = Some(client);
         self.follow(&names, words, &reply);
         Ok(reply)
+    }
+
+    /// Waits for the next thing that comes after a subscription.
+    pub(super) fn listen(&mut self) -> Result<Reply, Failure> {
+        let client = self
+            .client
+            .as_mut()
+            .ok_or_else(|| Failure::new("not connected"))?;
+        let received = client.receive();
+        received.inspect_err(|_| self.disconnect()).map_err(Failure::from)
     }
 
     fn open_any(&mut self, login: Option<&Login>) -> Result<Client, Failure> {

@@ -6,8 +6,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use quorate::client::Reply;
+
 use crate::support::{Cluster, ask, ok, until};
-use crate::{Ran, at, has};
+use crate::{Ran, at, has, typed};
 
 /// A node alone that has all databases and transactions.
 fn node(args: &[&str]) -> Cluster {
@@ -185,4 +187,38 @@ fn a_terminal_has_completion_hints_and_a_private_history_without_passwords() {
         fs::metadata(&history).unwrap().permissions().mode() & 0o777,
         0o600
     );
+}
+
+#[test]
+fn a_blocking_command_outlasts_the_timeout_and_messages_are_printed() {
+    let cluster = node(&[]);
+    let (port, mut client) = (cluster.nodes[0].client, cluster.client(0));
+    until("the node has streams", || {
+        ask(&mut client, "XLEN none") == Reply::Int(0)
+    });
+    Ran::of(
+        &mut typed(&format!(
+            "-p {port} --timeout-ms 3000 shell --json blpop none 3.5"
+        )),
+        b"",
+    )
+    .is(0, "null\n");
+
+    let mut shell = at(port, "shell --json subscribe a b")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(shell.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    let confirmed = [lines.next(), lines.next()];
+    ask(&mut client, "PUBLISH b hello");
+    let message = lines.next();
+    drop(cluster);
+    assert_eq!(shell.wait().unwrap().code(), Some(4));
+    assert_eq!(
+        confirmed.map(Option::unwrap),
+        [r#"["subscribe","a",1]"#, r#"["subscribe","b",2]"#]
+    );
+    assert_eq!(message.unwrap(), r#"["message","b","hello"]"#);
 }

@@ -1,0 +1,59 @@
+//! Gives back to the machine what a command holds, however it ends.
+
+use std::sync::Arc;
+
+use quorate_client_core::{Command, Effect, Errand, Moment};
+
+use super::Shared;
+use crate::Error;
+use crate::counters::count;
+use crate::resp::Reply;
+
+/// A command that is under way. Dropping this releases it, also when the future of the command is dropped.
+#[derive(Debug)]
+pub(super) struct Running {
+    pub(super) shared: Arc<Shared>,
+    pub(super) command: Command,
+}
+
+impl Running {
+    pub(super) fn new(shared: &Arc<Shared>, effect: Effect, slot: Option<u16>, deadline: Moment) -> Self {
+        let command = shared.machine().begin(effect, slot, deadline);
+        let shared = shared.clone();
+        Self { shared, command }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let has_changed = self.shared.machine().release(&mut self.command);
+        if has_changed {
+            self.shared.sessions_changed.notify_waiters();
+        }
+    }
+}
+
+/// An errand that is under way. Dropping this reports how it ended, also when the runtime stops.
+pub(super) struct RunningErrand {
+    pub(super) errand: Errand,
+    pub(super) running: Running,
+    pub(super) reply: Option<Reply>,
+}
+
+impl RunningErrand {
+    pub(super) fn ended(&mut self, result: Result<Reply, Error>) {
+        self.reply = result.ok();
+    }
+}
+
+impl Drop for RunningErrand {
+    fn drop(&mut self) {
+        let Running { shared, command } = &self.running;
+        let (reply, now) = (self.reply.as_ref(), shared.now());
+        let has_opened = shared.machine().errand_ended(self.errand, command, reply, now);
+        if has_opened {
+            count(&shared.counting.sessions_opened);
+        }
+        shared.sessions_changed.notify_waiters();
+    }
+}

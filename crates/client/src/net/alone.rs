@@ -1,0 +1,91 @@
+//! Attempts at commands that block. Later commands on their connection would wait, so each has its own.
+
+use std::sync::PoisonError;
+use std::time::Instant;
+
+use quorate_client_core::{AttemptEnd, Route};
+use tokio::sync::oneshot;
+use tokio::time::timeout_at;
+
+use super::connection::Connection;
+use super::opening::NotOpened;
+use super::{Frame, Pool};
+use crate::resp;
+
+/// So many unused connections are kept for each node and mode.
+const IDLE_MAX: usize = 32;
+
+/// Closes a connection whose command has no reply, also when the future is dropped. Otherwise the node would go on to take
+/// an element that nobody reads.
+struct Unanswered(Option<Connection>);
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        if let Some(connection) = &self.0 {
+            connection.close();
+        }
+    }
+}
+
+impl Pool {
+    /// As [`Pool::ask`], on a connection that has no other command.
+    pub(crate) async fn ask_alone(&self, route: &Route, frame: Frame, until: Instant) -> AttemptEnd {
+        let begun = Instant::now();
+        let connection = match self.unused(route).await {
+            Ok(connection) => connection,
+            Err(not_opened) => return not_opened.into(),
+        };
+        let (sender, mut receiver) = oneshot::channel();
+        if let Err(end) = connection.send(frame, sender) {
+            return end;
+        }
+        let mut unanswered = Unanswered(Some(connection));
+        let mut is_alive = true;
+        let end = loop {
+            let pause = if is_alive {
+                self.silence_max
+            } else {
+                Default::default()
+            };
+            match timeout_at(until.min(Instant::now() + pause).into(), &mut receiver).await {
+                Ok(Ok(end)) => break end,
+                Ok(Err(_)) => return AttemptEnd::Lost("the client is shutting down".to_owned()),
+                Err(_) if !is_alive || Instant::now() >= until => {
+                    return AttemptEnd::Silence(begun.elapsed());
+                }
+                Err(_) => is_alive = self.answers(route).await,
+            }
+        };
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = idle.entry(route.clone()).or_default();
+        if matches!(end, AttemptEnd::Reply(_)) && idle.len() < IDLE_MAX {
+            idle.extend(unanswered.0.take());
+        }
+        end
+    }
+
+    /// A node that holds a command is as silent as one that hangs, so it is asked on the shared connection.
+    async fn answers(&self, route: &Route) -> bool {
+        let mut ping = Frame::default();
+        resp::encode(&mut ping.bytes, &[b"PING"]);
+        // With some room, because the pool takes a node for hung only after all of `silence_max`.
+        let end = self
+            .ask(route, ping, Instant::now() + self.silence_max * 9 / 8)
+            .await;
+        matches!(end, AttemptEnd::Reply(_) | AttemptEnd::Silence(_))
+    }
+
+    async fn unused(&self, route: &Route) -> Result<Connection, NotOpened> {
+        let kept = {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            idle.get_mut(route).and_then(|idle| {
+                idle.retain(Connection::is_open);
+                idle.pop()
+            })
+        };
+        match kept {
+            Some(connection) => Ok(connection),
+            None => self.in_time(Connection::open(route, self.common()?)).await,
+        }
+    }
+}

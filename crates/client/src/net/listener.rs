@@ -1,0 +1,159 @@
+//! The connection of a subscription. It is read only when its user asks, so a slow user holds no messages here: the node
+//! cuts it off instead.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+use quorate_client_core::{AttemptEnd, Route};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::{timeout, timeout_at};
+
+use super::opening::{self, Socket};
+use super::{Frame, Pool};
+use crate::resp::{self, Reply};
+
+/// The least room for a read.
+const READ_BYTES: usize = 16 * 1024;
+
+pub(crate) struct Listener {
+    pub(crate) route: Route,
+    socket: Socket,
+    input: Vec<u8>,
+    /// So much of `input` is decoded.
+    taken: usize,
+    /// Messages that came before a confirmation.
+    pub(crate) early: VecDeque<Reply>,
+    silence_max: Duration,
+    /// When the silence will have been too long, and whether a PING was sent in it. They outlast a dropped future.
+    silence: Option<(Instant, bool)>,
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Listener")
+            .field("route", &self.route)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Pool {
+    /// Connects and sends commands that each subscribe to one topic. If all are confirmed, the connection is `kept`.
+    pub(crate) async fn listen(
+        &self,
+        route: &Route,
+        frame: &Frame,
+        until: Instant,
+        kept: &mut Option<Listener>,
+    ) -> AttemptEnd {
+        let begun = Instant::now();
+        let socket = match self
+            .in_time(async { opening::open(&route.addr, self.common()?).await })
+            .await
+        {
+            Ok(socket) => socket,
+            Err(not_opened) => return not_opened.into(),
+        };
+        let mut listener = Listener {
+            route: route.clone(),
+            socket,
+            input: Vec::new(),
+            taken: 0,
+            early: VecDeque::new(),
+            silence_max: self.silence_max,
+            silence: None,
+        };
+        match timeout_at(until.into(), listener.change(frame)).await {
+            Ok(Ok(reply)) => {
+                *kept = Some(listener);
+                AttemptEnd::Reply(reply)
+            }
+            Ok(Err(error)) => AttemptEnd::Lost(quorate_tls::explain(error).to_string()),
+            Err(_) => AttemptEnd::Silence(begun.elapsed()),
+        }
+    }
+}
+
+impl Listener {
+    /// Sends commands that have one reply each. Returns the first error, or the last reply.
+    pub(crate) async fn change(&mut self, frame: &Frame) -> io::Result<Reply> {
+        self.send(&frame.bytes).await?;
+        let mut left = frame.queued;
+        loop {
+            match self.read().await? {
+                reply if is_of_kind(&reply, b"message") => self.early.push_back(reply),
+                reply if is_pong(&reply) => {}
+                reply if left == 0 || matches!(reply, Reply::Error(_)) => return Ok(reply),
+                _ => left -= 1,
+            }
+        }
+    }
+
+    /// The next message. Nothing is lost if the future is dropped.
+    pub(crate) async fn message(&mut self) -> io::Result<Reply> {
+        loop {
+            let reply = self.read().await?;
+            if is_of_kind(&reply, b"message") {
+                return Ok(reply);
+            }
+        }
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let send = async {
+            self.socket.write_all(bytes).await?;
+            self.socket.flush().await
+        };
+        timeout(self.silence_max, send).await?
+    }
+
+    async fn read(&mut self) -> io::Result<Reply> {
+        loop {
+            let decoded = resp::decode(&self.input[self.taken..]);
+            if let Some((reply, bytes)) =
+                decoded.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
+            {
+                self.taken += bytes;
+                return Ok(reply);
+            }
+            self.input.drain(..std::mem::take(&mut self.taken));
+            if self.input.is_empty() {
+                self.input.shrink_to(4 * READ_BYTES);
+            }
+            self.input.reserve(READ_BYTES);
+            let (until, has_asked) = *self
+                .silence
+                .get_or_insert((Instant::now() + self.silence_max, false));
+            // A user that comes back late finds the answer in the socket, if the runtime has had a moment to notice it.
+            let until = until.max(Instant::now() + self.silence_max / 64);
+            match timeout_at(until.into(), self.socket.read_buf(&mut self.input)).await {
+                Ok(Ok(0)) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed it")),
+                Ok(read) => self.silence = read.map(|_| None)?,
+                Err(_) if has_asked => {
+                    return Err(io::Error::new(
+                        io::ErrorKind::TimedOut,
+                        "the node does not answer",
+                    ));
+                }
+                Err(_) => {
+                    self.silence = Some((Instant::now() + self.silence_max, true));
+                    self.send(b"*1\r\n$4\r\nPING\r\n").await?;
+                }
+            }
+        }
+    }
+}
+
+/// Whether the first word of what a node has sent ends so.
+fn is_of_kind(reply: &Reply, kind: &[u8]) -> bool {
+    matches!(reply, Reply::Array(items) if matches!(items.first(), Some(Reply::Bulk(word)) if word.ends_with(kind)))
+}
+
+/// PING has another reply once there is a subscription, and a user may have no right to it.
+fn is_pong(reply: &Reply) -> bool {
+    match reply {
+        Reply::Simple(text) => text == "PONG",
+        Reply::Error(text) => text.starts_with("NOPERM") && text.contains("'ping'"),
+        _ => is_of_kind(reply, b"pong"),
+    }
+}
