@@ -7,6 +7,8 @@ use bytes::Bytes;
 use quorate_store::kv::commands::dump::Value;
 use serde::{Deserialize, Serialize};
 
+use super::stream::Piece;
+
 /// A part of a collection ends once its [`weight`] reaches this. It is half of the smallest `frame_bytes_max`.
 pub(super) const PART_BYTES: usize = 32 << 10;
 
@@ -22,6 +24,7 @@ pub(super) fn weight(strings: usize, bytes: usize) -> usize {
 #[derive(PartialEq, Debug)]
 pub(super) enum Item {
     Part(Part),
+    Stream(Part<Vec<Piece>>),
     /// Parts of this key may have come, and the last one will not. It may begin again.
     Abandoned(Key),
     Command(Command),
@@ -48,11 +51,11 @@ impl Key {
 
 /// A whole value, or some elements of a large collection. The parts of a key follow each other.
 #[derive(PartialEq, Debug)]
-pub(super) struct Part {
+pub(super) struct Part<V = Value> {
     pub(super) key: Key,
     /// Since the Unix epoch.
     pub(super) deadline_ms: Option<i64>,
-    pub(super) value: Value,
+    pub(super) value: V,
     pub(super) is_first: bool,
     pub(super) is_last: bool,
 }
@@ -145,6 +148,7 @@ impl fmt::Display for LeftOut {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reason {
+    /// Only in the state of an import that an older version has begun.
     Stream,
     Module,
     Function,

@@ -8,8 +8,9 @@
 //! | module | duty |
 //! | --- | --- |
 //! | `item` | what all sources are read into: parts of keys, commands, and what has to be left out |
+//! | `stream` | the pieces of a stream, as commands and in Redis's form |
 //! | `read` | the sources |
-//! | `plan` | the writes that put an item into Quorate or Redis |
+//! | `plan`, `content` | the writes that put an item into Quorate or Redis |
 //! | `import` | sends them in batches, so that each runs once and in its order, whatever is killed |
 //! | `export` | reads the cluster, and writes files or to a Redis |
 //! | `input`, `link` | reads files and sockets piece by piece; a connection that takes pipelines |
@@ -17,6 +18,7 @@
 //! | `tally`, `pace` | what is counted; the rate limit and the progress bar |
 
 mod cluster;
+mod content;
 pub mod export;
 pub mod import;
 mod input;
@@ -26,4 +28,5 @@ mod pace;
 mod plan;
 mod read;
 mod redis;
+mod stream;
 mod tally;

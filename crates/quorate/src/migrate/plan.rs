@@ -9,15 +9,13 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_client::slots::{SLOTS, slot_of};
+use quorate_store::Blocked;
 use quorate_store::kv::DATABASES;
-use quorate_store::kv::commands::dump::{self, Value};
 use serde::{Deserialize, Serialize};
 
-use super::item::{Command, Item, Key, LeftOut, Part, Place, Reason, Subject, has_passed};
+use super::content::{Content, expire};
+use super::item::{Command, Item, LeftOut, Part, Place, Reason, Subject, has_passed};
 use super::tally::{Outcome, Type};
-
-/// The version of Redis's format that is written here. Redis reads it from 5.0 on.
-pub(super) const RDB_VERSION: u16 = 9;
 
 /// What happens to a key that is there already.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
@@ -104,7 +102,7 @@ impl Write {
             Purpose::Key(_) | Purpose::Step => LeftOut {
                 reason: Reason::Refused,
                 database: Some(self.database),
-                subject: Subject::Key(self.words[1].clone()),
+                subject: Subject::Key(key_of(&self.words).clone()),
             },
         }
     }
@@ -139,7 +137,9 @@ pub(super) struct Planner {
 impl Planner {
     pub(super) fn plan(&self, item: Item) -> Plan {
         let from = match &item {
-            Item::Part(Part { key, .. }) | Item::Abandoned(key) => Some(key.database),
+            Item::Part(Part { key, .. }) | Item::Stream(Part { key, .. }) | Item::Abandoned(key) => {
+                Some(key.database)
+            }
             Item::Command(command) if command.words[0] == "FLUSHALL" => self.choices.database.or(Some(0)),
             Item::Command(command) if self.choices.database.is_some() && crosses_databases(command) => {
                 // It may change the chosen database, whichever is selected.
@@ -176,12 +176,31 @@ impl Planner {
                 };
             }
             Item::Abandoned(key) if is_there => vec![self.drop_parts(database, &key.name)],
-            Item::Part(part) if part.is_first && part.is_last && has_passed(part.deadline_ms) => {
+            Item::Part(Part {
+                is_first: true,
+                is_last: true,
+                deadline_ms,
+                ..
+            })
+            | Item::Stream(Part {
+                is_first: true,
+                is_last: true,
+                deadline_ms,
+                ..
+            }) if has_passed(deadline_ms) => {
                 return Plan::counted(Outcome::Expired);
             }
-            Item::Part(part) if is_there => self.part(database, part),
-            Item::Part(part) if part.is_last => return self.plan(part.key.left_out(Reason::Database)),
-            Item::Part(_) | Item::Abandoned(_) => Vec::new(),
+            Item::Part(part) if is_there => self.part(database, &part),
+            Item::Stream(part) if is_there => self.part(database, &part),
+            Item::Part(Part {
+                key, is_last: true, ..
+            })
+            | Item::Stream(Part {
+                key, is_last: true, ..
+            }) => {
+                return self.plan(key.left_out(Reason::Database));
+            }
+            Item::Part(_) | Item::Stream(_) | Item::Abandoned(_) => Vec::new(),
             Item::Command(command) if is_there => match self.command(database, &command) {
                 Some(writes) => writes,
                 None => return self.plan(command.left_out(Reason::CrossSlot)),
@@ -202,11 +221,11 @@ impl Planner {
         }
     }
 
-    /// A write whose first argument is a key.
+    /// A write of one key.
     fn write(&self, database: u64, purpose: Purpose, words: Vec<Bytes>) -> Write {
         Write {
             database,
-            slot: self.slot(database, &words[1]),
+            slot: self.slot(database, key_of(&words)),
             purpose,
             reach: Reach::Key,
             words,
@@ -230,17 +249,17 @@ impl Planner {
         self.write(database, Purpose::Step, vec!["DEL".into(), self.unfinished(key)])
     }
 
-    fn part(&self, database: u64, part: Part) -> Vec<Write> {
-        let Key { name, .. } = part.key;
+    fn part(&self, database: u64, part: &Part<impl Content>) -> Vec<Write> {
+        let name = part.key.name.clone();
         let counted = Purpose::Key(part.value.kind().into());
         let replaces = self.choices.existing == Some(Existing::Replace);
         if part.is_first && part.is_last {
-            let words = whole(name, &part.value, part.deadline_ms, replaces);
+            let words = part.value.whole(name, part.deadline_ms, replaces);
             return vec![self.write(database, counted, words)];
         }
         let unfinished = self.unfinished(&name);
         let step = |words| self.write(database, Purpose::Step, words);
-        let mut writes = Vec::from_iter(add(&unfinished, &part.value).map(step));
+        let mut writes = Vec::from_iter(part.value.add(&unfinished).into_iter().map(step));
         if part.is_last {
             writes.extend(part.deadline_ms.map(|at_ms| step(expire(&unfinished, at_ms))));
             let rename = if replaces { "RENAME" } else { "RENAMENX" };
@@ -257,7 +276,12 @@ impl Planner {
             database,
             slot: keys.first().map_or(0, |at| self.slot(database, &words[*at])),
             purpose: Purpose::Command(command.place),
-            reach: if keys.len() == 1 { Reach::Key } else { Reach::Keys },
+            // Those of several keys are sent in a transaction, where no command blocks.
+            reach: if keys.len() == 1 && Blocked::timeout_ms(words).is_none() {
+                Reach::Key
+            } else {
+                Reach::Keys
+            },
             words: words.clone(),
         };
         if words[0].starts_with(b"FLUSH") {
@@ -310,42 +334,7 @@ fn crosses_databases(command: &Command) -> bool {
     }
 }
 
-/// The command that sets a key to a value.
-fn whole(key: Bytes, value: &Value, deadline_ms: Option<i64>, replaces: bool) -> Vec<Bytes> {
-    let deadline = Bytes::from(deadline_ms.unwrap_or_default().to_string());
-    if let Value::String(string) = value {
-        let mut words = vec!["SET".into(), key, string.clone()];
-        words.extend((!replaces).then_some("NX".into()));
-        if deadline_ms.is_some() {
-            words.extend(["PXAT".into(), deadline]);
-        }
-        return words;
-    }
-    let mut payload = vec![dump::encoding_of(value.kind())];
-    dump::put_length(&mut payload, value.elements() as u64);
-    dump::put_elements(&mut payload, value);
-    let payload = dump::seal(payload, RDB_VERSION).into();
-    let mut words = vec!["RESTORE".into(), key, deadline, payload, "ABSTTL".into()];
-    words.extend(replaces.then_some("REPLACE".into()));
-    words
-}
-
-/// The command that adds these elements to a key, or sets it to this string. Nothing if there are no elements.
-pub(super) fn add(key: &Bytes, value: &Value) -> Option<Vec<Bytes>> {
-    let (name, rest) = match value {
-        Value::String(string) => ("SET", vec![string.clone()]),
-        Value::List(elements) => ("RPUSH", elements.clone()),
-        Value::Set(members) => ("SADD", members.clone()),
-        Value::Hash(fields) => ("HSET", fields.iter().cloned().flat_map(<[_; 2]>::from).collect()),
-        Value::SortedSet(members) => {
-            // This form is the shortest that gives the same number back, and has an exponent where that is shorter.
-            let pair = |(member, score): &(Bytes, f64)| [format!("{score:?}").into(), member.clone()];
-            ("ZADD", members.iter().flat_map(pair).collect())
-        }
-    };
-    (!rest.is_empty()).then(|| [name.into(), key.clone()].into_iter().chain(rest).collect())
-}
-
-pub(super) fn expire(key: &Bytes, deadline_ms: i64) -> Vec<Bytes> {
-    vec!["PEXPIREAT".into(), key.clone(), deadline_ms.to_string().into()]
+/// The key of a write that is made here.
+fn key_of(words: &[Bytes]) -> &Bytes {
+    &words[if words[0] == "XGROUP" { 2 } else { 1 }]
 }

@@ -85,11 +85,6 @@ fn keys_that_exist_need_a_choice_and_what_is_left_out_is_named() {
         "DEBUG SET-ACTIVE-EXPIRE 0",
         "SET old 1 PX 1",
     ]);
-    source.run(&[
-        "XADD stream * a b",
-        "XGROUP CREATE stream g 0",
-        "XREADGROUP GROUP g c STREAMS stream >",
-    ]);
     let library = b"#!lua name=library\nredis.register_function('f', function() end)";
     source.client().command(&[b"FUNCTION", b"LOAD", library]).unwrap();
     source.run(&["SELECT 17", "SET far 1", "SAVE"]);
@@ -106,12 +101,9 @@ fn keys_that_exist_need_a_choice_and_what_is_left_out_is_named() {
         let (counts, said) = run(&cluster, &format!("import {from} --existing keep"), 5);
         assert_eq!((&counts["keys"], &counts["kept"]), (&json!(0), &json!(3)));
         assert_eq!(counts["expired"], u8::from(from == &file));
-        assert_eq!(
-            counts["left_out"],
-            json!({"stream": 1, "function": 1, "database": 1})
-        );
+        assert_eq!(counts["left_out"], json!({"function": 1, "database": 1}));
         assert!(
-            said.contains(r#"left out: key "stream" of database 0 (stream)"#),
+            said.contains(r#"left out: key "far" of database 17 (in a database above 15)"#),
             "{said}"
         );
         assert_eq!(
@@ -165,10 +157,10 @@ fn keys_that_exist_need_a_choice_and_what_is_left_out_is_named() {
 fn commands_keep_their_order_across_slots_and_databases() {
     let cluster = Cluster::alone();
     let lines = "SET gone 1\nFLUSHALL\nMSET a 1 b 2 c 3\nINCR a\nDEL b c\nSET c x\nINCR c\nRENAME a b\n\
-                 SELECT 2\nSET k 1\nMOVE k 1\nSELECT 1\nINCR k\nRENAME k l\nSWAPDB 1 2\nSELECT 2\nINCR l\n";
+                 SELECT 2\nSET k 1\nMOVE k 1\nSELECT 1\nINCR k\nRENAME k l\nSWAPDB 1 2\nSELECT 2\nINCR l\nBLPOP none 0\n";
     fs::write(cluster.dir.path().join("lines"), lines).unwrap();
     let (counts, said) = run(&cluster, "import lines", 5);
-    assert_eq!(counts["commands"], 12, "{said}");
+    assert_eq!(counts["commands"], 13, "{said}");
     assert_eq!(counts["left_out"], json!({"refused": 1, "cross_slot": 1}));
     assert!(
         said.contains("line 7: INCR (refused): ERR value is not an integer"),

@@ -5,6 +5,7 @@
 mod interrupted;
 mod keys;
 mod redis;
+mod streams;
 #[path = "../support/mod.rs"]
 mod support;
 

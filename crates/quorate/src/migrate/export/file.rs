@@ -8,9 +8,10 @@ use quorate_store::kv::Kind;
 use quorate_store::kv::commands::dump;
 use tempfile::SpooledTempFile;
 
+use crate::migrate::content::{Content, RDB_VERSION, expire};
 use crate::migrate::item::{Item, Key, Part};
-use crate::migrate::plan::{self, RDB_VERSION};
 use crate::migrate::read::opcode::{DEADLINE_MS, END, SELECT};
+use crate::migrate::stream::{Piece, StreamEncoder};
 
 /// An RDB file has the number of a collection's elements in front of them. Until that is known they wait: so many bytes
 /// in memory, more in a temporary file.
@@ -48,6 +49,8 @@ pub(in crate::migrate) struct Encoder<W> {
     selected: Option<u64>,
     /// The elements of the present key, and their number.
     held: (SpooledTempFile, u64),
+    /// The same for a stream.
+    stream: Option<StreamEncoder<SpooledTempFile>>,
 }
 
 impl<W: Write> Encoder<W> {
@@ -57,6 +60,7 @@ impl<W: Write> Encoder<W> {
             format,
             selected: None,
             held: (SpooledTempFile::new(HELD_BYTES_MAX), 0),
+            stream: None,
         };
         match format {
             Format::Rdb => write!(encoder.out, "REDIS{RDB_VERSION:04}")?,
@@ -69,7 +73,9 @@ impl<W: Write> Encoder<W> {
     pub(in crate::migrate) fn put(&mut self, item: &Item) -> io::Result<()> {
         match (item, self.format) {
             (Item::Part(part), Format::Rdb) => self.record(part),
+            (Item::Stream(part), Format::Rdb) => self.stream_record(part),
             (Item::Part(part), _) => self.commands(part),
+            (Item::Stream(part), _) => self.commands(part),
             (Item::Abandoned(key), Format::Commands | Format::Resp) => self.delete(key),
             _ => Ok(()),
         }
@@ -106,14 +112,7 @@ impl<W: Write> Encoder<W> {
         if !part.is_last {
             return self.held.0.write_all(&elements);
         }
-        self.select(part.key.database)?;
-        let mut head = Vec::new();
-        if let Some(deadline_ms) = part.deadline_ms {
-            head.push(DEADLINE_MS);
-            head.extend_from_slice(&deadline_ms.to_le_bytes());
-        }
-        head.push(dump::encoding_of(part.value.kind()));
-        dump::put_string(&mut head, &part.key.name);
+        let mut head = self.head(part)?;
         if part.value.kind() != Kind::String {
             dump::put_length(&mut head, self.held.1);
         }
@@ -125,14 +124,41 @@ impl<W: Write> Encoder<W> {
         self.out.write_all(&elements)
     }
 
-    fn commands(&mut self, part: &Part) -> io::Result<()> {
+    fn stream_record(&mut self, part: &Part<Vec<Piece>>) -> io::Result<()> {
+        let spool = || SpooledTempFile::new(HELD_BYTES_MAX);
+        let begun = self.stream.take().filter(|_| !part.is_first);
+        let mut stream = begun.unwrap_or_else(|| StreamEncoder::new(spool(), spool()));
+        stream.put(&part.value)?;
+        if !part.is_last {
+            self.stream = Some(stream);
+            return Ok(());
+        }
+        let head = self.head(part)?;
+        self.out.write_all(&head)?;
+        stream.finish(&mut self.out)
+    }
+
+    /// Selects the key's database, and returns what stands before its value.
+    fn head(&mut self, part: &Part<impl Content>) -> io::Result<Vec<u8>> {
+        self.select(part.key.database)?;
+        let mut head = Vec::new();
+        if let Some(deadline_ms) = part.deadline_ms {
+            head.push(DEADLINE_MS);
+            head.extend_from_slice(&deadline_ms.to_le_bytes());
+        }
+        head.push(dump::encoding_of(part.value.kind()));
+        dump::put_string(&mut head, &part.key.name);
+        Ok(head)
+    }
+
+    fn commands(&mut self, part: &Part<impl Content>) -> io::Result<()> {
         self.select(part.key.database)?;
         if part.is_first && part.value.kind() != Kind::String {
             self.delete(&part.key)?;
         }
         let deadline_ms = part.deadline_ms.filter(|_| part.is_last);
-        let expire = deadline_ms.map(|at_ms| plan::expire(&part.key.name, at_ms));
-        let add = plan::add(&part.key.name, &part.value);
+        let expire = deadline_ms.map(|at_ms| expire(&part.key.name, at_ms));
+        let add = part.value.add(&part.key.name);
         add.iter()
             .chain(&expire)
             .try_for_each(|words| self.command(words))

@@ -1,6 +1,7 @@
 //! `export`: copies the keys of the cluster to a running Redis or into a file.
 
 pub(super) mod file;
+mod stream;
 mod walk;
 
 use std::fs::{self, Permissions};
@@ -16,12 +17,12 @@ use quorate_client::Endpoint;
 use quorate_store::kv::DATABASES;
 
 use super::cluster::Cluster;
-use super::item::Item;
+use super::item::{Item, Part};
 use super::link::{Link, databases};
 use super::pace::{Pace, Progress};
 use super::plan::{self, Choices, Existing, Planner};
 use super::redis::{RedisArgs, Server};
-use super::tally::{Outcome, Tally};
+use super::tally::{Outcome, Tally, Type};
 use crate::cli::Failure;
 use crate::kv::Target;
 use file::{Encoder, Format};
@@ -151,11 +152,13 @@ fn to_file(args: &ExportArgs, choices: &Choices) -> Result<Tally, Failure> {
         let mut encoder = Encoder::new(BufWriter::with_capacity(1 << 20, out), format).map_err(failed)?;
         let mut tally = Tally::default();
         walk(args, choices, &mut |mut item| {
-            if let Item::Part(part) = &mut item {
-                part.key.database = choices.into.unwrap_or(part.key.database);
-                if part.is_last {
-                    tally.count(Outcome::Key(part.value.kind().into()));
-                }
+            match &item {
+                Item::Part(part) if part.is_last => tally.count(Outcome::Key(part.value.kind().into())),
+                Item::Stream(part) if part.is_last => tally.count(Outcome::Key(Type::Stream)),
+                _ => {}
+            }
+            if let Item::Part(Part { key, .. }) | Item::Stream(Part { key, .. }) = &mut item {
+                key.database = choices.into.unwrap_or(key.database);
             }
             encoder.put(&item).map_err(failed)
         })?;

@@ -1,7 +1,7 @@
 //! Reads the keys of the cluster, a page at a time.
 //!
 //! It does not use DUMP, which builds a value in the node's memory and ends at 64 MiB. Lists, sets and hashes of any size
-//! come from a snapshot as they are taken. A large sorted set is read page by page.
+//! come from a snapshot as they are taken. A large sorted set and a stream are read page by page.
 
 use std::collections::VecDeque;
 
@@ -10,6 +10,7 @@ use quorate_client::resp::Reply;
 use quorate_store::kv::Kind;
 use quorate_store::kv::commands::dump::Value;
 
+use super::stream;
 use crate::cli::Failure;
 use crate::migrate::item::{Item, Key, PART_BYTES, Part, parse, weight};
 use crate::migrate::link::{Head, Link, Trouble};
@@ -25,6 +26,7 @@ pub(super) struct Page {
     left: VecDeque<Bytes>,
     /// Sorted sets that have more than one page.
     large: Vec<Bytes>,
+    streams: Vec<Bytes>,
     /// The key of which only some parts were taken.
     open: Option<Key>,
 }
@@ -35,6 +37,7 @@ impl Page {
             database,
             left: keys.iter().cloned().map(Bytes::from).collect(),
             large: Vec::new(),
+            streams: Vec::new(),
             open: None,
         }
     }
@@ -47,6 +50,15 @@ impl Page {
         }
         while let Some(name) = self.large.last().cloned() {
             self.read_large(link, name, take)?;
+        }
+        while let Some(name) = self.streams.last().cloned() {
+            let database = self.database;
+            let is_whole = stream::read(link, Key { database, name }, &mut self.open, take)?;
+            let name = self.streams.pop();
+            if !is_whole {
+                self.left.extend(name);
+                return self.read(link, take);
+            }
         }
         Ok(())
     }
@@ -70,7 +82,7 @@ impl Page {
                 Kind::List => link.push(&[b"LRANGE", name, b"0", b"-1"]),
                 Kind::Set => link.push(&[b"SMEMBERS", name]),
                 Kind::Hash => link.push(&[b"HGETALL", name]),
-                Kind::Stream => unreachable!("the reply to TYPE was refused"),
+                Kind::Stream => link.push(&[b"XLEN", name]),
                 Kind::SortedSet => {
                     link.push(&[b"ZSCAN", name, b"0", b"COUNT", MEMBERS.to_string().as_bytes()])
                 }
@@ -99,6 +111,7 @@ impl Page {
                     self.end(part, take)?;
                 }
                 Head::Whole(Reply::Nil) => {}
+                Head::Whole(Reply::Int(_)) if kind == Kind::Stream => self.streams.push(name),
                 Head::Whole(reply) if is_too_long(&reply) && kind == Kind::SortedSet => self.large.push(name),
                 Head::Whole(reply) if has_other_type(&reply) => self.left.push_back(name),
                 Head::Whole(other) => return Err(link.unexpected("a read", &other)),
@@ -221,11 +234,7 @@ fn kind(link: &mut Link) -> Result<Kind, Trouble> {
         "set" => Kind::Set,
         "zset" => Kind::SortedSet,
         "hash" => Kind::Hash,
-        "stream" => {
-            return Err(Trouble::lasting(
-                "a key is a stream, which cannot be exported; a backup has streams".to_owned(),
-            ));
-        }
+        "stream" => Kind::Stream,
         _ => {
             return Err(Trouble::lasting(format!(
                 "a key has the type {name}, which this version does not know"
@@ -251,10 +260,10 @@ fn is_still_large(link: &mut Link, name: &[u8]) -> Result<bool, Trouble> {
     }
 }
 
-fn is_too_long(reply: &Reply) -> bool {
+pub(super) fn is_too_long(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(why) if why.starts_with("ERR the reply would be longer"))
 }
 
-fn has_other_type(reply: &Reply) -> bool {
+pub(super) fn has_other_type(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(why) if why.starts_with("WRONGTYPE"))
 }

@@ -5,14 +5,12 @@ use quorate_store::kv::commands::dump::{Input, Reader};
 use super::opcode::KEY_META;
 use crate::migrate::item::Reason;
 
-const ID_BYTES: u64 = 16;
 const TIME_BYTES: u64 = 8;
 
 /// Why a value of this encoding is left out.
 pub(super) fn reason(encoding: u8) -> Reason {
     match encoding {
         6 | 7 | KEY_META => Reason::Module,
-        15 | 19 | 21 | 26 | 27 => Reason::Stream,
         22 | 24 | 25 => Reason::FieldDeadlines,
         _ => Reason::UnknownType,
     }
@@ -21,9 +19,9 @@ pub(super) fn reason(encoding: u8) -> Reason {
 /// Whether [`skip`] knows where such a value ends. Encoding 22 is Valkey's; Redis had another one in a preview.
 pub(super) fn can_skip(encoding: u8, is_valkey: bool) -> bool {
     match encoding {
-        7 | 15 | 19 | 21 => true,
+        7 => true,
         22 => is_valkey,
-        24..=27 => !is_valkey,
+        24 | 25 => !is_valkey,
         _ => false,
     }
 }
@@ -39,8 +37,7 @@ pub(super) fn skip(reader: &mut Reader<impl Input>, encoding: u8) -> Option<()> 
             reader.from.pass(TIME_BYTES)?;
             each(reader, |reader| reader.number().and_then(|_| strings(reader, 2)))
         }
-        25 => reader.from.pass(TIME_BYTES).and_then(|()| strings(reader, 1)),
-        _ => stream(reader, encoding),
+        _ => reader.from.pass(TIME_BYTES).and_then(|()| strings(reader, 1)),
     }
 }
 
@@ -69,50 +66,11 @@ fn tagged(reader: &mut Reader<impl Input>) -> Option<()> {
     }
 }
 
-/// Each later encoding has added to the one before.
-fn stream(reader: &mut Reader<impl Input>, encoding: u8) -> Option<()> {
-    // Blocks of entries; the length and the last id; then the first id, the last deleted one, and a count.
-    each(reader, |reader| strings(reader, 2))?;
-    numbers(reader, if encoding >= 19 { 8 } else { 3 })?;
-    // Groups: name and position, entries that are pending, consumers.
-    each(reader, |reader| {
-        strings(reader, 1)?;
-        numbers(reader, if encoding >= 19 { 3 } else { 2 })?;
-        each(reader, |reader| {
-            reader.from.pass(ID_BYTES + TIME_BYTES)?;
-            numbers(reader, 1)
-        })?;
-        each(reader, |reader| {
-            strings(reader, 1)?;
-            reader.from.pass(if encoding >= 21 {
-                2 * TIME_BYTES
-            } else {
-                TIME_BYTES
-            })?;
-            each(reader, |reader| reader.from.pass(ID_BYTES))
-        })?;
-        if encoding >= 27 {
-            // Entries that were handed back.
-            each(reader, |reader| reader.from.pass(ID_BYTES))?;
-        }
-        Some(())
-    })?;
-    if encoding >= 26 {
-        // Two settings, what each producer has added lately, and two counts.
-        numbers(reader, 2)?;
-        each(reader, |reader| {
-            strings(reader, 1)?;
-            each(reader, |reader| {
-                strings(reader, 1).and_then(|()| numbers(reader, 2))
-            })
-        })?;
-        numbers(reader, 2)?;
-    }
-    Some(())
-}
-
 /// As many things as a number in front of them says.
-fn each<I: Input>(reader: &mut Reader<I>, one: impl Fn(&mut Reader<I>) -> Option<()>) -> Option<()> {
+pub(super) fn each<I: Input>(
+    reader: &mut Reader<I>,
+    one: impl Fn(&mut Reader<I>) -> Option<()>,
+) -> Option<()> {
     (0..reader.number()?).try_for_each(|_| one(reader))
 }
 

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
 
-use crate::migrate::item::{Command, Item, Reason, has_passed, parse};
+use crate::migrate::item::{Command, Item, Part, Reason, has_passed, parse};
 
 /// So many hashes take 36 MiB.
 const KEYS_MAX: usize = 3_000_000;
@@ -23,7 +23,11 @@ impl Lapsed {
     /// Returns the item, or what takes its place.
     pub(super) fn judge(&mut self, item: Item) -> Result<Item, String> {
         match &item {
-            Item::Part(part) if has_passed(part.deadline_ms) => self.add(part.key.database, &part.key.name),
+            Item::Part(Part { key, deadline_ms, .. }) | Item::Stream(Part { key, deadline_ms, .. })
+                if has_passed(*deadline_ms) =>
+            {
+                self.add(key.database, &key.name)
+            }
             Item::Command(command) if self.hashes.len() >= KEYS_MAX => {
                 return Err(format!(
                     "{}: the deadlines of {KEYS_MAX} keys before it have passed; load the file into a Redis, and import \

@@ -256,7 +256,7 @@ impl Live {
             .from
             .byte()
             .ok_or_else(|| self.link.unreadable())?;
-        if dump::kind_of(encoding).is_none() {
+        if !Parts::knows(encoding) {
             self.pass_to(end)?;
             return Ok(Some(key.left_out(foreign::reason(encoding))));
         }

@@ -16,6 +16,7 @@ mod live;
 pub(super) mod opcode;
 mod parts;
 mod rdb;
+mod stream;
 #[cfg(test)]
 mod tests;
 

@@ -3,7 +3,9 @@
 use quorate_store::kv::commands::dump::{self, Input, Reader, Value};
 use quorate_store::kv::{KEY_BYTES_MAX, Kind};
 
+use super::stream::{self, Pieces};
 use crate::migrate::item::{Item, Key, PART_BYTES, Part, Reason, WORDS_MAX, weight};
+use crate::migrate::stream::Piece;
 
 /// Room for the commands that give the last part its deadline and its name.
 const LAST_PART_BYTES: usize = 1024;
@@ -16,34 +18,63 @@ pub(super) struct Parts {
     deadline_ms: Option<i64>,
     encoding: u8,
     kind: Kind,
+    /// A stream keeps its own count.
+    stream: Option<Box<Pieces>>,
     /// How many pieces are left.
     pieces: u64,
     is_first: bool,
 }
 
 impl Parts {
+    /// Whether values of this encoding can be read.
+    pub(super) fn knows(encoding: u8) -> bool {
+        dump::kind_of(encoding).is_some() || stream::ENCODINGS.contains(&encoding)
+    }
+
     pub(super) fn begin(
         reader: &mut Reader<impl Input>,
         encoding: u8,
         key: Key,
         deadline_ms: Option<i64>,
     ) -> Option<Self> {
+        let (kind, pieces, stream) = match dump::kind_of(encoding) {
+            Some(kind) => (kind, reader.pieces(encoding)?, None),
+            None => (Kind::Stream, 0, Some(Box::new(Pieces::begin(reader, encoding)?))),
+        };
         Some(Self {
             key,
             deadline_ms,
             encoding,
-            kind: dump::kind_of(encoding)?,
-            pieces: reader.pieces(encoding)?,
+            kind,
+            stream,
+            pieces,
             is_first: true,
         })
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.pieces == 0
+        self.pieces == 0 && self.stream.as_ref().is_none_or(|stream| stream.is_done())
     }
 
     /// The next part. If it does not fit into a command of `bytes_max`, the rest is read and the key is left out.
     pub(super) fn next(&mut self, reader: &mut Reader<impl Input>, bytes_max: usize) -> Option<Item> {
+        if let Some(stream) = &mut self.stream {
+            let value = stream.part(reader)?;
+            let bytes: usize = value.iter().map(Piece::bytes).sum();
+            let key = self.key.name.len();
+            let is_too_long = value.iter().any(|piece| piece.words() > WORDS_MAX);
+            if stream.is_too_large
+                || is_too_long
+                || key > KEY_BYTES_MAX
+                || bytes + 2 * key + LAST_PART_BYTES > bytes_max
+            {
+                while !stream.is_done() {
+                    stream.part(reader)?;
+                }
+                return Some(self.key.clone().left_out(Reason::TooLarge));
+            }
+            return Some(Item::Stream(self.part(value)));
+        }
         let value = self.read(reader)?;
         if reader.held().is_none() || !fits(&self.key.name, &value, bytes_max) {
             while !self.is_done() {
@@ -51,18 +82,21 @@ impl Parts {
             }
             return Some(self.key.clone().left_out(Reason::TooLarge));
         }
-        let is_first = std::mem::take(&mut self.is_first);
-        if is_first && value.elements() == 0 && self.is_done() {
+        if self.is_first && value.elements() == 0 && self.is_done() {
             // Old versions could save an empty collection. Redis does not load it either.
             return Some(Item::Abandoned(self.key.clone()));
         }
-        Some(Item::Part(Part {
+        Some(Item::Part(self.part(value)))
+    }
+
+    fn part<V>(&mut self, value: V) -> Part<V> {
+        Part {
             key: self.key.clone(),
             deadline_ms: self.deadline_ms,
             value,
-            is_first,
+            is_first: std::mem::take(&mut self.is_first),
             is_last: self.is_done(),
-        }))
+        }
     }
 
     fn read(&mut self, reader: &mut Reader<impl Input>) -> Option<Value> {

@@ -8,7 +8,7 @@
 
 use std::io::Read;
 
-use quorate_store::kv::commands::dump::{self, Input as _, Reader};
+use quorate_store::kv::commands::dump::{Input as _, Reader};
 
 use super::foreign::{self, numbers, strings};
 use super::opcode::{
@@ -137,7 +137,8 @@ impl Rdb {
 
     fn key(&mut self, reader: &mut Reader<Input<impl Read>>, encoding: u8) -> Option<Record> {
         let is_foreign = foreign::can_skip(encoding, self.is_valkey);
-        if !is_foreign && dump::kind_of(encoding).is_none() {
+        // Valkey has its own meanings for the encodings from 22 on.
+        if !is_foreign && (!Parts::knows(encoding) || self.is_valkey && encoding >= 22) {
             return Some(Record::Unknown(encoding));
         }
         reader.renew();

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use quorate_random::Rng;
-use quorate_store::kv::commands::dump::{Value, checksum, put_length, put_string};
+use quorate_store::kv::commands::dump::{Value, checksum, put_length, put_stream_node, put_string};
 
 use super::File;
+use crate::migrate::content::Content as _;
 use crate::migrate::export::file::{Encoder, Format};
 use crate::migrate::item::{Item, Key, Part, Reason};
 use crate::migrate::plan::{Choices, Planner};
@@ -33,6 +34,11 @@ fn told(bytes: &[u8]) -> Vec<String> {
             value,
             ..
         }) => format!("{} {deadline_ms:?} {value:?}", key.database),
+        Item::Stream(part) => {
+            let commands = part.value.add(&part.key.name).into_iter();
+            let lines = commands.map(|words| words.join(&b' ').escape_ascii().to_string());
+            Vec::from_iter(lines).join("; ")
+        }
         Item::Command(command) => format!(
             "{} {}",
             command.database,
@@ -97,7 +103,8 @@ fn old_and_new_encodings_are_read_or_left_out() {
             r#"2 None Hash([(b"a", b"2")])"#,
             r#"2 None List([b"a", b"2"])"#,
             r#"2 None Set([b"7"])"#,
-            r#"key "k" of database 2 (stream)"#,
+            "XADD k MAXLEN 0 0-1 x x; XSETID k 0-0 ENTRIESADDED 0 MAXDELETEDID 0-0; XGROUP CREATE k g 0-0 ENTRIESREAD 0; \
+             XGROUP CREATECONSUMER k g c",
             r#"key "m" of database 2 (data of a module)"#,
             "offset 229 (data of a module)",
             r#"key "h" of database 2 (hash whose fields have deadlines)"#,
@@ -111,6 +118,59 @@ fn old_and_new_encodings_are_read_or_left_out() {
         [r#"key "h" of database 0 (hash whose fields have deadlines)"#]
     );
     assert!(read(&rdb("REDIS0099", &[])).unwrap_err().contains("version 99"));
+}
+
+#[test]
+fn streams_of_all_encodings_are_read() {
+    let id = 5_u128.to_be_bytes();
+    let mut entries = vec![1];
+    put_stream_node(&mut entries, &[(5, vec!["a".into(), "b".into()])]);
+    let pending = [&b"\x01"[..], &id, &9_u64.to_le_bytes(), b"\x03"].concat();
+    let owned = [&b"\x01"[..], &id].concat();
+    let old: [&[u8]; 7] = [
+        b"\x0f\x01k",
+        &entries,
+        b"\x01\0\x06\x01\x01g\0\x05",
+        &pending,
+        b"\x01\x01c",
+        &[0; 8],
+        &owned,
+    ];
+    assert_eq!(
+        told(&rdb("REDIS0009", &old)),
+        [
+            "XADD k 0-5 a b; XSETID k 0-6 ENTRIESADDED 1 MAXDELETEDID 0-0; XGROUP CREATE k g 0-5 ENTRIESREAD -1; \
+          XGROUP CREATECONSUMER k g c; XCLAIM k g c 0 0-5 TIME 9 RETRYCOUNT 3 FORCE JUSTID"
+        ]
+    );
+    // The pending entry has no consumer, which only the newest encoding allows.
+    let head = [
+        &entries[..],
+        b"\x01\0\x06\0\x05\0\x06\x02\x01\x01g\0\x05\x01",
+        &pending,
+        b"\0",
+    ]
+    .concat();
+    assert_eq!(
+        told(&rdb(
+            "REDIS0014",
+            &[
+                b"\x1b\x01k",
+                &head,
+                &owned,
+                b"\x07\x07\x01\x01p\x01\x01i\0\x05\x01\0"
+            ]
+        )),
+        [
+            "XADD k 0-5 a b; XSETID k 0-6 ENTRIESADDED 2 MAXDELETEDID 0-6; XGROUP CREATE k g 0-5 ENTRIESREAD 1; \
+          XGROUP CREATECONSUMER k g ; XCLAIM k g  0 0-5 TIME 9 RETRYCOUNT 3 FORCE JUSTID"
+        ]
+    );
+    assert!(
+        read(&rdb("REDIS0010", &[b"\x13\x01k", &head]))
+            .unwrap_err()
+            .contains("damaged")
+    );
 }
 
 #[test]
@@ -129,7 +189,7 @@ fn an_rdb_file_that_is_cut_off_or_changed_anywhere_is_refused_with_an_offset() {
 }
 
 const COMMANDS: &[u8] =
-    b"\xef\xbb\xbf# it's a comment\r\n\r\nset \"a b\" '\\n'\r\nselect 3\nGET a\nXADD s * a b\nINCR\n\
+    b"\xef\xbb\xbf# it's a comment\r\n\r\nset \"a b\" '\\n'\r\nselect 3\nGET a\nXNEW s * a b\nINCR\n\
     MULTI\nSELECT 4\nINCR no\nDISCARD\nMULTI\nINCR a\nEXEC\nAUTH secret\n\
     PEXPIREAT a 5\nPERSIST a\nDEL a\nINCR a\n*3\r\n$4\r\nMSET\r\n$2\r\n\r\n\r\n$0\r\n\r\n";
 
@@ -140,7 +200,7 @@ fn lines_and_resp_are_read_as_redis_would_run_them() {
         [
             r"0 SET|a b|\\n",
             "Ignored",
-            "line 6: XADD (unknown command)",
+            "line 6: XNEW (unknown command)",
             "line 7: INCR (wrong number of arguments)",
             "3 INCR|a",
             "line 15: AUTH (command that is not about keys)",
