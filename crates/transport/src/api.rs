@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_proto::{DecodeError, NodeMessage, PeerMessage};
 use quorate_storage::{Identity, Incarnation, StoreId};
 
+use crate::entries::detach;
 use crate::order::{Order, encode_node, encode_peer, order_of_node, order_of_peer};
 
 /// A good value for [`PeerConfig::frame_bytes_max`].
@@ -39,7 +40,7 @@ pub struct PeerConfig {
 pub trait PeerCodec: Sized {
     /// Appends the message's bytes.
     fn encode(&self, out: &mut Vec<u8>);
-    /// Reads the messages of a frame, in order; the first error ends it. Byte strings are slices of `frame`.
+    /// Reads the messages of a frame, in order; the first error ends it. Byte strings may be slices of `frame`.
     fn decode_all(frame: Bytes) -> impl Iterator<Item = Result<Self, DecodeError>>;
     /// Which messages it must not overtake. By default it overtakes none.
     fn order(&self) -> Order {
@@ -58,7 +59,12 @@ impl PeerCodec for PeerMessage {
         PeerMessage::encode(self, out);
     }
     fn decode_all(frame: Bytes) -> impl Iterator<Item = Result<Self, DecodeError>> {
-        PeerMessage::decode_all(frame)
+        PeerMessage::decode_all(frame).map(|mut message| {
+            if let Ok(PeerMessage::Raft(envelope)) = &mut message {
+                detach(&mut envelope.message);
+            }
+            message
+        })
     }
     fn order(&self) -> Order {
         order_of_peer(self)
@@ -73,7 +79,12 @@ impl PeerCodec for NodeMessage {
         NodeMessage::encode(self, out);
     }
     fn decode_all(frame: Bytes) -> impl Iterator<Item = Result<Self, DecodeError>> {
-        NodeMessage::decode_all(frame)
+        NodeMessage::decode_all(frame).map(|mut message| {
+            if let Ok(NodeMessage::Raft(raft)) = &mut message {
+                detach(raft);
+            }
+            message
+        })
     }
     fn order(&self) -> Order {
         order_of_node(self)
@@ -127,7 +138,7 @@ pub enum PeerEvent<M = PeerMessage> {
         /// The peer.
         store: StoreId,
     },
-    /// A message arrived. Its byte strings are slices of the receive buffer: copy what is kept for long.
+    /// A message arrived. Its byte strings, except entries, are slices of the receive buffer: copy what is kept for long.
     Message {
         /// The sender.
         from: StoreId,

@@ -23,6 +23,7 @@ mod api;
 mod backoff;
 mod close;
 mod connection;
+mod entries;
 mod frame;
 mod greeting;
 mod inbox;

@@ -182,9 +182,7 @@ impl Reactor {
     fn take_peer_events(&mut self, events: &mut Vec<PeerEvent<NodeMessage>>) -> Result<(), FatalError> {
         for event in events.drain(..) {
             match event {
-                PeerEvent::Message { from, message } => {
-                    self.machine.message(NodeId(from.0), copy_commands(message))?
-                }
+                PeerEvent::Message { from, message } => self.machine.message(NodeId(from.0), message)?,
                 PeerEvent::Down { store } => self.machine.unreachable(NodeId(store.0)),
                 PeerEvent::Up { .. } => {}
                 PeerEvent::Bind { store, incarnation } => {
@@ -289,19 +287,4 @@ impl Waiters {
             (waiter, reply) => debug_assert!(waiter.is_none(), "request {id:?} was answered with {reply:?}"),
         }
     }
-}
-
-/// Copies the commands of an append. They are decoded as slices of the receive buffer, and a small one that is kept
-/// would keep the whole buffer in memory.
-fn copy_commands(mut message: NodeMessage) -> NodeMessage {
-    if let NodeMessage::Raft(raft) = &mut message
-        && let quorate_raft::MessageBody::Append { entries, .. } = &mut raft.body
-    {
-        for entry in entries {
-            if let quorate_raft::Payload::Normal(data) = &mut entry.payload {
-                *data = Bytes::copy_from_slice(data);
-            }
-        }
-    }
-    message
 }
