@@ -6,6 +6,7 @@
 
 /// An entry that is larger gets a chunk of its own.
 const CHUNK_BYTES: usize = 1 << 20;
+const FIRST_BYTES: usize = 4 << 10;
 /// Entries begin at multiples of this, so that 32 bits are enough for a place.
 const ALIGNMENT: usize = 8;
 const PLACES: usize = CHUNK_BYTES / ALIGNMENT;
@@ -55,9 +56,14 @@ impl Arena {
         if self.chunks.get(self.current).is_some_and(has_room) {
             return self.current;
         }
-        self.chunks.push(Vec::with_capacity(
-            CHUNK_BYTES.max(len.next_multiple_of(ALIGNMENT)),
-        ));
+        // The first one grows as needed: many memtables are sealed with a few entries.
+        let least = if self.chunks.is_empty() {
+            FIRST_BYTES
+        } else {
+            CHUNK_BYTES
+        };
+        self.chunks
+            .push(Vec::with_capacity(least.max(len.next_multiple_of(ALIGNMENT))));
         let at = self.chunks.len() - 1;
         assert!(at < u32::MAX as usize / PLACES, "a memtable of 32 GiB");
         if len <= CHUNK_BYTES {
@@ -107,6 +113,16 @@ impl Arena {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_few_entries_take_little_memory() {
+        let mut arena = Arena::default();
+        for n in 0..10_000_u32 {
+            arena.push(&n.to_be_bytes(), Some(&[7; 126]));
+            let capacity: usize = arena.chunks.iter().map(Vec::capacity).sum();
+            assert!(capacity <= FIRST_BYTES.max(2 * arena.bytes()), "{n}: {capacity}");
+        }
+    }
 
     #[test]
     fn entries_of_all_sizes_stay_where_they_are() {

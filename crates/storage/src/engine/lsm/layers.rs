@@ -30,6 +30,8 @@ const DELAY_NS: usize = 4;
 const DELAY_MAX: Duration = Duration::from_millis(40);
 /// Memtables with more changes are not joined: that takes a millisecond.
 const JOINED_MAX: usize = 4_000;
+/// Memtables that stay after they were flushed, however small they are: each costs every read a look.
+pub(super) const RECENT_MAX: usize = 16;
 /// How often the threads check for work that nobody asks for.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 /// After so many ticks without a change, what is in memory goes to the tables: deletes may be small and free much.
@@ -170,7 +172,7 @@ impl Layers {
         self.recent.extend(flushed);
         let mut bytes: usize = self.recent.iter().map(|memtable| memtable.bytes()).sum();
         let mut gone = Vec::new();
-        while bytes > recent_bytes
+        while (bytes > recent_bytes || self.recent.len() > RECENT_MAX)
             && let Some(memtable) = self.recent.pop_front()
         {
             bytes -= memtable.bytes();

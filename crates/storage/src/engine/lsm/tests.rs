@@ -132,6 +132,18 @@ fn nobody_waits_while_a_list_of_tables_is_written() {
     assert!(engine.size_bytes() > 300 * 8192);
 }
 
+/// A store that gets a write now and then flushes each of them by itself.
+#[test]
+fn many_small_flushes_leave_no_row_of_memtables() {
+    let scratch = Scratch::new("trickle");
+    let mut engine = LsmEngine::open(&scratch.0).unwrap();
+    for n in 0..3 * layers::RECENT_MAX as u64 {
+        put(&mut engine, n, Some(Bytes::new())).unwrap();
+        engine.durability().make_durable().unwrap();
+    }
+    assert_eq!(engine.shared.layers().forget_recent().len(), layers::RECENT_MAX);
+}
+
 #[test]
 fn many_snapshots_leave_no_row_of_memtables() {
     let scratch = Scratch::new("row");
