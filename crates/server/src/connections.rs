@@ -295,6 +295,13 @@ impl Connections {
         !self.queued.is_empty() || !self.dirty.is_empty()
     }
 
+    /// Frees the buffers of idle connections.
+    pub(crate) fn free_buffers(&mut self) {
+        for connection in self.places.iter_mut().flatten() {
+            connection.session.free_buffers();
+        }
+    }
+
     /// Takes the places of the connections that may have input.
     pub(crate) fn take_queued(&mut self, into: &mut Vec<usize>) {
         self.handshakes = 0;

@@ -30,7 +30,7 @@
 //! | [`json`] | converts lists in RESP replies to JSON |
 //! | `users` | checks passwords on a thread, and brings changes of users to the store |
 //! | `certificates`, `exposure` | reads certificates again when they change; warns of what lies open |
-//! | `memory` | how much memory the node may use |
+//! | `memory`, `allocator` | how much memory the node may use; giving back what is free |
 //! | `clock` | the only place that reads a clock |
 
 pub mod client;
@@ -45,6 +45,7 @@ pub mod status;
 pub mod whole_file;
 
 mod address_book;
+mod allocator;
 mod certificates;
 mod clock;
 mod connections;

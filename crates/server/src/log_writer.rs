@@ -344,6 +344,7 @@ fn run(shared: &Shared, inbox: &Receiver<Work>, outbox: &Sender<Written>, wake: 
                     if !report(shared.lock().rest().map(|()| Vec::new())) {
                         return;
                     }
+                    crate::allocator::tidy();
                     // Log GC frees the entries of idle shards with a few bytes, which ask for no housekeeping.
                     Some(Work::Maintain)
                 }

@@ -45,7 +45,7 @@ use crate::users::hasher::Hasher;
 use crate::users::logins::Logins;
 use crate::users::refusals::Refusals;
 use crate::view::ViewKeeper;
-use crate::{clock, publish};
+use crate::{allocator, clock, publish};
 
 /// Wakes the reactor when another thread has completed something.
 pub(crate) const WAKE: Token = Token(0);
@@ -56,6 +56,8 @@ pub(crate) const FIRST_PEER_TOKEN: usize = 1 << 24;
 /// How often [`Reactor::gather`] polls before a sync, and how many log operations must wait for the sync.
 const GATHER_ROUNDS: usize = 4;
 const GATHER_ENTRIES: usize = 2;
+/// Microseconds between two calls of [`Reactor::tidy`].
+const TIDY_US: u64 = 5_000_000;
 /// Events taken by one poll.
 const EVENTS: usize = 1024;
 
@@ -128,6 +130,7 @@ pub(crate) struct Reactor {
     next_tick_us: u64,
     pub(crate) next_publish_us: u64,
     next_disk_check_us: u64,
+    next_tidy_us: u64,
     /// When the node began to stop.
     stopping_us: Option<u64>,
     /// When the stopping node closed its port.
@@ -208,6 +211,7 @@ impl Reactor {
             next_tick_us: times.mono_us,
             next_publish_us: times.mono_us,
             next_disk_check_us: times.mono_us,
+            next_tidy_us: times.mono_us,
             stopping_us: None,
             port_closed_us: None,
             bulk_responses: Vec::new(),
@@ -410,6 +414,16 @@ impl Reactor {
         }
     }
 
+    /// Gives up the buffers that are empty. Otherwise each connection would keep the room of its busiest moment.
+    fn tidy(&mut self) {
+        if self.times.mono_us >= self.next_tidy_us {
+            self.next_tidy_us = self.times.mono_us + TIDY_US;
+            self.connections.free_buffers();
+            self.peers.free_buffers();
+            allocator::tidy();
+        }
+    }
+
     /// Does what is due by the clock. Returns whether the node has stopped.
     fn tick(&mut self) -> Result<bool, RunError> {
         self.times = clock::now();
@@ -434,6 +448,7 @@ impl Reactor {
         self.adopt_version();
         self.view.refresh(&self.connections, &self.counters);
         publish::status(self);
+        self.tidy();
         let stopped = self.has_stopped();
         if stopped {
             self.end()?;

@@ -388,11 +388,13 @@ pub(crate) fn open(dir: &DataDir, identity: Identity, config: &ServerConfig) -> 
     };
     let (log, recovered) = RaftLog::open(disk, identity, options).map_err(log_failed)?;
     let cache_bytes = config.cache_bytes.min(crate::memory::usable_bytes() / 4);
-    let engine = LsmEngine::open_with(dir.engine(), LsmOptions::caching(cache_bytes)).map_err(|source| {
-        RunError::Engine {
-            dir: dir.engine(),
-            source,
-        }
+    let options = LsmOptions {
+        tidy: crate::allocator::tidy,
+        ..LsmOptions::caching(cache_bytes)
+    };
+    let engine = LsmEngine::open_with(dir.engine(), options).map_err(|source| RunError::Engine {
+        dir: dir.engine(),
+        source,
     })?;
     Ok(Opened {
         identity,

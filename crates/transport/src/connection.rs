@@ -202,6 +202,13 @@ impl Connection {
         self.outbox.pending()
     }
 
+    pub(crate) fn free_buffers(&mut self) {
+        if self.inbox.data().is_empty() {
+            self.inbox = Inbox::default();
+        }
+        self.outbox.free_buffer();
+    }
+
     /// Tells the other side that nothing more comes.
     pub(crate) fn end_output(&mut self) {
         // If it fails, the other side has closed already.

@@ -163,6 +163,13 @@ impl Outbox {
         Ok(written)
     }
 
+    /// Frees the buffer if it is empty.
+    pub(crate) fn free_buffer(&mut self) {
+        if self.buffer.is_empty() {
+            self.buffer = Vec::new();
+        }
+    }
+
     /// Frames completed since the last call.
     pub(crate) fn take_frames(&mut self) -> u64 {
         std::mem::take(&mut self.frames)
@@ -265,10 +272,13 @@ mod tests {
         for _ in 0..1000 {
             push(&mut outbox, 1 << 30, 1000).unwrap();
         }
+        outbox.free_buffer();
         outbox.write_to(&mut sink).unwrap();
         let lengths = frames(&sink.0, 1 << 30);
         assert_eq!((lengths.len(), lengths.iter().sum::<usize>()), (4, 1_000_000));
         assert!(outbox.buffer.capacity() <= CAPACITY_KEPT);
+        outbox.free_buffer();
+        assert_eq!(outbox.buffer.capacity(), 0);
     }
 
     #[test]

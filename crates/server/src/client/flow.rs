@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_proto::Answer;
 use quorate_store::ClientOutcome;
 
-use super::ClientSession;
+use super::{ClientSession, Output};
 
 /// The expected size of all replies under way on one connection, at most. One reply is always allowed.
 const REPLY_BYTES_EXPECTED_MAX: usize = 8 << 20;
@@ -157,6 +157,16 @@ impl ClientSession {
             self.reply_bytes = self.reply_bytes.max(bytes);
         }
         bytes
+    }
+
+    /// Frees the buffers if the session is idle.
+    pub(crate) fn free_buffers(&mut self) {
+        if self.idle() && !self.has_unrun_input() {
+            self.input = BytesMut::new();
+            self.ahead = Ahead::default();
+            self.output = Output::default();
+            self.ring.shrink();
+        }
     }
 
     /// Ends the input.

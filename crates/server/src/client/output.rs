@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Values from this size on are sent without a copy, because copying them would delay all other clients.
 const SHARED_BYTES_MIN: usize = 64 << 10;
-/// An idle connection keeps buffers up to this size.
+/// Larger buffers are freed as soon as they are empty, the others within seconds.
 pub(super) const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// Encoded replies in the order of their commands. The driver sends from the front.
@@ -73,7 +73,7 @@ impl Output {
     }
 
     /// The capacity of the buffer for replies.
-    pub(super) fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.tail.capacity()
     }
 

@@ -438,6 +438,28 @@ fn a_large_reply_is_written_a_slice_at_a_time() {
 }
 
 #[test]
+fn an_idle_connection_gives_up_its_buffers_and_a_busy_one_loses_nothing() {
+    let mut node = Node::new(ClientLimits::default());
+    let mut client = node.connect();
+    let room = |node: &mut Node| {
+        node.connections.free_buffers();
+        let session = &mut node.connections.get(0).unwrap().session;
+        (session.input().capacity(), session.output().capacity())
+    };
+    client.write_all(b"PING\r\nGET a\r\nGET").unwrap();
+    node.turns_until(|node| node.requests.len() == 1);
+    node.answer_all();
+    assert!(room(&mut node).0 > 0);
+    client.write_all(b" b\r\n").unwrap();
+    node.turns_until(|node| node.requests.len() == 1);
+    node.answer_all();
+    assert_eq!(room(&mut node), (0, 0));
+    client.write_all(b"QUIT\r\n").unwrap();
+    node.settle();
+    assert_eq!(read_to_end(&mut client), "+PONG\r\n$1\r\n0\r\n$1\r\n0\r\n+OK\r\n");
+}
+
+#[test]
 fn a_later_connection_has_a_greater_id() {
     let mut node = Node::new(ClientLimits::default());
     for _ in 0..FREE_PLACES_MIN {

@@ -53,6 +53,13 @@ impl<M: PeerCodec> Peers<M> {
         self.tell_ended();
     }
 
+    /// Frees the buffers that are empty. They grow again as needed.
+    pub fn free_buffers(&mut self) {
+        for connection in self.connections.values_mut() {
+            connection.free_buffers();
+        }
+    }
+
     /// Logs problems that have ended, with how often they occurred.
     fn tell_ended(&mut self) {
         for Ended {

@@ -130,6 +130,7 @@ impl<'a> Compactor<'a> {
             0
         };
         self.seen = written;
+        (self.shared.options.tidy)();
     }
 
     fn levels(&self) -> Vec<Level> {

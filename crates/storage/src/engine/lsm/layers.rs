@@ -311,7 +311,12 @@ impl Shared {
             let waited = self.to_flush.wait_timeout(layers, TICK);
             let (guard, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
             layers = guard;
-            idle_ticks += u32::from(timeout.timed_out());
+            if timeout.timed_out() {
+                idle_ticks += 1;
+                drop(layers);
+                (self.options.tidy)();
+                layers = self.layers();
+            }
         }
         None
     }

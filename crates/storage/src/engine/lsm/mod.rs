@@ -75,6 +75,9 @@ pub struct LsmOptions {
     pub table_bytes: u64,
     /// Table files kept open. The descriptors are shared with the sockets of clients and peers.
     pub open_files: usize,
+    /// Each of the engine's threads calls this about once a second between its tasks, so that the allocator can give
+    /// back what the thread has freed.
+    pub tidy: fn(),
 }
 
 impl Default for LsmOptions {
@@ -87,6 +90,7 @@ impl Default for LsmOptions {
             recent_bytes: 40 << 20,
             table_bytes: 16 << 20,
             open_files: files_max.map_or(256, |max| (max / 8).min(256) as usize),
+            tidy: || (),
         }
     }
 }
