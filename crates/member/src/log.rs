@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use quorate_raft::{ConfState, Entry, HardState, Index, Snapshot, SnapshotMeta, Storage, StorageError, Term};
 
 /// Room for so many entries stays when the log is compacted.
-const ENTRIES_KEPT: usize = 1024;
+const ENTRIES_KEPT: usize = 64;
 
 /// Bytes that an entry takes in memory beside its payload.
 const ENTRY_OVERHEAD: u64 = 64;

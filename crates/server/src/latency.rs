@@ -82,6 +82,10 @@ impl Answered {
         }
     }
 
+    pub(crate) fn free_buffer(&mut self) {
+        self.runs.shrink_to_fit();
+    }
+
     /// Counts all as ended at `now_us`.
     #[inline]
     pub(crate) fn end(&mut self, now_us: u64, latencies: &mut Latencies) {

@@ -414,12 +414,20 @@ impl Reactor {
         }
     }
 
-    /// Gives up the buffers that are empty. Otherwise each connection would keep the room of its busiest moment.
+    /// Gives up the buffers that are empty. Otherwise each would keep the room of its busiest moment.
     fn tidy(&mut self) {
         if self.times.mono_us >= self.next_tidy_us {
             self.next_tidy_us = self.times.mono_us + TIDY_US;
             self.connections.free_buffers();
             self.peers.free_buffers();
+            self.store.free_buffers();
+            self.answered.free_buffer();
+            self.postponed.shrink_to_fit();
+            self.requests.shrink_to_fit();
+            self.errands.shrink_to_fit();
+            self.peer_events.shrink_to_fit();
+            self.sends.shrink_to_fit();
+            self.replies.shrink_to_fit();
             allocator::tidy();
         }
     }

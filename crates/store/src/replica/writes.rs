@@ -74,6 +74,13 @@ impl Replica {
         !self.writes.pending.is_empty()
     }
 
+    /// Gives up the spare room of the writes and reads that wait.
+    pub(crate) fn free_buffers(&mut self) {
+        self.writes.new.shrink_to_fit();
+        self.queue.writes.shrink_to_fit();
+        self.queue.reads.shrink_to_fit();
+    }
+
     /// Whether somebody waits for a write that is decided, and only has to be applied here.
     pub(crate) fn owes_answers(&self) -> bool {
         let mut decided = self.writes.pending.range(..(self.raft.commit().next(), Term(0)));

@@ -108,6 +108,10 @@ impl Requests {
         self.lanes.has_ready()
     }
 
+    pub(crate) fn free_buffers(&mut self) {
+        self.lanes.free_buffers();
+    }
+
     /// The sessions that this node has opened itself.
     pub(crate) fn own_sessions(&mut self) -> &mut OwnSessions {
         &mut self.own

@@ -228,6 +228,11 @@ impl Lanes {
         }
     }
 
+    pub(crate) fn free_buffers(&mut self) {
+        self.lanes.shrink_to_fit();
+        self.ready.shrink_to_fit();
+    }
+
     /// Whether no request of the lane is under way.
     pub(crate) fn is_idle(&self, key: LaneKey) -> bool {
         self.lanes.get(&key).is_none_or(|lane| !lane.is_busy())

@@ -319,6 +319,17 @@ impl<E: Engine> Store<E> {
         &mut self.host.out
     }
 
+    /// Gives up the spare room of queues and tables. A driver calls it now and then, or each of them would keep the room
+    /// of its busiest moment. It changes nothing else.
+    pub fn free_buffers(&mut self) {
+        self.buffers = Buffers::new();
+        self.host.request_events.shrink_to_fit();
+        self.host.out.sends.shrink_to_fit();
+        self.host.out.replies.shrink_to_fit();
+        self.requests.free_buffers();
+        self.shards.iter_mut().for_each(Replica::free_buffers);
+    }
+
     /// Requests of this node's clients that are not answered yet.
     #[must_use]
     pub fn under_way(&self) -> usize {
