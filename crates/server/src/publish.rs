@@ -39,7 +39,10 @@ pub(crate) fn status(reactor: &mut Reactor) {
     }
     let replicas = reactor.store.status(reactor.times);
     let rows: Vec<ShardRow> = replicas.iter().map(|row| shard(reactor, row)).collect();
-    reactor.next_publish_us = now_us + EVERY_US + EVERY_US_PER_REPLICA * rows.len() as u64;
+    // Whoever waits for the node to be ready should not wait for an account as well.
+    let is_settled = reactor.shared.ready().is_ok();
+    let pause_us = if is_settled { EVERY_US } else { 0 };
+    reactor.next_publish_us = now_us + pause_us + EVERY_US_PER_REPLICA * rows.len() as u64;
     take_over(reactor, &replicas);
     let health = reactor.store.health();
     let awaits_version = awaits_version(reactor);

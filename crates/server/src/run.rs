@@ -166,6 +166,7 @@ pub fn run_and_tell(
         new_store::ask_peers(&config, certificates.get().peers.as_ref())?;
     }
     let dir = DataDir::open(&config.data)?;
+    let locked_us = clock::now().mono_us;
     let found = dir.identity()?;
     if found != expected {
         return Err(DataDirError::InUse { path: config.data }.into());
@@ -206,7 +207,7 @@ pub fn run_and_tell(
     let process = random_u64()?;
     let options = config.store_options(random_u64()?);
     let durability = engine.durability();
-    let store = Store::open(
+    let mut store = Store::open(
         identity,
         process,
         options,
@@ -215,6 +216,7 @@ pub fn run_and_tell(
         Box::new(Controller::default()),
         clock::now(),
     )?;
+    store.set_alone_since(locked_us);
     let view = ViewKeeper::new(&config, book.peers(), &store, random_u128()?);
     let mut addresses = book.peers().clone();
     addresses.insert(identity.store, config.advertise_peer.to_string());

@@ -78,6 +78,10 @@ pub(crate) struct Host<E: Engine> {
     pub(crate) version: ClusterVersion,
     pub(crate) counters: Counters,
     pub(crate) started_us: u64,
+    /// From then on no earlier process of this store ran (L2). Not after `started_us`.
+    pub(crate) alone_since_us: u64,
+    /// The time of the last tick that has ended, or of the start.
+    pub(crate) ticked_us: u64,
     pub(crate) ticks: u64,
     /// Ticks since the store began to stop; `None` if it is not stopping.
     pub(crate) stopping: Option<u32>,
@@ -127,6 +131,8 @@ impl<E: Engine> Host<E> {
             deadlines: Deadlines::default(),
             counters: Counters::default(),
             started_us: times.mono_us,
+            alone_since_us: times.mono_us,
+            ticked_us: times.mono_us,
             ticks: 0,
             stopping: None,
             rounds: Rounds::new(process),

@@ -275,7 +275,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "no vote right after a start",
         file: "crates/store/src/replica/lease.rs",
-        original: "now_us < `heard.max(started_us)`.saturating_add",
+        original: "now_us < `heard.max(alone_since_us)`.saturating_add",
         replacement: "heard",
     },
     Mutant {

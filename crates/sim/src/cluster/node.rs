@@ -46,6 +46,8 @@ pub(crate) struct Node {
     pub(crate) status: Vec<ReplicaStatus>,
     /// Counts starts; what was planned for an earlier one is void.
     pub(crate) life: u64,
+    /// By its monotonic clock: when the last process ended, or when the present one has locked its directory.
+    pub(crate) alone_since_us: u64,
     /// A turn is planned.
     turn_planned: bool,
     /// The process stands still until then.
@@ -81,6 +83,7 @@ impl Node {
             process: None,
             status: Vec::new(),
             life: 0,
+            alone_since_us: 0,
             turn_planned: false,
             paused_until_us: 0,
             is_stopping: false,
@@ -161,6 +164,10 @@ impl Node {
         self.turn_planned = false;
         self.is_stopping = false;
         let times = self.clock.times(sim.now_us);
+        // Every other process has spent all the time since the one before ended on opening its disks.
+        if !self.life.is_multiple_of(2) {
+            self.alone_since_us = times.mono_us;
+        }
         let startup = Startup {
             identity: self.identity,
             process: sim.rng.next_u64(),
@@ -176,7 +183,8 @@ impl Node {
         sim.counts.starts += 1;
         let node = self.at + 1;
         sim.record(&[5, self.at as u64, self.life], || format!("n{node} starts"));
-        let process = started?;
+        let mut process = started?;
+        process.store.set_alone_since(self.alone_since_us);
         for note in &process.notes {
             sim.record(&[6, hash_bytes(note.as_bytes())], || {
                 format!("n{node} log: {note}")
@@ -211,6 +219,7 @@ impl Node {
                 self.clock.boot(sim.now_us, &mut sim.rng);
             }
         }
+        self.alone_since_us = self.clock.times(sim.now_us).mono_us;
         self.disks.disarm();
     }
 

@@ -1,6 +1,6 @@
-//! When a replica must not vote: while it is rebuilt (P3), and for an election timeout after its process has started, since
-//! a lease may count on the process before (L2). Such a vote does harm only if much else comes together, so the vote itself
-//! is looked for.
+//! When a replica must not vote: while it is rebuilt (P3), and for an election timeout after its process has locked the
+//! directory, since a lease may count on the process before (L2). Such a vote does harm only if much else comes together, so
+//! the vote itself is looked for.
 
 use std::collections::{BTreeMap, BTreeSet};
 

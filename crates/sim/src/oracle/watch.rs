@@ -30,7 +30,7 @@ impl Oracles {
         let (times, options) = (state.clock.times(cluster.sim.now_us), &cluster.sim.plan.store);
         if options.leases {
             self.abstention
-                .started(node, times.mono_us + options.election_timeout_us());
+                .started(node, state.alone_since_us + options.election_timeout_us());
         }
         let found = process.status(times);
         for replica in &found {

@@ -58,11 +58,7 @@ pub(crate) fn campaign_early<E: Engine>(
         return Ok(());
     }
     let descriptor = &replica.descriptor;
-    let since = replica
-        .lease
-        .heard_at_us()
-        .unwrap_or(host.started_us)
-        .max(host.started_us);
+    let since = replica.lease.heard_at_us().unwrap_or(host.alone_since_us);
     let leader_lost = replica
         .leader_store()
         .is_some_and(|store| !host.peers.is_up(store));
@@ -81,9 +77,9 @@ pub(crate) fn campaign_early<E: Engine>(
         (rank as u64 + descriptor.shard.0) % voters
     };
     let wait = host.options.election_timeout_us() + host.options.tick_us * (1 + 2 * rank);
-    let due = since.saturating_add(wait);
-    // Only once, in the tick in which it becomes due.
-    if times.mono_us >= due && times.mono_us < due + host.options.tick_us {
+    let due = since.saturating_add(wait).max(host.started_us + 1);
+    // Only once, in the first tick from then on. That may be late if the node is busy.
+    if host.ticked_us < due && due <= times.mono_us {
         let shard = descriptor.shard;
         shards[at].raft.campaign().map_err(StoreError::raft(shard))?;
     }

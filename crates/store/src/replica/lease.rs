@@ -59,9 +59,9 @@ impl Lease {
     }
 
     /// Whether the replica must refuse its vote now (L2).
-    pub(crate) fn refuses_votes(&self, started_us: u64, timeout_us: u64, now_us: u64) -> bool {
+    pub(crate) fn refuses_votes(&self, alone_since_us: u64, timeout_us: u64, now_us: u64) -> bool {
         let heard = self.heard.map_or(0, |heard| heard.at_us);
-        now_us < heard.max(started_us).saturating_add(timeout_us)
+        now_us < heard.max(alone_since_us).saturating_add(timeout_us)
     }
 
     /// A leader got a response that repeats one of its send times.

@@ -137,6 +137,13 @@ impl<E: Engine> Store<E> {
         Ok(store)
     }
 
+    /// Says that no earlier process of this store has run since `mono_us`, for example because this one has locked the
+    /// directory then. So the election timeout without votes (L2) passes while log and engine are opened, and not after
+    /// that. To be called before the first input.
+    pub fn set_alone_since(&mut self, mono_us: u64) {
+        self.host.alone_since_us = mono_us.min(self.host.started_us);
+    }
+
     fn open_replica(&mut self, descriptor: Descriptor, log: RecoveredShard) -> Result<Replica, StoreError> {
         let shard = descriptor.shard;
         let applied = Applied::load(&self.host.engine, shard)?;

@@ -173,7 +173,7 @@ fn is_ignored<E: Engine>(host: &Host<E>, times: Times, replica: &Replica, body: 
         MessageBody::Vote { transfer: false, .. } | MessageBody::PreVote { transfer: false, .. } => {
             host.options.leases
                 && replica.lease.refuses_votes(
-                    host.started_us,
+                    host.alone_since_us,
                     host.options.election_timeout_us(),
                     times.mono_us,
                 )

@@ -69,6 +69,7 @@ impl<E: Engine> Store<E> {
         for request in asked_again.into_iter().chain(question) {
             self.client(times, request)?;
         }
+        self.host.ticked_us = times.mono_us;
         self.bound_replay();
         Ok(())
     }
