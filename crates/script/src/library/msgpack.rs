@@ -1,5 +1,6 @@
 //! `cmsgpack`: MessagePack, without its binary and extension types.
 
+use super::table::count_keys;
 use crate::budget::Buffer;
 use crate::convert::DEPTH_MAX;
 use crate::raise::{Done, Raise, Returned};
@@ -94,16 +95,7 @@ fn put_value(stack: &mut Stack<'_>, at: i32, depth: usize, out: &mut Buffer<'_>)
 }
 
 fn put_table(stack: &mut Stack<'_>, table: i32, depth: usize, out: &mut Buffer<'_>) -> Done {
-    let (mut count, mut highest) = (0, 0.0f64);
-    stack.for_each(table, |stack, key, _| {
-        let index = (stack.kind(key) == Kind::Number)
-            .then(|| stack.number(key))
-            .flatten();
-        let index = index.filter(|index| *index >= 1.0 && index.fract() == 0.0);
-        highest = highest.max(index.unwrap_or(f64::INFINITY));
-        count += 1;
-        Ok(())
-    })?;
+    let (count, highest) = count_keys(stack, table)?;
     let is_array = highest == f64::from(count);
     let (short, long) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
     let (tag, bytes) = match count {

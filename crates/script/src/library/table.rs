@@ -221,3 +221,18 @@ impl Sorter<'_, '_> {
         Ok(())
     }
 }
+
+/// The number of a table's keys, and the highest. That is infinite unless all are whole numbers from 1 on.
+pub(super) fn count_keys(stack: &mut Stack<'_>, table: i32) -> Done<(i32, f64)> {
+    let (mut count, mut highest) = (0, 0.0f64);
+    stack.for_each(table, |stack, key, _| {
+        let index = (stack.kind(key) == Kind::Number)
+            .then(|| stack.number(key))
+            .flatten();
+        let index = index.filter(|index| *index >= 1.0 && index.fract() == 0.0);
+        highest = highest.max(index.unwrap_or(f64::INFINITY));
+        count += 1;
+        Ok(())
+    })?;
+    Ok((count, highest))
+}

@@ -2,6 +2,7 @@
 
 use super::{Setting, Settings, expect_one_argument};
 use crate::budget::Buffer;
+use crate::library::table::count_keys;
 use crate::raise::{Done, Raise, Returned};
 use crate::text::general;
 use crate::vm::{Kind, Stack};
@@ -79,22 +80,13 @@ impl Encoder<'_> {
 
     /// The highest index of a table that is an array. An empty one is not.
     fn array_length(&self, stack: &mut Stack<'_>, table: i32) -> Done<Option<i32>> {
-        let (mut count, mut highest) = (0.0, 0.0f64);
-        stack.for_each(table, |stack, key, _| {
-            let index = (stack.kind(key) == Kind::Number)
-                .then(|| stack.number(key))
-                .flatten();
-            let index = index.filter(|index| *index >= 1.0 && index.fract() == 0.0);
-            highest = highest.max(index.unwrap_or(f64::INFINITY));
-            count += 1.0;
-            Ok(())
-        })?;
+        let (count, highest) = count_keys(stack, table)?;
         if highest == 0.0 || highest > i32::MAX.into() {
             return Ok(None);
         }
         let ratio = f64::from(self.settings.get(Setting::SparseRatio));
         if ratio == 0.0
-            || highest <= count * ratio
+            || highest <= f64::from(count) * ratio
             || highest <= self.settings.get(Setting::SparseSafe).into()
         {
             return Ok(Some(highest as i32));
