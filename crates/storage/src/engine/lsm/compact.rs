@@ -6,7 +6,6 @@
 //!
 //! A merge asks for room before it begins, and is given up if others need it meanwhile. Then it is tried again later.
 
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -80,10 +79,10 @@ pub(super) struct Compactor<'a> {
     has_dropped: bool,
     /// Items that an attempt has left: they hide nothing.
     known: u64,
-    /// Ticks until a busy store looks for dead data again. That reads the tables, so the larger they are, the more.
+    /// Ticks until a busy store looks for dead data again. That reads the indexes, so the larger they are, the more.
     busy_pause: u64,
-    /// The tables when their live bytes were last counted, and what came of it.
-    counted: (Census, Option<u64>),
+    /// The tables when their live bytes were last estimated, and what came of it.
+    sampled: (Census, u64),
 }
 
 impl<'a> Compactor<'a> {
@@ -96,7 +95,7 @@ impl<'a> Compactor<'a> {
             has_dropped: false,
             known: 0,
             busy_pause: 0,
-            counted: Default::default(),
+            sampled: Default::default(),
         }
     }
 
@@ -182,8 +181,8 @@ impl<'a> Compactor<'a> {
         }
         let table_bytes = self.shared.options.table_bytes;
         let step = match self.alive_bytes(census)? {
-            Some(alive) if alive + worth > census.bytes => Step::Nothing,
-            Some(alive) if self.shared.room.has_for_merge(alive) => {
+            alive if alive + worth > census.bytes => Step::Nothing,
+            alive if alive <= REWRITTEN_TABLES_MAX * table_bytes && self.shared.room.has_for_merge(alive) => {
                 let step = self.shared.tree.merge_all(table_bytes)?;
                 self.shared.publish(None)?;
                 if step == Step::Done {
@@ -210,30 +209,14 @@ impl<'a> Compactor<'a> {
         Ok(step)
     }
 
-    /// The bytes that live, unless they are too many to be written anew at once. They are counted, since the census errs
-    /// both ways where values differ in size.
-    fn alive_bytes(&mut self, census: Census) -> Result<Option<u64>, EngineError> {
-        if self.counted.0 == census {
-            return Ok(self.counted.1);
+    /// The bytes that live, by a sample. The census errs both ways where values differ in size, and takes new keys for
+    /// newer values of old ones.
+    fn alive_bytes(&mut self, census: Census) -> Result<u64, EngineError> {
+        if self.sampled.0 != census {
+            let tables = Arc::clone(&self.shared.layers().tables);
+            self.sampled = (census, self.shared.tree.alive_bytes(&tables)?);
         }
-        self.counted = (census, None);
-        let tables = Arc::clone(&self.shared.layers().tables);
-        let (mut bytes, mut value_bytes, mut values) = (0, 0, 0);
-        for pair in tables.rows((Bound::Unbounded, Bound::Unbounded), false) {
-            let (key, value) = pair?;
-            values += 1;
-            value_bytes += value.len() as u64;
-            bytes += (key.len() + value.len()) as u64;
-            if bytes > REWRITTEN_TABLES_MAX * self.shared.options.table_bytes || self.shared.room.is_closing()
-            {
-                return Ok(None);
-            }
-        }
-        // Tables store a common prefix of keys once, so keys count for no more than their share of the files.
-        let key_bytes = bytes - value_bytes;
-        let share = census.bytes - census.dead_bytes(census.values.saturating_sub(values));
-        self.counted.1 = Some(value_bytes + key_bytes.min(share));
-        Ok(self.counted.1)
+        Ok(self.sampled.1)
     }
 
     /// Brings everything into the last level, where deletes end, in steps that take little room each. The tree merges no

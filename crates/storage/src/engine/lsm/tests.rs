@@ -318,6 +318,66 @@ fn many_deletes_of_small_values_do_not_have_large_ones_rewritten() {
     );
 }
 
+/// Any key above the last level may hide an older one. After a large load, all was merged to find that none did.
+#[test]
+fn new_keys_are_not_merged_for_their_space_but_new_values_are() {
+    let scratch = Scratch::new("loaded");
+    let options = LsmOptions {
+        table_bytes: 16 << 10,
+        ..options()
+    };
+    let mut engine = scratch.open_without_merges(options);
+    let shared = Arc::clone(&engine.shared);
+    engine.is_short_of_space(true);
+    for step in [Step::Nothing, Step::Done] {
+        for n in 0..600 {
+            put(&mut engine, n * 7_919 % 600, Some(value(n))).unwrap();
+        }
+        engine.durability().make_durable().unwrap();
+        assert_eq!(Compactor::new(&shared).free_space().unwrap(), step);
+    }
+}
+
+#[test]
+fn a_sample_tells_what_is_alive_although_values_differ_in_size() {
+    for seed in 0..3 {
+        let scratch = Scratch::new("sample");
+        let mut engine = scratch.open_without_merges(options());
+        let shared = Arc::clone(&engine.shared);
+        let mut dice = quorate_random::SplitMix64::new(seed);
+        let rewrite = || {
+            shared.tree.merge_all(MIB).unwrap();
+            shared.publish(None).unwrap();
+        };
+        // The first round ends in the last level, whose indexes have parts. Then more is deleted with each seed.
+        for round in 0..2 {
+            for _ in 0..20_000 {
+                let len = if dice.below(400) == 0 {
+                    100_000
+                } else {
+                    1 << dice.below(12)
+                };
+                let value = (dice.below(3) >= round * seed).then(|| vec![7; len].into());
+                put(&mut engine, dice.below(15_000), value).unwrap();
+            }
+            engine.durability().make_durable().unwrap();
+            if round == 0 {
+                rewrite();
+            }
+        }
+        let tables = Arc::clone(&shared.layers().tables);
+        let estimate = shared.tree.alive_bytes(&tables).unwrap();
+        rewrite();
+        let alive = engine.size_bytes();
+        let story = format!(
+            "seed {seed}: {estimate} estimated and {alive} alive of {}",
+            tables.bytes()
+        );
+        assert!(alive < tables.bytes() * 2 / 3, "{story}");
+        assert!(estimate.abs_diff(alive) < tables.bytes() / 20, "{story}");
+    }
+}
+
 /// The thread that writes also sends heartbeats, so it must not stand still until a long merge has ended.
 #[test]
 fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {

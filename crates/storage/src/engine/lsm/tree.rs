@@ -7,6 +7,7 @@
 //! [`Tables`] holds a version of the tables instead, from which reads wait for nothing.
 
 mod evict;
+mod sample;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -47,6 +48,7 @@ pub(super) struct Tables {
     get: Box<Get>,
     scan: Box<Scan>,
     pub(super) levels: Vec<Level>,
+    /// Newest first.
     files: Vec<Table>,
     /// The directory belongs to this process as long as anybody reads in it.
     _lock: Arc<File>,
@@ -229,6 +231,11 @@ impl Tree {
             files: version.iter_tables().cloned().collect(),
             _lock: Arc::clone(&self.lock),
         }
+    }
+
+    /// About so many bytes of these tables would be left if all were merged.
+    pub(super) fn alive_bytes(&self, tables: &Tables) -> Result<u64, EngineError> {
+        sample::alive_bytes(&tables.files).map_err(|error| failed("merge", &self.path, error))
     }
 
     /// Adds changes, in ascending order, above all that is there: all of them or none, and durable on return.

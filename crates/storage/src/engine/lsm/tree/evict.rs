@@ -5,9 +5,11 @@
 
 use std::fs::File;
 
+use lsm_tree::table::Block;
 use lsm_tree::table::block::{BlockType, Header};
-use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 use lsm_tree::{Checksum, GlobalTableId, Slice, Table};
+
+use super::sample::index_at;
 
 pub(super) fn evict(table: &Table, id: GlobalTableId) -> lsm_tree::Result<()> {
     // No block can claim to be too large for such a cache.
@@ -32,10 +34,8 @@ pub(super) fn evict(table: &Table, id: GlobalTableId) -> lsm_tree::Result<()> {
     while let Some((handle, levels)) = blocks.pop() {
         table.cache.insert_block(id, handle.offset(), too_large.clone());
         if levels > 0 {
-            let index = Block::from_file(&file, handle, table.metadata.index_block_compression)?;
-            let index = IndexBlock::new(index);
-            let below = index.iter().map(|item| BlockHandle::new(item.offset, item.size));
-            blocks.extend(below.map(|handle| (handle, levels - 1)));
+            let below = index_at(table, &file, handle)?.into_iter();
+            blocks.extend(below.map(|block| (block.into_inner(), levels - 1)));
         }
     }
     Ok(())
