@@ -1,4 +1,5 @@
-//! Changes in memory, in the order of their keys: a B+-tree whose entries lie in an arena.
+//! Changes in memory, in the order of their keys: a B+-tree whose entries lie in an arena. Single keys are
+//! found by an index beside it.
 //!
 //! A node holds the first 16 bytes of each key as an integer. These decide nearly every comparison: a key of the store
 //! begins with its kind, space, slot and hash. The elements of a collection share 15 of them, so the next 8 are there too.
@@ -10,13 +11,11 @@
 use std::cmp::Ordering;
 
 use super::arena::{Arena, Place};
-use super::filter::Filter;
+use super::index::Index;
 
 const FANOUT: usize = 64;
 /// 64 entries of a node, half of them at least, this many levels: more than an arena can hold.
 const HEIGHT_MAX: usize = 8;
-/// With fewer keys the nodes stay in the processor's cache, and a filter gains nothing.
-const FILTERED_FROM: usize = 8192;
 const NONE: u32 = u32::MAX;
 
 /// The beginning of a key as a number, with zeros behind a short one. If two differ, the keys are in the same order.
@@ -99,9 +98,8 @@ pub(super) struct Memtable {
     root: u32,
     /// Levels of inner nodes.
     height: usize,
-    len: usize,
     last_leaf: u32,
-    filter: Option<Filter>,
+    index: Index,
 }
 
 impl Default for Memtable {
@@ -111,9 +109,8 @@ impl Default for Memtable {
             nodes: vec![Node::EMPTY],
             root: 0,
             height: 0,
-            len: 0,
             last_leaf: 0,
-            filter: None,
+            index: Index::default(),
         }
     }
 }
@@ -121,18 +118,22 @@ impl Default for Memtable {
 impl Memtable {
     /// Keys, deleted ones included.
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.index.len()
     }
 
     /// Memory that it takes, replaced values included.
     pub(super) fn bytes(&self) -> usize {
-        let filter = self.filter.as_ref().map_or(0, |_| Filter::BYTES);
-        self.arena.bytes() + (self.nodes.len() - 1) * size_of::<Node>() + filter
+        self.arena.bytes() + (self.nodes.len() - 1) * size_of::<Node>() + self.index.bytes()
     }
 
     /// `None` deletes.
     pub(super) fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
-        let head = head(key);
+        let hash = self.index.hash(key);
+        let old = self.index.get(hash, key, &self.arena);
+        if old.is_some_and(|place| self.arena.replace(place, value)) {
+            return;
+        }
+        let (head, place) = (head(key), self.arena.push(key, value));
         let mut path = [(NONE, 0); HEIGHT_MAX];
         let mut node = self.root;
         for step in &mut path[..self.height] {
@@ -142,43 +143,20 @@ impl Memtable {
         }
         match self.find(node, 0, head, key) {
             Ok(at) => {
-                let place = self.nodes[node as usize].places[at];
-                if !self.arena.replace(place, value) {
-                    self.nodes[node as usize].places[at] = self.arena.push(key, value);
-                }
+                let old = std::mem::replace(&mut self.nodes[node as usize].places[at], place);
+                self.index.moved(hash, old, place);
             }
             Err(at) => {
-                let place = self.arena.push(key, value);
-                self.len += 1;
-                let neck = neck(key);
-                self.insert(&path[..self.height], node, at, (head, neck, place, NONE));
-                match &mut self.filter {
-                    Some(filter) => filter.add(head, neck),
-                    None if self.len >= FILTERED_FROM => self.build_filter(),
-                    None => {}
-                }
+                self.insert(&path[..self.height], node, at, (head, neck(key), place, NONE));
+                self.index.add(hash, place);
             }
-        }
-    }
-
-    fn build_filter(&mut self) {
-        let filter = self.filter.insert(Filter::new());
-        for node in &self.nodes {
-            (0..node.len).for_each(|at| filter.add(node.heads[at], node.necks[at]));
         }
     }
 
     /// `Some(None)` if the key was deleted here.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
-        let head = head(key);
-        if let Some(filter) = &self.filter
-            && !filter.may_have(head, neck(key))
-        {
-            return None;
-        }
-        let leaf = self.leaf_of(head, key);
-        let at = self.find(leaf, 0, head, key).ok()?;
-        Some(self.arena.value(self.nodes[leaf as usize].places[at]))
+        let place = self.index.get(self.index.hash(key), key, &self.arena)?;
+        Some(self.arena.value(place))
     }
 
     /// The first entry that is not before a key.

@@ -13,7 +13,7 @@
 //!
 //! | modules | subject |
 //! | --- | --- |
-//! | `memtable`, `arena`, `filter`, `merge` | changes in memory; ordered reads over all layers |
+//! | `memtable`, `arena`, `index`, `merge` | changes in memory; ordered reads over all layers |
 //! | `layers` | what the threads share |
 //! | `flush`, `compact`, `dropping` | what they do |
 //! | `tree`, `room`, `growing` | the disk: all calls of `lsm-tree`, free space, writing early |
@@ -24,9 +24,9 @@ mod apart;
 mod arena;
 mod compact;
 mod dropping;
-mod filter;
 mod flush;
 mod growing;
+mod index;
 mod layers;
 mod memtable;
 mod merge;
