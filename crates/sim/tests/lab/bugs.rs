@@ -318,6 +318,28 @@ fn x_18_a_restart_inside_a_lease() {
     });
 }
 
+/// The election timeout without votes passes while the stores are opened. In their second life that takes them all the time
+/// since the crash.
+#[test]
+fn x_18_a_slow_start_is_not_followed_by_an_election_timeout() {
+    row(
+        "x_18_a_slow_start_is_not_followed_by_an_election_timeout",
+        BUG_SEEDS,
+        |seed| {
+            let mut world = Setup::new(3).seed(seed).start();
+            world.await_leader(1)?;
+            world.await_equal(1, SECOND)?;
+            world.crash_all();
+            world.run_for(2 * ELECTION_US)?;
+            world.start_all();
+            world.wait_until("a leader", ELECTION_US * 9 / 10, |world| {
+                world.leader_of(1).is_some()
+            })?;
+            close(world)
+        },
+    );
+}
+
 /// Kills a node in each of the steps in which it takes a snapshot (P5), by power loss.
 #[test]
 fn x_22_power_loss_while_a_snapshot_is_installed() {

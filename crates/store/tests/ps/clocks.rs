@@ -145,3 +145,11 @@ fn s1_a_new_leader_accepts_sessions_opened_at_the_time_of_its_shard() {
     });
     assert_eq!(outcome, Outcome::Done(Answer::Ok));
 }
+
+/// The stores of this cluster get their first tick 10 s after they were opened.
+#[test]
+fn a_late_tick_does_not_miss_the_first_campaign() {
+    let mut cluster = Cluster::new(3, &StoreOptions::default());
+    cluster.tick(1);
+    assert!(cluster.leader().is_some());
+}

@@ -10,6 +10,7 @@ mod creation;
 mod deadlines;
 mod epochs;
 mod log_size;
+mod memory;
 mod order;
 mod removals;
 mod snapshots;
