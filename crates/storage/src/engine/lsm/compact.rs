@@ -79,8 +79,9 @@ pub(super) struct Compactor<'a> {
     has_dropped: bool,
     /// Items that an attempt has left: they hide nothing.
     known: u64,
-    /// Ticks until a busy store looks for dead data again. That reads the indexes, so the larger they are, the more.
-    busy_pause: u64,
+    /// Ticks until a sample is taken again, if the store is busy or the census does not ask for one. It reads the indexes
+    /// of the tables, so the larger they are, the more.
+    sample_pause: u64,
     /// The tables when their live bytes were last estimated, and what came of it.
     sampled: (Census, u64),
 }
@@ -94,7 +95,7 @@ impl<'a> Compactor<'a> {
             pause: 0,
             has_dropped: false,
             known: 0,
-            busy_pause: 0,
+            sample_pause: 0,
             sampled: Default::default(),
         }
     }
@@ -121,7 +122,7 @@ impl<'a> Compactor<'a> {
 
     fn tick(&mut self) {
         self.pause = self.pause.saturating_sub(1);
-        self.busy_pause = self.busy_pause.saturating_sub(1);
+        self.sample_pause = self.sample_pause.saturating_sub(1);
         let written = self.shared.layers().written.changes;
         self.idle_ticks = if written == self.seen {
             self.idle_ticks + 1
@@ -168,14 +169,16 @@ impl<'a> Compactor<'a> {
             (census.hiding - self.known, WORTH_SHORT)
         } else if self.has_dropped || self.idle_ticks >= IDLE_AFTER {
             (census.hiding - self.known, WORTH_IDLE)
-        } else if self.busy_pause > 0 {
+        } else if self.sample_pause > 0 {
             return Ok(Step::Nothing);
         } else {
             // What is written now is mostly new.
             (census.deletes.saturating_sub(self.known), WORTH_BUSY)
         };
         let worth = RECLAIMED_FROM.max(census.bytes / part);
-        if census.dead_bytes(hiding) < worth {
+        // One delete may hide 64 MiB. So unless the store is busy, the sample decides now and then, whatever the census says.
+        let is_due = part != WORTH_BUSY && self.sample_pause == 0;
+        if census.bytes < worth || census.dead_bytes(hiding) < worth && !is_due {
             self.has_dropped = false;
             return Ok(Step::Nothing);
         }
@@ -194,13 +197,13 @@ impl<'a> Compactor<'a> {
                 Some(step) => step,
                 None => {
                     // It goes on when the store is idle or short of space, at the latest.
-                    (self.has_dropped, self.busy_pause) = (false, census.bytes / table_bytes);
+                    (self.has_dropped, self.sample_pause) = (false, census.bytes / table_bytes);
                     return Ok(Step::Done);
                 }
             },
         };
         let left = Census::of(&self.levels());
-        self.busy_pause = left.bytes / table_bytes;
+        self.sample_pause = left.bytes / table_bytes;
         if step != Step::NoRoom {
             self.has_dropped = false;
             // What has come meanwhile is yet to be looked at.

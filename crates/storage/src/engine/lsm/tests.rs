@@ -283,6 +283,27 @@ fn a_few_deletes_of_large_values_give_their_space_back() {
     assert_eq!(engine.scan(b"", b"").count(), 4_000);
 }
 
+/// One delete among thousands of keys seemed to hide too little, and 64 MiB stayed on an emptied store.
+#[test]
+fn a_single_delete_of_a_very_large_value_gives_its_space_back() {
+    let scratch = Scratch::new("single");
+    let mut engine = scratch.open_without_merges(options());
+    let shared = Arc::clone(&engine.shared);
+    for n in 0..5_000 {
+        let len = if n == 7 { 8 << 20 } else { 0 };
+        put(&mut engine, n, Some(vec![7; len].into())).unwrap();
+    }
+    engine.durability().make_durable().unwrap();
+    shared.tree.merge_all(MIB).unwrap();
+    put(&mut engine, 7, None).unwrap();
+    engine.durability().make_durable().unwrap();
+    engine
+        .begin("engine-compact", 0, |shared| Compactor::new(shared).run())
+        .unwrap();
+    wait_until("space", || engine.size_bytes() < MIB);
+    assert_eq!(engine.scan(b"", b"").count(), 4_999);
+}
+
 /// The store takes turns between the ranges of a shard.
 #[test]
 fn several_ranges_are_dropped_at_once_and_share_a_run() {
