@@ -378,31 +378,51 @@ fn check_identity(found: &Identity, config: &ServerConfig) -> Result<(), RunErro
     Ok(())
 }
 
+/// Opens the log and the engine side by side.
 pub(crate) fn open(dir: &DataDir, identity: Identity, config: &ServerConfig) -> Result<Opened, RunError> {
-    let log_failed = |source| RunError::Log {
-        dir: dir.log(),
-        source,
-    };
+    std::thread::scope(|scope| {
+        let log = std::thread::Builder::new()
+            .name("log".into())
+            .spawn_scoped(scope, || open_log(dir, identity, config))
+            .map_err(RunError::os("starting the log thread"))?;
+        let engine = open_engine(dir, config);
+        let (log, recovered) = log
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        Ok(Opened {
+            identity,
+            engine: engine?,
+            log,
+            recovered,
+        })
+    })
+}
+
+fn open_log(
+    dir: &DataDir,
+    identity: Identity,
+    config: &ServerConfig,
+) -> Result<(RaftLog<RealDisk>, Recovered), RunError> {
     let disk = RealDisk::open(dir.log()).map_err(RunError::os("opening the Raft log's directory"))?;
     let options = LogOptions {
         segment_bytes: config.log_segment_bytes,
         ..LogOptions::default()
     };
-    let (log, recovered) = RaftLog::open(disk, identity, options).map_err(log_failed)?;
+    RaftLog::open(disk, identity, options).map_err(|source| RunError::Log {
+        dir: dir.log(),
+        source,
+    })
+}
+
+fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunError> {
     let cache_bytes = config.cache_bytes.min(crate::memory::usable_bytes() / 4);
     let options = LsmOptions {
         tidy: crate::allocator::tidy,
         ..LsmOptions::caching(cache_bytes)
     };
-    let engine = LsmEngine::open_with(dir.engine(), options).map_err(|source| RunError::Engine {
+    LsmEngine::open_with(dir.engine(), options).map_err(|source| RunError::Engine {
         dir: dir.engine(),
         source,
-    })?;
-    Ok(Opened {
-        identity,
-        engine,
-        log,
-        recovered,
     })
 }
 
