@@ -213,14 +213,20 @@ impl Node {
         self.is_stopping = false;
         self.paused_until_us = 0;
         match how {
-            Death::Kill => self.disks.log.process_kill(),
-            Death::PowerLoss => {
-                self.disks.lose_power(seeds);
-                self.clock.boot(sim.now_us, &mut sim.rng);
+            Death::Kill => {
+                self.disks.log.process_kill();
+                self.alone_since_us = self.clock.times(sim.now_us).mono_us;
             }
+            Death::PowerLoss => self.reboot(sim.now_us, seeds, &mut sim.rng),
         }
-        self.alone_since_us = self.clock.times(sim.now_us).mono_us;
         self.disks.disarm();
+    }
+
+    /// The machine, on which no process runs, loses its power and comes back.
+    pub(crate) fn reboot(&mut self, now_us: u64, seeds: (u64, u64), rng: &mut Rng) {
+        self.disks.lose_power(seeds);
+        self.clock.boot(now_us, rng);
+        self.alone_since_us = self.clock.times(now_us).mono_us;
     }
 
     fn later(&self, sim: &mut Sim, us: u64, what: Due) {

@@ -308,10 +308,8 @@ impl Faults {
         if cluster.nodes[node].is_up() {
             cluster.die(node, Death::PowerLoss, "loses power");
         } else {
-            let state = &mut cluster.nodes[node];
             let seeds = (self.rng.next_u64(), self.rng.next_u64());
-            state.disks.lose_power(seeds);
-            state.clock.boot(cluster.sim.now_us, &mut self.rng);
+            cluster.nodes[node].reboot(cluster.sim.now_us, seeds, &mut self.rng);
         }
     }
 
