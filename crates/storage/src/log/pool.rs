@@ -180,12 +180,10 @@ impl<D: Disk> Pool<D> {
         self.disk.sync_dir().map_err(at(&name, "syncing the directory"))
     }
 
-    /// Removes all spares but so many.
+    /// Removes all spares but so many, and one that is half filled: it is left when a freed segment is used in its place.
     pub(super) fn trim(&mut self, kept: usize) -> Result<(), LogError> {
-        while self.spares.len() > kept {
-            let Some(Spare { name, file }) = self.spares.pop() else {
-                break;
-            };
+        let surplus = self.spares.drain(kept.min(self.spares.len())..).rev();
+        for Spare { name, file } in surplus.chain(self.filling.take().map(|(spare, _)| spare)) {
             drop(file);
             self.disk.remove(&name).map_err(at(&name, "removing a spare"))?;
         }
