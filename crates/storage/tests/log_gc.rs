@@ -78,6 +78,28 @@ fn a_log_at_rest_takes_the_same_space_wherever_the_load_ended() {
     assert!(most > 3, "there were files to remove");
 }
 
+/// The freed segment becomes the next one, and the file that was being filled for that stayed.
+#[test]
+fn a_log_at_rest_keeps_no_file_that_was_half_filled() {
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, SEGMENT);
+    let is_filling = || disk.visible().values().any(|file| (file.len() as u64) < SEGMENT);
+    let mut first = 1;
+    while log.bytes_on_disk() < 2 * SEGMENT || !is_filling() {
+        assert!(first < 1_000, "no file is filled");
+        log.write(&batch([append(2, first, 1, 1)])).unwrap();
+        log.sync().unwrap();
+        log.maintain().unwrap();
+        first += 1;
+    }
+    log.write(&batch([tombstone(2, 2)])).unwrap();
+    maintain_all(&mut log);
+    assert!(is_filling());
+    log.rest().unwrap();
+    maintain_all(&mut log);
+    assert!(!is_filling());
+}
+
 #[test]
 fn a_log_at_rest_gives_up_a_segment_that_a_large_batch_made_longer() {
     let disk = SimDisk::new(1);
