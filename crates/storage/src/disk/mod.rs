@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 mod overlay;
+mod prefixed;
 mod real;
 mod shrinker;
 mod sim;
@@ -14,6 +15,7 @@ mod space;
 mod writeback;
 
 pub use overlay::{Overlaid, OverlayDisk, OverlayFile};
+pub use prefixed::PrefixedDisk;
 pub use real::RealDisk;
 pub(crate) use shrinker::Shrinker;
 pub use sim::{Counts, Down, Fault, SimDisk, SimFile, is_down};

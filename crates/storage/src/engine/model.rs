@@ -223,10 +223,17 @@ impl Dice {
 
 /// An [`Engine`] on a [`ModelDisk`]. Dropping it kills its process: the disk keeps all that was written, and a
 /// power loss may still take what was not made durable.
-#[derive(Debug)]
+///
+/// Clones are handles of the same engine, which is dropped with the last of them.
+#[derive(Clone, Debug)]
 pub struct ModelEngine {
     disk: ModelDisk,
     incarnation: u64,
+    content: Arc<Mutex<Content>>,
+}
+
+#[derive(Debug)]
+struct Content {
     /// What readers see. Shared with snapshots; copied by the first write that finds one alive.
     map: Arc<Map>,
     last: BatchSeq,
@@ -256,16 +263,37 @@ impl ModelEngine {
         Ok(ModelEngine {
             disk: disk.clone(),
             incarnation: state.incarnation,
-            map: Arc::new(map),
-            last: BatchSeq(0),
-            bytes,
+            content: Arc::new(Mutex::new(Content {
+                map: Arc::new(map),
+                last: BatchSeq(0),
+                bytes,
+            })),
         })
+    }
+
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The pairs of a range as they are now. Each step looks for the next one anew.
+    fn pairs(&self, start: &[u8], end: &[u8], is_reverse: bool) -> Pairs<'static> {
+        let map = Arc::clone(&self.content().map);
+        let (mut start, mut end) = (start.to_vec(), end.to_vec());
+        Box::new(std::iter::from_fn(move || {
+            let mut left = map.range::<[u8], Bounds<'_>>(bounds(&start, &end)?);
+            let (key, value) = if is_reverse { left.next_back() } else { left.next() }?;
+            let passed = if is_reverse { &mut end } else { &mut start };
+            passed.clear();
+            passed.extend_from_slice(key);
+            passed.extend((!is_reverse).then_some(0));
+            Some(Ok((key.clone(), value.clone())))
+        }))
     }
 
     fn apply(&mut self, action: &'static str, op: Op) -> Result<(), EngineError> {
         self.disk.lock().push(action, self.incarnation, &op)?;
-        let map = Arc::make_mut(&mut self.map);
-        let bytes = &mut self.bytes;
+        let Content { map, bytes, .. } = &mut *self.content();
+        let map = Arc::make_mut(map);
         let mut change = |key: Bytes, value: Option<Bytes>| {
             let len = key.len();
             let old = match value {
@@ -291,7 +319,7 @@ impl ModelEngine {
 impl Drop for ModelEngine {
     fn drop(&mut self) {
         let mut state = self.disk.lock();
-        if state.incarnation == self.incarnation {
+        if state.incarnation == self.incarnation && Arc::strong_count(&self.content) == 1 {
             state.is_open = false;
         }
     }
@@ -311,15 +339,15 @@ fn scan<'a>(
 
 impl View for ModelEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.map.get(key).cloned())
+        Ok(self.content().map.get(key).cloned())
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        Box::new(scan(&self.map, start, end))
+        self.pairs(start, end, false)
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        Box::new(scan(&self.map, start, end).rev())
+        self.pairs(start, end, true)
     }
 }
 
@@ -331,27 +359,29 @@ impl Engine for ModelEngine {
             check_key("write", key)?;
         }
         self.apply("write", Op::Batch(batch.changes))?;
-        self.last.0 += 1;
-        Ok(self.last)
+        let mut content = self.content();
+        content.last.0 += 1;
+        Ok(content.last)
     }
 
     fn last_batch(&self) -> BatchSeq {
-        self.last
+        self.content().last
     }
 
     fn snapshot(&self) -> ModelSnapshot {
         ModelSnapshot {
-            map: Arc::clone(&self.map),
+            map: Arc::clone(&self.content().map),
         }
     }
 
     fn drop_range(&mut self, start: &[u8], end: &[u8], limit: usize) -> Result<bool, EngineError> {
-        let Some(range) = bounds(start, end) else {
+        if bounds(start, end).is_none() {
             return Ok(false);
-        };
-        let mut found = self.map.range::<[u8], _>(range).map(|(key, _)| key.clone());
+        }
+        let mut found = self.pairs(start, end, false).flatten().map(|(key, _)| key);
         let keys: Vec<Bytes> = found.by_ref().take(limit).collect();
         let more = found.next().is_some();
+        drop(found);
         self.apply("drop range", Op::Drop(keys))?;
         Ok(more)
     }
@@ -376,7 +406,7 @@ impl Engine for ModelEngine {
     }
 
     fn size_bytes(&self) -> u64 {
-        self.bytes
+        self.content().bytes
     }
 }
 

@@ -19,7 +19,7 @@ use std::io;
 use super::LogError;
 use super::encoder::{Encoder, RelocatedRun};
 use super::frame::{self, FIXED_LEN, Frame, Parsed};
-use super::index::Place;
+use super::index::{Place, ShardState};
 use super::op::{self, DamageNote, Op};
 use super::pool::at;
 use super::raft_log::RaftLog;
@@ -194,6 +194,15 @@ impl<D: Disk> RaftLog<D> {
             .iter()
             .map(|shard| (*shard, self.index.state(*shard)))
             .collect();
+        self.write_states(&states, unlisted)
+    }
+
+    /// Writes the whole states of shards. `unlisted`: and the note that other shards may be damaged.
+    pub(super) fn write_states(
+        &mut self,
+        states: &[(ShardId, ShardState)],
+        unlisted: bool,
+    ) -> Result<(), LogError> {
         let name = self.current().name();
         // The note moves, not the names of the holes: their segments go before the one that it leaves.
         let note = unlisted.then_some(DamageNote {
@@ -201,10 +210,10 @@ impl<D: Disk> RaftLog<D> {
             unlisted,
         });
         self.encoder
-            .states(&states, note.as_ref())
+            .states(states, note.as_ref())
             .map_err(at(&name, "moving records"))?;
         let place = self.reserve(self.encoder.len())?;
-        for (shard, state) in states {
+        for &(shard, state) in states {
             self.index.set_state(shard, state, place.segment);
         }
         if unlisted {

@@ -1,4 +1,4 @@
-//! The Raft log: one append-only log, in segment files with checksums, for all the shards of a store.
+//! The Raft log: one append-only log, in segment files with checksums, for all the shards of a worker.
 //!
 //! Each [`LogBatch`] becomes one frame, written by one call, and one sync makes all frames so far durable. After a
 //! crash the log holds a prefix of the batches, with at least those before the last successful sync. When it is opened,
@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `raft_log`, `encoder`, `ahead` | writing; large batches in steps |
 //! | `recover`, `scan`, `replay`, `entries` | opening |
+//! | `set`, `adopt` | the logs of several workers, and a change of their number |
 //! | `gc`, `pool`, `index` | freeing and preparing segments; which records are live |
 //! | `frame`, `op`, `segment` | the format, drawn in `docs/internals/formats-log.md` |
 
@@ -18,6 +19,7 @@ use quorate_raft::{Entry, HardState, Index, ReplicaId, Term};
 
 use crate::ShardId;
 
+mod adopt;
 mod ahead;
 mod encoder;
 mod entries;
@@ -31,9 +33,11 @@ mod recover;
 mod replay;
 mod scan;
 mod segment;
+mod set;
 
 pub use raft_log::RaftLog;
 pub use scan::vouched;
+pub use set::{LogSet, OpenLog};
 
 /// One write: everything that the shards of a store have to log in one turn. They share its sync (group commit).
 #[derive(Clone, Debug, Default)]
@@ -134,6 +138,20 @@ pub struct Recovered {
     /// Damage below a synced offset may have hit shards that are not in `shards` as well (P3): one that the
     /// engine knows and the log does not is to be treated as quarantined. Stays so over restarts.
     pub unlisted_quarantined: bool,
+}
+
+impl Recovered {
+    /// What several logs held, each of other shards.
+    #[must_use]
+    pub fn joined(parts: impl IntoIterator<Item = Self>) -> Self {
+        let mut all = Self::default();
+        for part in parts {
+            all.shards.extend(part.shards);
+            all.notes.extend(part.notes);
+            all.unlisted_quarantined |= part.unlisted_quarantined;
+        }
+        all
+    }
 }
 
 /// Settings.

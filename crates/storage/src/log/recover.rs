@@ -452,7 +452,7 @@ fn damaged(file: &str, reason: &str) -> OpenError {
     }
 }
 
-fn io_at(file: &str) -> impl FnOnce(io::Error) -> OpenError + '_ {
+pub(super) fn io_at(file: &str) -> impl FnOnce(io::Error) -> OpenError + '_ {
     move |source| OpenError::Io {
         file: file.into(),
         source,
@@ -460,7 +460,7 @@ fn io_at(file: &str) -> impl FnOnce(io::Error) -> OpenError + '_ {
 }
 
 /// Keeps the action in the text.
-fn open_error(error: LogError) -> OpenError {
+pub(super) fn open_error(error: LogError) -> OpenError {
     let LogError { file, action, source } = error;
     OpenError::Io {
         file,

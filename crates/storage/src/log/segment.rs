@@ -46,6 +46,15 @@ impl<F> Segment<F> {
     }
 }
 
+/// Makes the whole name of a file of a text that begins with a log's own name for it. Other texts stay.
+pub(super) fn with_prefix(prefix: &str, text: &str) -> String {
+    let is_file = text
+        .split(':')
+        .next()
+        .is_some_and(|name| !matches!(kind(name), Kind::Other));
+    format!("{}{text}", if is_file { prefix } else { "" })
+}
+
 /// Where the chain goes on, from a segment to the one before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Link {

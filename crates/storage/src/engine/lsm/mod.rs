@@ -109,18 +109,25 @@ impl LsmOptions {
     }
 }
 
-/// An [`Engine`] in a directory. See the module.
+/// An [`Engine`] in a directory. See the module. Clones are handles of the same engine, for other threads.
+#[derive(Clone)]
 pub struct LsmEngine {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
+    _threads: Arc<Threads>,
 }
 
-impl Drop for LsmEngine {
+/// The engine's threads, which end with its last handle.
+struct Threads {
+    shared: Arc<Shared>,
+    running: Vec<JoinHandle<()>>,
+}
+
+impl Drop for Threads {
     /// The directory is free once the engine, its snapshots and its handles are gone.
     fn drop(&mut self) {
         self.shared.room.close();
         self.shared.fail("the engine is closed".into());
-        for thread in self.threads.drain(..) {
+        for thread in self.running.drain(..) {
             // A panic there was reported to whoever wrote.
             let _ = thread.join();
         }
@@ -145,21 +152,44 @@ impl LsmEngine {
     ///
     /// As [`LsmEngine::open`].
     pub fn open_with(path: impl AsRef<Path>, options: LsmOptions) -> Result<Self, EngineError> {
-        let mut engine = Self::without_threads(path.as_ref(), options)?;
-        engine.begin("engine-flush", FLUSH_NICE, flush::run)?;
-        engine.begin("engine-compact", COMPACT_NICE, |shared| {
+        let mut threads = Threads::none(path.as_ref(), options)?;
+        threads.begin("engine-flush", FLUSH_NICE, flush::run)?;
+        threads.begin("engine-compact", COMPACT_NICE, |shared| {
             Compactor::new(shared).run()
         })?;
-        Ok(engine)
+        Ok(threads.into())
     }
 
-    fn without_threads(path: &Path, options: LsmOptions) -> Result<Self, EngineError> {
+    /// Free bytes of the engine's disk, if they are known.
+    #[must_use]
+    pub fn available_bytes(&self) -> Option<u64> {
+        self.shared.room.available()
+    }
+
+    /// Reserves free bytes of the disk for others, so that merges leave them.
+    pub fn reserve(&self, bytes: u64) {
+        self.shared.room.reserve(bytes);
+    }
+}
+
+impl From<Threads> for LsmEngine {
+    fn from(threads: Threads) -> Self {
+        Self {
+            shared: Arc::clone(&threads.shared),
+            _threads: Arc::new(threads),
+        }
+    }
+}
+
+impl Threads {
+    /// Opens the directory.
+    fn none(path: &Path, options: LsmOptions) -> Result<Self, EngineError> {
         let room = Arc::new(Room::new(path.to_path_buf()));
         let tree = open::open(path, &options, &room)?;
         let shrinker = Shrinker::begin().map_err(|error| EngineError::new("open", error))?;
         Ok(Self {
             shared: Arc::new(Shared::new(tree, room, options, shrinker)),
-            threads: Vec::new(),
+            running: Vec::new(),
         })
     }
 
@@ -189,20 +219,9 @@ impl LsmEngine {
                 alarm.0.fail(format!("{}: {}", error.action, error.reason));
             }
         });
-        self.threads
+        self.running
             .push(thread.map_err(|error| EngineError::new("open", error))?);
         Ok(())
-    }
-
-    /// Free bytes of the engine's disk, if they are known.
-    #[must_use]
-    pub fn available_bytes(&self) -> Option<u64> {
-        self.shared.room.available()
-    }
-
-    /// Reserves free bytes of the disk for others, so that merges leave them.
-    pub fn reserve(&self, bytes: u64) {
-        self.shared.room.reserve(bytes);
     }
 }
 

@@ -22,9 +22,9 @@ impl Scratch {
     }
 
     fn open_without_merges(&self, options: LsmOptions) -> LsmEngine {
-        let mut engine = LsmEngine::without_threads(&self.0, options).unwrap();
-        engine.begin("engine-flush", 0, flush::run).unwrap();
-        engine
+        let mut threads = Threads::none(&self.0, options).unwrap();
+        threads.begin("engine-flush", 0, flush::run).unwrap();
+        threads.into()
     }
 
     fn open(&self) -> LsmEngine {
@@ -297,7 +297,8 @@ fn a_single_delete_of_a_very_large_value_gives_its_space_back() {
     shared.tree.merge_all(MIB).unwrap();
     put(&mut engine, 7, None).unwrap();
     engine.durability().make_durable().unwrap();
-    engine
+    Arc::get_mut(&mut engine._threads)
+        .unwrap()
         .begin("engine-compact", 0, |shared| Compactor::new(shared).run())
         .unwrap();
     wait_until("space", || engine.size_bytes() < MIB);

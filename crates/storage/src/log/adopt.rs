@@ -1,0 +1,57 @@
+//! Writes what other logs held to an empty one.
+
+use quorate_raft::Entry;
+
+use super::index::ShardState;
+use super::{LogBatch, LogError, LogOp, RaftLog, Recovered};
+use crate::disk::Disk;
+
+/// A frame takes entries up to this part of a segment, so that little of a segment stays unused.
+const FRAME_PART: u64 = 8;
+
+/// What an entry takes beside its payload, at most.
+const ENTRY_BYTES: u64 = 32;
+
+impl<D: Disk> RaftLog<D> {
+    /// Durably writes all of `held`, so that opening this log finds the same, quarantine included.
+    pub(super) fn adopt(&mut self, held: &Recovered) -> Result<(), LogError> {
+        let states = held.shards.iter().map(|(shard, records)| {
+            let state = ShardState {
+                replica: records.replica,
+                hard_state: records.hard_state,
+                base: records.base,
+                tombstone: records.tombstone,
+                suspect_entries: records.quarantined,
+                suspect_hard_state: records.quarantined,
+            };
+            (*shard, state)
+        });
+        let states: Vec<_> = states.collect();
+        if !states.is_empty() || held.unlisted_quarantined {
+            self.write_states(&states, held.unlisted_quarantined)?;
+        }
+        for (&shard, records) in &held.shards {
+            let mut rest = &records.entries[..];
+            while !rest.is_empty() {
+                let entries;
+                (entries, rest) = rest.split_at(fitting(rest, self.pool.options.segment_bytes / FRAME_PART));
+                let entries = entries.to_vec();
+                self.write(&LogBatch {
+                    ops: vec![LogOp::Append { shard, entries }],
+                    sync: false,
+                })?;
+            }
+        }
+        self.sync()
+    }
+}
+
+/// How many of the first entries fit into so many bytes; one at least.
+fn fitting(entries: &[Entry], bytes_max: u64) -> usize {
+    let mut bytes = 0;
+    let fits = |entry: &&Entry| {
+        bytes += ENTRY_BYTES + entry.payload.len() as u64;
+        bytes <= bytes_max
+    };
+    entries.iter().take_while(fits).count().max(1)
+}

@@ -1,0 +1,222 @@
+//! The logs of a store's workers, which lie in one directory (P9).
+//!
+//! They form a **set**, which has a number. If the store is to have another number of workers, all records are written to a
+//! set with the next number. That counts from the moment at which its mark `unfinished` is gone, and the highest number
+//! that counts owns all shards. Lower ones are removed only after it was opened.
+//!
+//! ```text
+//! raft-….log               set 0: one log
+//! set2.0of3.raft-….log     set 2: the log of the first of three workers
+//! set3.unfinished          set 3 is being written
+//! ```
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::recover::{io_at, open_error};
+use super::segment::{self, Kind};
+use super::{LogOptions, OpenError, RaftLog, Recovered};
+use crate::disk::{Disk, PrefixedDisk, is_full};
+use crate::ids::{Identity, ShardId};
+
+const DIRECTORY: &str = "the directory";
+
+/// A worker's log, and what it held.
+pub type OpenLog<D> = (RaftLog<PrefixedDisk<D>>, Recovered);
+
+/// The logs of all workers.
+pub struct LogSet<D> {
+    disk: Arc<D>,
+    identity: Identity,
+    options: LogOptions,
+    number: u64,
+    count: usize,
+}
+
+/// What a file is, by its name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Name {
+    Log { set: u64, count: usize },
+    Unfinished { set: u64 },
+}
+
+fn parse(name: &str) -> Option<Name> {
+    let Some(rest) = name.strip_prefix("set") else {
+        return (!matches!(segment::kind(name), Kind::Other)).then_some(Name::Log { set: 0, count: 1 });
+    };
+    let (set, rest) = rest.split_once('.')?;
+    let set = u64::from(set.parse::<u32>().ok()?);
+    if rest == "unfinished" {
+        return Some(Name::Unfinished { set });
+    }
+    let (worker, rest) = rest.split_once("of")?;
+    let (count, rest) = rest.split_once('.')?;
+    let (worker, count) = (worker.parse::<u8>().ok()?, count.parse::<u8>().ok()?);
+    let is_log = worker < count && !matches!(segment::kind(rest), Kind::Other);
+    is_log.then_some(Name::Log {
+        set,
+        count: count.into(),
+    })
+}
+
+impl<D: Disk> LogSet<D> {
+    /// Finds the set that owns the shards. Its logs share the size of a segment in `options`.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn find(disk: D, identity: Identity, options: LogOptions) -> Result<Self, OpenError> {
+        let names = disk.list().map_err(io_at(DIRECTORY))?;
+        let names: BTreeSet<Name> = names.iter().filter_map(|name| parse(name)).collect();
+        let finished = names.iter().filter_map(|name| match *name {
+            Name::Log { set, count } if !names.contains(&Name::Unfinished { set }) => Some((set, count)),
+            _ => None,
+        });
+        let (number, count) = finished.max().unwrap_or((0, 1));
+        Ok(Self {
+            disk: Arc::new(disk),
+            identity,
+            options,
+            number,
+            count,
+        })
+    }
+
+    /// The number of its logs.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Opens the log of one worker. Those of different workers may be opened at the same time.
+    ///
+    /// # Errors
+    /// As [`RaftLog::open`].
+    pub fn open(&self, worker: usize) -> Result<OpenLog<D>, OpenError> {
+        let prefix = match self.number {
+            0 => String::new(),
+            number => format!("set{number}.{worker}of{}.", self.count),
+        };
+        let options = LogOptions {
+            segment_bytes: self.options.segment_bytes / self.count as u64,
+            ..self.options
+        };
+        let disk = PrefixedDisk::new(Arc::clone(&self.disk), &prefix);
+        let (log, mut recovered) = RaftLog::open(disk, self.identity, options).map_err(|mut error| {
+            let (OpenError::Io { file, .. }
+            | OpenError::WrongStore { file, .. }
+            | OpenError::NewerFormat { file, .. }
+            | OpenError::Damaged { file, .. }) = &mut error;
+            *file = segment::with_prefix(&prefix, file);
+            error
+        })?;
+        for note in &mut recovered.notes {
+            *note = segment::with_prefix(&prefix, note);
+        }
+        Ok((log, recovered))
+    }
+
+    /// Opens all logs, one after the other.
+    ///
+    /// # Errors
+    /// As [`RaftLog::open`].
+    pub fn open_each(&self) -> Result<Vec<OpenLog<D>>, OpenError> {
+        (0..self.count).map(|worker| self.open(worker)).collect()
+    }
+
+    /// Returns the logs of `count` workers, each with the shards that `worker_of` gives it. `open_each` does what
+    /// [`LogSet::open_each`] does, perhaps on several threads.
+    ///
+    /// If the disk has no room for another set, the logs stay as many as they are, and a note says so.
+    ///
+    /// # Errors
+    /// As [`RaftLog::open`].
+    pub fn open_for(
+        &self,
+        count: usize,
+        worker_of: impl Fn(ShardId) -> usize,
+        open_each: impl Fn(&Self) -> Result<Vec<OpenLog<D>>, OpenError>,
+    ) -> Result<Vec<OpenLog<D>>, OpenError> {
+        let open = |set: &Self| open_each(set).and_then(|logs| set.remove_others().map(|()| logs));
+        let logs = open(self)?;
+        if count == self.count {
+            return Ok(logs);
+        }
+        let mut held = Recovered::joined(logs.into_iter().map(|(_, recovered)| recovered));
+        let mut notes = std::mem::take(&mut held.notes);
+        let next = Self {
+            disk: Arc::clone(&self.disk),
+            identity: self.identity,
+            options: self.options.clone(),
+            number: self.number + 1,
+            count,
+        };
+        let mark = format!("set{}.unfinished", next.number);
+        let mut logs = match next.write(&mark, held, worker_of) {
+            Ok(()) => {
+                self.disk.remove(&mark).map_err(io_at(&mark))?;
+                open(&next)?
+            }
+            Err(OpenError::Io { source, .. }) if is_full(&source) => {
+                notes.push(format!(
+                    "no room for the logs of {count} workers: {} as before until the next start",
+                    self.count
+                ));
+                self.remove_others()?;
+                open(self)?
+            }
+            Err(error) => return Err(error),
+        };
+        logs[0].1.notes.splice(..0, notes);
+        Ok(logs)
+    }
+
+    /// Writes this set durably, behind its mark.
+    fn write(
+        &self,
+        mark: &str,
+        held: Recovered,
+        worker_of: impl Fn(ShardId) -> usize,
+    ) -> Result<(), OpenError> {
+        self.disk.create(mark, 0).map_err(io_at(mark))?;
+        self.sync_dir()?;
+        // Damage that may have hit shards which no log lists may concern any worker.
+        let empty = Recovered {
+            unlisted_quarantined: held.unlisted_quarantined,
+            ..Recovered::default()
+        };
+        let mut parts = vec![empty; self.count];
+        for (shard, records) in held.shards {
+            parts[worker_of(shard)].shards.insert(shard, records);
+        }
+        for (worker, part) in parts.iter().enumerate() {
+            let (mut log, _) = self.open(worker)?;
+            log.adopt(part).map_err(open_error)?;
+        }
+        self.sync_dir()
+    }
+
+    /// Removes earlier sets, and later ones that were not finished. Each step is durable before the next: that this set
+    /// counts, that the logs of the others are gone, that their marks are.
+    fn remove_others(&self) -> Result<(), OpenError> {
+        let names = self.disk.list().map_err(io_at(DIRECTORY))?;
+        let (mut logs, mut marks) = (Vec::new(), Vec::new());
+        for name in &names {
+            match parse(name) {
+                Some(Name::Log { set, .. }) if set != self.number => logs.push(name),
+                Some(Name::Unfinished { .. }) => marks.push(name),
+                _ => {}
+            }
+        }
+        for step in [logs, marks].iter().filter(|step| !step.is_empty()) {
+            self.sync_dir()?;
+            for name in step {
+                self.disk.remove(name).map_err(io_at(name))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn sync_dir(&self) -> Result<(), OpenError> {
+        self.disk.sync_dir().map_err(io_at(DIRECTORY))
+    }
+}
