@@ -80,6 +80,9 @@ pub struct SimArgs {
     /// Number of replicas of each shard with data [default: the seed decides]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     replicas: Option<u8>,
+    /// Number of workers of each node [default: the seed decides]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
+    workers: Option<u8>,
     /// Largest number of clients [default: the seed decides]
     #[arg(long, value_name = "N")]
     clients: Option<u64>,
@@ -140,6 +143,7 @@ pub fn run(args: SimArgs) -> Result<(), Failure> {
         nodes: args.nodes,
         shards: args.shards,
         replicas: args.replicas,
+        workers: args.workers,
         clients: args.clients,
         faults: args.faults.clone().map(|Faults(kinds)| kinds),
         skip_faults: args.skip_faults.clone(),

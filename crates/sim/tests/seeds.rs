@@ -117,26 +117,53 @@ fn queues_seeds() {
     simulate(Profile::Queues, 0..40, &Options::short());
 }
 
+/// A seed tells its story with the workers that it had.
+fn with_workers(count: u8, options: Options) -> Options {
+    Options {
+        workers: Some(count),
+        ..options
+    }
+}
+
 /// A store had all chunks of a snapshot, its core had taken it and was about to say so, and the first chunk of a newer one
 /// came from another sender in the same turn: what was staged was thrown away, and the process stopped because the core
 /// had seen a snapshot whose data is not there.
 #[test]
 fn a_complete_snapshot_stays_until_the_core_has_spoken() {
-    simulate(Profile::Everything, 1_200_738..1_200_739, &Options::default());
+    simulate(
+        Profile::Everything,
+        1_200_738..1_200_739,
+        &with_workers(1, Options::default()),
+    );
 }
 
 /// Small appends went on overtaking large ones after the faults had ended. Each was rejected, the leader sent its whole
 /// window again, and the link's queue grew to 14 seconds. Between real nodes a shard's appends keep their order.
 #[test]
 fn reordering_ends_with_the_other_faults() {
-    simulate(Profile::Everything, 7_001_323..7_001_324, &Options::default());
+    simulate(
+        Profile::Everything,
+        7_001_323..7_001_324,
+        &with_workers(1, Options::default()),
+    );
 }
 
 /// A leader that had not heard of the cluster's version yet got a script from a node that had. Its entry had no wall clock, so it
 /// was applied at the shard's time, which was ahead of the time that the script had seen.
 #[test]
 fn a_script_tells_its_leader_of_the_version() {
-    simulate(Profile::Everything, 1148..1149, &Options::default());
+    simulate(
+        Profile::Everything,
+        1148..1149,
+        &with_workers(1, Options::default()),
+    );
+}
+
+/// Other stores had reported a split that a worker here, which still took itself for the leader, had not applied. Another
+/// worker asked it in the reported epoch, was refused, and asked again at once, without end.
+#[test]
+fn a_worker_is_asked_in_its_own_epoch() {
+    simulate(Profile::Splits, 30..31, &with_workers(3, Options::short()));
 }
 
 /// Whole seeds of a profile: minutes in release.

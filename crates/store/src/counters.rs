@@ -48,6 +48,11 @@ macro_rules! counters {
         }
 
         impl $name {
+            /// Adds the counters that operators see.
+            pub fn add_shown(&mut self, other: &Self) {
+                $($(self.$counter += other.$counter;)+)+
+            }
+
             /// The counters that are declared here, as operators see them.
             #[must_use]
             pub fn shown(&self) -> Vec<$crate::Counter> {

@@ -13,7 +13,7 @@ use quorate_storage::{Identity, ShardId, StoreId};
 
 use crate::api::{ClientOutcome, RequestId};
 use crate::control::rsm::CONTROLLER;
-use crate::control::versions::ClusterVersion;
+use crate::control::versions::{self, ClusterVersion};
 use crate::counters::Counters;
 use crate::durability::{Durability, Next};
 use crate::error::StoreError;
@@ -24,6 +24,9 @@ use crate::replica::{Replica, Waiter};
 use crate::requests::deadlines::Deadlines;
 use crate::requests::lanes::{Routed, Ticket};
 use crate::space::{self, Garbage, SpaceList};
+use crate::workers::division::{FIRST_WORKER, Worker};
+use crate::workers::notes::{Condition, Note, WorkerMessage};
+use crate::workers::roster::{Roster, Shared};
 
 /// News of a request of this node's clients, for `Requests`.
 #[derive(Debug)]
@@ -64,10 +67,26 @@ pub(crate) enum Instruction {
     Recover(Box<Recovery>),
 }
 
+/// What the workers of a store share, beside the engine.
+#[derive(Clone)]
+pub(crate) struct Common {
+    pub(crate) roster: Shared<Roster>,
+    /// This space and all above it have never been used in the engine.
+    pub(crate) next_space: Shared<u32>,
+    /// The highest version of the cluster that a worker has written to the engine.
+    pub(crate) version: Shared<u16>,
+}
+
 /// Some fields are queues in which one part leaves work for another. `Store::run_queues` hands it on before the call
 /// ends.
 pub(crate) struct Host<E: Engine> {
     pub(crate) identity: Identity,
+    pub(crate) worker: Worker,
+    pub(crate) common: Common,
+    /// What each of the other workers has told last, by its number.
+    pub(crate) others: Vec<Condition>,
+    /// Messages for them.
+    pub(crate) mail: Vec<(usize, WorkerMessage)>,
     /// Unique per process, so that ids made by an earlier process are never taken for this one's (R1).
     pub(crate) process: u64,
     pub(crate) options: StoreOptions,
@@ -111,13 +130,12 @@ pub(crate) struct Host<E: Engine> {
 }
 
 impl<E: Engine> Host<E> {
-    /// `next_space` and all spaces above it have never been used in the engine.
     pub(crate) fn new(
         identity: Identity,
         process: u64,
         options: StoreOptions,
         engine: E,
-        next_space: u32,
+        (worker, common): (Worker, Common),
         times: Times,
     ) -> Result<Self, StoreError> {
         Ok(Self {
@@ -137,7 +155,11 @@ impl<E: Engine> Host<E> {
             stopping: None,
             rounds: Rounds::new(process),
             durability: Durability::default(),
-            spaces: SpaceList::new(next_space),
+            spaces: SpaceList::new(common.next_space.clone()),
+            worker,
+            common,
+            others: vec![Condition::default(); worker.count],
+            mail: Vec::new(),
             log_ops: Vec::new(),
             last_token: LogToken(0),
             dirty: Vec::new(),
@@ -170,7 +192,42 @@ impl<E: Engine> Host<E> {
     }
 
     pub(crate) fn send(&mut self, (to, message): (StoreId, PeerMessage)) {
-        self.out.sends.push((to, message));
+        if self.worker.is_first() {
+            self.out.sends.push((to, message));
+        } else if let Some(link) = self.peers.link(to) {
+            self.tell_worker(FIRST_WORKER, Note::Send { to, link, message });
+        }
+    }
+
+    /// Sends a request or a response. If it is for this store, another worker gets it.
+    pub(crate) fn pass(&mut self, to: StoreId, message: PeerMessage) {
+        if to != self.id() {
+            self.send((to, message));
+        } else if let Some(worker) = self.worker.addressee(&message) {
+            self.tell_worker(worker, Note::Peer { from: to, message });
+        }
+    }
+
+    pub(crate) fn tell_worker(&mut self, to: usize, note: Note) {
+        let from = self.worker.number;
+        debug_assert_ne!(from, to, "{note:?} is for the worker that sends it");
+        self.mail.push((to, WorkerMessage { from, note }));
+    }
+
+    /// Tells all other workers.
+    pub(crate) fn tell_workers(&mut self, note: Note) {
+        for to in self.worker.others() {
+            self.tell_worker(to, note.clone());
+        }
+    }
+
+    /// Reports an outcome to the driver of a worker.
+    pub(crate) fn reply_at(&mut self, (worker, id): (usize, RequestId), outcome: ClientOutcome) {
+        if worker == self.worker.number {
+            self.out.replies.push((id, outcome));
+        } else {
+            self.tell_worker(worker, Note::Reply(id, outcome));
+        }
     }
 
     /// Lists a replica for the next turn.
@@ -208,10 +265,12 @@ impl<E: Engine> Host<E> {
                 // An older peer does not know the reason `NoLeader`, and a newer one finds out by itself whether there
                 // is a leader.
                 let outcome = match outcome {
-                    Outcome::Unknown(UnknownReason::NoLeader) => Outcome::Unknown(UnknownReason::Timeout),
+                    Outcome::Unknown(UnknownReason::NoLeader) if store != self.id() => {
+                        Outcome::Unknown(UnknownReason::Timeout)
+                    }
                     outcome => outcome,
                 };
-                self.send((store, PeerMessage::Response(Response { id, outcome })));
+                self.pass(store, PeerMessage::Response(Response { id, outcome }));
             }
             waiter => self
                 .request_events
@@ -242,8 +301,8 @@ impl<E: Engine> Host<E> {
     /// The controller reports that the cluster has switched to this version. The store may use it once a record of that
     /// is durable.
     pub(crate) fn cluster_switched(&mut self, version: u16) -> Result<(), StoreError> {
-        if let Some(record) = self.version.switched(version)? {
-            let batch = self.write(vec![record])?;
+        if self.version.switched(version)? {
+            let batch = self.record_version(version)?;
             let next = Next::UseVersion(version);
             self.durability.after_batch(batch, CONTROLLER, next);
         }
@@ -254,9 +313,17 @@ impl<E: Engine> Host<E> {
     /// switched, and this store may use the version too. The record need not be durable first: it comes before that
     /// data in the engine, so if a crash loses the record, the store will meet the data again.
     pub(crate) fn note_version(&mut self, version: u16) -> Result<(), EngineError> {
-        match self.version.note(version) {
-            Some(record) => self.write(vec![record]).map(|_| ()),
-            None => Ok(()),
+        if self.version.note(version) {
+            self.record_version(version)?;
         }
+        Ok(())
+    }
+
+    /// Writes the record of a version, or of a higher one that another worker has written before.
+    fn record_version(&mut self, version: u16) -> Result<BatchSeq, EngineError> {
+        let mut highest = self.common.version.lock();
+        *highest = version.max(*highest);
+        let changes = vec![versions::record(*highest)];
+        self.engine.write(WriteBatch { changes })
     }
 }

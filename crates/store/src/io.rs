@@ -29,6 +29,10 @@ pub struct Times {
 }
 
 /// An event that the driver reports.
+///
+/// If the store has several workers, the first one gets what concerns peers, the registration and the disk's space, and the
+/// worker of a shard gets a transfer. Each gets ticks and the shutdown, and what concerns its own clients, log and requests
+/// to the engine.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A client of this node sent a request.
@@ -261,18 +265,30 @@ impl StoreOptions {
 #[derive(Debug, Default)]
 pub(crate) struct PeerTable {
     up: BTreeMap<StoreId, PeerLink>,
+    /// Connections so far. All workers count alike, since they learn of the same ones in the same order.
+    links: u64,
 }
 
 /// A peer's connection.
 #[derive(Clone, Copy, Debug)]
 struct PeerLink {
+    number: u64,
     since_us: u64,
     version: u16,
 }
 
 impl PeerTable {
     pub(crate) fn up(&mut self, store: StoreId, version: u16, since_us: u64) {
-        self.up.insert(store, PeerLink { since_us, version });
+        self.links += 1;
+        let number = self.links;
+        self.up.insert(
+            store,
+            PeerLink {
+                number,
+                since_us,
+                version,
+            },
+        );
     }
     pub(crate) fn down(&mut self, store: StoreId) {
         self.up.remove(&store);
@@ -283,6 +299,11 @@ impl PeerTable {
     pub(crate) fn is_up(&self, store: StoreId) -> bool {
         self.up.contains_key(&store)
     }
+    /// The number of a peer's connection; `None` if it is not connected.
+    pub(crate) fn link(&self, store: StoreId) -> Option<u64> {
+        self.up.get(&store).map(|link| link.number)
+    }
+
     /// The protocol version of a peer's connection; `None` if it is not connected.
     pub(crate) fn version(&self, store: StoreId) -> Option<u16> {
         self.up.get(&store).map(|link| link.version)

@@ -15,6 +15,7 @@
 //! | `control` | the controller's state machine, and the messages to and from the controller |
 //! | `users` | the copy of the cluster's users, and whether it is the newest (rules U) |
 //! | `round`, `blocked`, `pubsub` | scripts (rules X), blocked clients (rules W), messages (rules E) |
+//! | `workers` | several `Store`s on threads of their own, which are one store to the cluster (rules K) |
 //! | `start` | the first state of a cluster |
 //! | [`kv`] | the key-value state machine |
 //!
@@ -42,6 +43,7 @@ mod space;
 mod start;
 mod store;
 mod users;
+mod workers;
 
 pub use api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, ShardRoute, Target};
 pub use blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
@@ -62,3 +64,5 @@ pub use snapshots::log_held_max;
 pub use start::bootstrap::{Bootstrap, FIRST, first_slots};
 pub use store::{ReplicaStatus, Store, replicas_wanted};
 pub use users::{Standing, UserCopy};
+pub use workers::division::{WORKERS_MAX, Worker, worker_of};
+pub use workers::notes::WorkerMessage;

@@ -1,16 +1,17 @@
-//! The replicas of this store, and which shard has a slot.
+//! The replicas of this worker, and which shard has a slot.
 
 use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
 use quorate_proto::{Epoch, Outcome, ShardInfo};
-use quorate_raft::ReplicaId;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::Target;
 use crate::membership::tombstone::Tombstone;
 use crate::replica::Replica;
+use crate::replica::outage::Outage;
 use crate::requests::router::{Place, Router};
+use crate::workers::neighbors::{Change, Neighbor};
 
 /// The index of a replica (its place) is valid until one is removed ([`Shards::remove`]), which happens only between
 /// turns.
@@ -20,9 +21,8 @@ pub(crate) struct Shards {
     router: Router,
     /// Tombstones of removed replicas (M4).
     tombstones: BTreeMap<ShardId, Tombstone>,
-    /// Replicas that the log knows and the engine does not. Such a replica, and those with lower ids, are not created
-    /// again (P4).
-    orphans: BTreeMap<ShardId, ReplicaId>,
+    /// The replicas of the other workers.
+    neighbors: BTreeMap<ShardId, Neighbor>,
 }
 
 impl Index<usize> for Shards {
@@ -71,23 +71,44 @@ impl Shards {
         self.tombstones.insert(tombstone.info.shard, tombstone);
     }
 
-    /// Whether this replica, or a later one of the shard, was removed from this store.
-    pub(crate) fn is_removed(&self, shard: ShardId, replica: ReplicaId) -> bool {
-        self.tombstone(shard).is_some_and(|left| replica <= left.replica)
+    /// A shard's replica, if another worker has one.
+    pub(crate) fn neighbor(&self, shard: ShardId) -> Option<&Neighbor> {
+        self.neighbors.get(&shard)
     }
 
-    /// Remembers a replica that the log knows and the engine does not.
-    pub(crate) fn add_orphan(&mut self, shard: ShardId, replica: ReplicaId) {
-        self.orphans.insert(shard, replica);
+    pub(crate) fn neighbors(&self) -> impl Iterator<Item = &Neighbor> {
+        self.neighbors.values()
     }
 
-    pub(crate) fn is_orphan(&self, shard: ShardId, replica: ReplicaId) -> bool {
-        self.orphans.get(&shard).is_some_and(|orphan| replica <= *orphan)
+    /// Whether this worker or another has a replica of the shard.
+    pub(crate) fn is_in_store(&self, shard: ShardId) -> bool {
+        self.find(shard).is_some() || self.neighbor(shard).is_some()
     }
 
-    /// Whether this store has had this replica, or may have had it.
-    pub(crate) fn was_here(&self, shard: ShardId, replica: ReplicaId) -> bool {
-        self.is_removed(shard, replica) || self.orphans.contains_key(&shard)
+    /// The outage of a shard, if a replica of this store knows of one.
+    pub(crate) fn outage_of(&self, shard: ShardId) -> Option<Outage> {
+        match self.get(shard) {
+            Some(replica) => replica.outage(),
+            None => self.neighbor(shard)?.outage,
+        }
+    }
+
+    /// Takes what another worker tells of its replicas. Returns the shards that have another leader, or another epoch.
+    pub(crate) fn take_changes(&mut self, changes: &[Change]) -> Vec<ShardId> {
+        let route = |of: Option<&Neighbor>| of.map(|of| (of.leader, of.descriptor.epoch));
+        let mut rerouted = Vec::new();
+        for Change { shard, now, .. } in changes {
+            let before = match now {
+                Some(now) => self.neighbors.insert(*shard, now.clone()),
+                None => self.neighbors.remove(shard),
+            };
+            if route(before.as_ref()) != route(now.as_ref()) {
+                rerouted.push(*shard);
+            }
+        }
+        self.router
+            .take_reports(changes.iter().filter_map(|change| change.info.clone()));
+        rerouted
     }
 
     /// Adds a replica. The caller then calls [`Shards::refresh`].
@@ -117,22 +138,6 @@ impl Shards {
         self.router.rebuild(&self.replicas);
     }
 
-    /// Whether a replica may take a snapshot with this range. A replica that has state takes its own range, or what
-    /// splits have left of it. One that has none takes any range that no other replica here has.
-    pub(crate) fn range_fits(&self, at: usize, start_slot: u16, end_slot: u16) -> bool {
-        let descriptor = &self[at].descriptor;
-        if self[at].is_initialized() {
-            return descriptor.start_slot <= start_slot && end_slot <= descriptor.end_slot;
-        }
-        self.is_free(start_slot, end_slot)
-    }
-
-    /// Whether no replica here has any of these slots.
-    pub(crate) fn is_free(&self, start_slot: u16, end_slot: u16) -> bool {
-        let mut descriptors = self.replicas.iter().map(|replica| &replica.descriptor);
-        descriptors.all(|other| other.end_slot <= start_slot || end_slot <= other.start_slot)
-    }
-
     /// Where a target is served; `None` if that is not known.
     pub(crate) fn place_of(&self, target: Target) -> Option<Place> {
         self.router.place_of(target)
@@ -150,7 +155,7 @@ impl Shards {
 
     /// Takes another store's report about a shard, unless a newer one is known. Returns whether it says anything new.
     pub(crate) fn take_report(&mut self, info: ShardInfo) -> bool {
-        self.router.take_report(info)
+        self.router.take_reports([info])
     }
 
     pub(crate) fn shard_of(&self, target: Target) -> Option<ShardId> {
@@ -204,7 +209,10 @@ impl Shards {
     pub(crate) fn leader_of(&self, shard: ShardId) -> Option<StoreId> {
         match self.get(shard) {
             Some(replica) => replica.leader_store(),
-            None => self.reported(shard)?.leader,
+            None => match self.neighbor(shard) {
+                Some(neighbor) => neighbor.leader,
+                None => self.reported(shard)?.leader,
+            },
         }
     }
 }

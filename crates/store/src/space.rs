@@ -11,6 +11,7 @@ use quorate_storage::engine::{Engine, EngineError, View, WriteBatch};
 
 use crate::kv::{self, Space, Spaces};
 use crate::replica::descriptor::Descriptor;
+use crate::workers::roster::Shared;
 
 /// Keys removed per tick.
 const SLICE: usize = 4096;
@@ -177,13 +178,13 @@ fn space_of(key: &[u8]) -> Option<Space> {
 /// The next unused space, and the data that is being removed.
 #[derive(Debug)]
 pub(crate) struct SpaceList {
-    next: u32,
+    next: Shared<u32>,
     garbage: VecDeque<Garbage>,
 }
 
 impl SpaceList {
     /// `next` and all spaces above it were never used.
-    pub(crate) fn new(next: u32) -> Self {
+    pub(crate) fn new(next: Shared<u32>) -> Self {
         Self {
             next,
             garbage: VecDeque::new(),
@@ -192,9 +193,9 @@ impl SpaceList {
 
     /// Returns a space that this engine has never used.
     pub(crate) fn take(&mut self) -> Space {
-        let space = Space(self.next);
-        self.next += 1;
-        space
+        let mut next = self.next.lock();
+        *next += 1;
+        Space(*next - 1)
     }
 
     /// Removes data, one slice per tick. Nothing durable may refer to it.

@@ -19,6 +19,7 @@ use crate::control::rsm::CONTROLLER;
 use crate::durability::Next;
 use crate::host::Host;
 use crate::replica::descriptor::damaged;
+use crate::workers::notes::UserLease;
 
 const ROW: &[u8] = b"u";
 /// It is no setting, because all stores must agree on it.
@@ -55,7 +56,8 @@ struct Peer {
 /// A change of this node's that the controller has recorded, and that is not answered yet.
 #[derive(Debug)]
 struct Pending {
-    id: RequestId,
+    /// The worker whose driver has asked, and its name for the change.
+    id: (usize, RequestId),
     change: u64,
     since_us: u64,
     /// Since when most stores have it.
@@ -116,6 +118,37 @@ impl UserCopy {
             users,
             ..Self::default()
         })
+    }
+
+    /// What the other workers go by. They take no part in the exchange between stores.
+    pub(crate) fn lease(&self) -> UserLease {
+        UserLease {
+            users: self.users.clone(),
+            end_us: self.lease_end_us,
+            behind_us: self.behind_us,
+            doubt_us: self.doubt_us,
+            came_late: self.came_late,
+        }
+    }
+
+    /// Whether [`UserCopy::lease`] would still return that.
+    pub(crate) fn is_as(&self, lease: &UserLease) -> bool {
+        (
+            self.users.edition,
+            self.lease_end_us,
+            self.behind_us,
+            self.doubt_us,
+        ) == (lease.users.edition, lease.end_us, lease.behind_us, lease.doubt_us)
+    }
+
+    pub(crate) fn follow(&mut self, lease: UserLease) {
+        UserLease {
+            users: self.users,
+            end_us: self.lease_end_us,
+            behind_us: self.behind_us,
+            doubt_us: self.doubt_us,
+            came_late: self.came_late,
+        } = lease;
     }
 
     fn are_none(&self) -> bool {
@@ -283,11 +316,11 @@ impl UserCopy {
         &mut self,
         host: &mut Host<E>,
         now_us: u64,
-        id: RequestId,
+        id: (usize, RequestId),
         answer: Answer,
     ) -> Result<(), EngineError> {
         let Answer::Bulk(users) = answer else {
-            host.out.replies.push((id, ClientOutcome::Done(answer)));
+            host.reply_at(id, ClientOutcome::Done(answer));
             return Ok(());
         };
         let users = decode(&users)?;
@@ -330,7 +363,7 @@ impl UserCopy {
                 }
                 _ => return true,
             };
-            host.out.replies.push((pending.id, outcome));
+            host.reply_at(pending.id, outcome);
             false
         });
     }

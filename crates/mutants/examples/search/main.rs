@@ -30,6 +30,14 @@ mod left_behind;
 #[path = "../../../storage/tests/log_power_loss.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod log_power_loss;
+#[path = "../../../storage/tests/log_set.rs"]
+#[allow(
+    dead_code,
+    unused_imports,
+    clippy::duplicate_mod,
+    reason = "its tests are not compiled here"
+)]
+mod log_set;
 #[path = "../../../sim/tests/lab/lost_majority.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod lost_majority;
@@ -53,6 +61,8 @@ mod session_streams;
 #[path = "../../../sim/tests/lab/support.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod support;
+#[path = "../../../sim/tests/workers.rs"]
+mod workers;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -90,6 +100,11 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             log_power_loss::run(seed);
         }),
         "sessions" => component(&mut || session_streams::run(seed)),
+        "workers" => component(&mut || match seed % 3 {
+            0 => workers::send_late(),
+            1 => log_set::damage_one_log(),
+            _ => log_set::crash_at_each_step(),
+        }),
         "recovery" | "scenes" | "schedulers" => {
             let mut result = Ok(());
             component(&mut || {
@@ -144,6 +159,7 @@ fn passes(suite: &str, seed: u64, short: bool) -> bool {
 fn seeds(options: &Options, suite: &str) -> u64 {
     options.seeds.unwrap_or(match suite {
         "core" | "log" | "sessions" => 8000,
+        "workers" => 3,
         _ => 400,
     })
 }

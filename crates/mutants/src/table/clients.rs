@@ -164,7 +164,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "crashy",
         check: "clients see a linearizable history",
         file: "crates/store/src/requests/gateway.rs",
-        original: "last_forward: `spread(process)`,",
+        original: "worker.first_forward(`spread(process)`)",
         replacement: "0",
     },
     Mutant {

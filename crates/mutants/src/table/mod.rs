@@ -10,6 +10,7 @@ mod recovery;
 mod shards;
 mod types;
 mod users;
+mod workers;
 
 /// The suites that are no profile of the simulator:
 ///
@@ -19,7 +20,16 @@ mod users;
 /// - `scenes`: races of scripts, waits and messages, `crates/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/sim/tests/lab/schedulers.rs`
 /// - `sessions`: clients' sessions without sockets, `crates/server/tests/session_streams.rs`
-pub const COMPONENT_SUITES: [&str; 6] = ["core", "log", "recovery", "scenes", "schedulers", "sessions"];
+/// - `workers`: a store's workers and their logs, `crates/sim/tests/workers.rs` and `crates/storage/tests/log_set.rs`
+pub const COMPONENT_SUITES: [&str; 7] = [
+    "core",
+    "log",
+    "recovery",
+    "scenes",
+    "schedulers",
+    "sessions",
+    "workers",
+];
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +67,7 @@ pub fn mutants() -> Vec<Mutant> {
         types::MUTANTS,
         users::MUTANTS,
         queues::MUTANTS,
+        workers::MUTANTS,
     ]
     .concat()
 }

@@ -39,7 +39,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a process stops only for what its disks do",
         file: "crates/sim/src/cluster/process.rs",
-        original: "let mut durability = engine.durability(); `durability.make_durable()?;`",
+        original: "`engine.durability().make_durable()?;` let parts",
         replacement: "",
     },
     Mutant {

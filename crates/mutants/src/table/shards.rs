@@ -182,8 +182,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "a process stops only for what its disks do",
         file: "crates/store/src/membership/split.rs",
-        original: "create_child(host, shards, child, applied, given, `batch`, replica_here)?",
-        replacement: "BatchSeq(0)",
+        original: "campaigns, } = `birth`;", replacement: "Birth { batch: quorate_storage::engine::BatchSeq(0), ..birth }",
     },
     Mutant {
         area: "time",

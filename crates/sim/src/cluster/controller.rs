@@ -11,7 +11,7 @@ impl Cluster {
     pub(crate) fn controller_answer(&self, node: usize, query: &ControlQuery) -> Option<Answer> {
         let node = &self.nodes[node];
         let times = node.clock.times(self.sim.now_us);
-        node.process.as_ref()?.store.controller_answer(times, query)
+        node.process.as_ref()?.first().controller_answer(times, query)
     }
 
     /// What the controller's leader on a node has heard of the shards; none if it does not lead there.
@@ -24,7 +24,7 @@ impl Cluster {
 
     /// The controller as the state engine of a node holds it; none if that has no replica of it.
     pub(crate) fn controller_on(&self, node: usize) -> Option<Controller> {
-        let rows = self.nodes[node].process.as_ref()?.store.controller_rows();
+        let rows = self.nodes[node].process.as_ref()?.first().controller_rows();
         let mut controller = Controller::default();
         controller.load(&rows.ok()??).ok()?;
         Some(controller)

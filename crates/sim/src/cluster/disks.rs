@@ -176,7 +176,7 @@ impl Disks {
         let slowness = self.slowness(sim.now_us);
         let takes_us = sim.rng.range(50, sim.plan.disk.durable_us_max) * slowness;
         if slowness > 1 {
-            self.late_until_us = sim.now_us + takes_us;
+            self.late_until_us = self.late_until_us.max(sim.now_us + takes_us);
         }
         takes_us
     }

@@ -61,19 +61,16 @@ pub(crate) enum Event {
 /// What is due for a process.
 #[derive(Debug)]
 pub(crate) enum Due {
+    /// A tick, or the end of a worker's rest.
     Tick,
     /// A log sync ends.
-    Synced,
+    Synced { worker: usize },
     /// The engine has become durable.
-    Durable {
-        up_to: BatchSeq,
-    },
+    Durable { worker: usize, up_to: BatchSeq },
     /// Housekeeping of the log.
     Maintain,
     /// A round of scripts ends.
-    Round {
-        number: u64,
-    },
+    Round { worker: usize, number: u64 },
 }
 
 /// A command that was sent on a connection.

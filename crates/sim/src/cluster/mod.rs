@@ -3,7 +3,7 @@
 //! | file | subject |
 //! | --- | --- |
 //! | `sim`, `event`, `queue` | what all parts share: the plan, virtual time, chance, the trace |
-//! | `node`, `disks`, `clock`, `process`, `scripts` | a machine and the process on it |
+//! | `node`, `disks`, `clock`, `process`, `worker`, `turn`, `scripts` | a machine and the process on it |
 //! | `network`, `message`, `filter` | connections and messages |
 //! | `views`, `controller` | who leads, who holds a shard, what the controller knows |
 
@@ -19,7 +19,9 @@ mod process;
 mod queue;
 mod scripts;
 mod sim;
+mod turn;
 mod views;
+mod worker;
 
 use quorate_proto::{CLUSTER_VERSION_MAX, PeerMessage, Service, SnapshotState};
 use quorate_store::{Bootstrap, Input};
@@ -34,10 +36,11 @@ pub use filter::{FilterId, MessageKind, Passing, Verdict};
 pub(crate) use network::Network;
 pub use network::Traffic;
 pub(crate) use node::{Node, node_of};
-use process::Stop;
-pub(crate) use process::{Process, Turn};
+pub(crate) use process::Process;
 pub(crate) use scripts::CUT_OFF;
 pub(crate) use sim::Sim;
+use turn::Stop;
+pub(crate) use turn::Turn;
 
 /// How often a removed store comes back and is told so.
 const RETURNS: u64 = 2;

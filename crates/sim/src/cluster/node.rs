@@ -9,8 +9,9 @@ use quorate_store::{Bootstrap, Input, ReplicaStatus};
 use super::clock::Clock;
 use super::disks::{Death, Disks};
 use super::event::{Due, Event};
-use super::process::{Process, Startup, Stop, Turn};
+use super::process::{Process, Startup};
 use super::sim::Sim;
+use super::turn::{Stop, Turn};
 use crate::rng::{Rng, hash_bytes};
 use crate::violation::Violation;
 
@@ -116,7 +117,7 @@ impl Node {
     /// Whether the controller has taken down its store since its last start.
     pub(crate) fn is_registered(&self) -> bool {
         let process = self.process.as_ref();
-        process.is_some_and(|process| process.store.is_registered())
+        process.is_some_and(|process| process.first().is_registered())
     }
 
     /// Whether a replica is damaged and not rebuilt.
@@ -135,7 +136,10 @@ impl Node {
         let Some(process) = &self.process else {
             return Ok(None);
         };
-        let found = process.store.sessions(shard).map_err(Violation::unreadable)?;
+        let found = process
+            .store_of(shard)
+            .sessions(shard)
+            .map_err(Violation::unreadable)?;
         match found {
             Some((kept, counted)) if kept != counted => {
                 let detail = format!(
@@ -171,6 +175,7 @@ impl Node {
         let startup = Startup {
             identity: self.identity,
             process: sim.rng.next_u64(),
+            workers: sim.plan.workers[(self.at + self.life as usize) % sim.plan.workers.len()],
             options,
             log_options: sim.plan.log.clone(),
             bootstrap,
@@ -184,7 +189,9 @@ impl Node {
         let node = self.at + 1;
         sim.record(&[5, self.at as u64, self.life], || format!("n{node} starts"));
         let mut process = started?;
-        process.store.set_alone_since(self.alone_since_us);
+        for worker in &mut process.workers {
+            worker.store.set_alone_since(self.alone_since_us);
+        }
         for note in &process.notes {
             sim.record(&[6, hash_bytes(note.as_bytes())], || {
                 format!("n{node} log: {note}")
@@ -245,7 +252,7 @@ impl Node {
     /// Something came in.
     pub(crate) fn input(&mut self, sim: &mut Sim, input: Input) {
         if let Some(process) = &mut self.process {
-            process.inbox.push_back(input);
+            process.input(input);
             self.wake(sim);
         }
     }
@@ -275,14 +282,17 @@ impl Node {
 
     /// What a turn gave to the disks takes its time, and after a tick comes the next.
     pub(crate) fn end_turn(&mut self, sim: &mut Sim, turn: &Turn) {
-        if turn.begin_sync {
-            self.begin_sync(sim);
+        for &worker in &turn.begin_sync {
+            self.begin_sync(sim, worker);
         }
-        if let Some(up_to) = turn.make_durable {
+        if let Some(rests_us) = turn.rests_us {
+            self.later(sim, rests_us, Due::Tick);
+        }
+        for &(worker, up_to) in &turn.make_durable {
             let takes_us = self.disks.durable_us(sim);
-            self.later(sim, takes_us, Due::Durable { up_to });
+            self.later(sim, takes_us, Due::Durable { worker, up_to });
         }
-        for &number in &turn.rounds {
+        for &(worker, number) in &turn.rounds {
             // A long one outlasts an election.
             let is_long = !sim.is_healing && self.script_rng.one_in(40);
             let (least_us, most_us) = if is_long {
@@ -294,7 +304,7 @@ impl Node {
                 .plan
                 .round_us
                 .unwrap_or(self.script_rng.range_log(least_us, most_us));
-            self.later(sim, takes_us, Due::Round { number });
+            self.later(sim, takes_us, Due::Round { worker, number });
         }
         if turn.ticked {
             let late_us = sim.rng.below(sim.plan.store.tick_us / 20);
@@ -302,14 +312,14 @@ impl Node {
         }
     }
 
-    fn begin_sync(&mut self, sim: &mut Sim) {
+    fn begin_sync(&mut self, sim: &mut Sim, worker: usize) {
         let takes_us = self.disks.sync_us(sim);
-        self.later(sim, takes_us, Due::Synced);
+        self.later(sim, takes_us, Due::Synced { worker });
     }
 
     /// Something is due for the process.
     pub(crate) fn due(&mut self, sim: &mut Sim, what: Due) -> Result<(), Stop> {
-        if matches!(what, Due::Synced | Due::Durable { .. })
+        if matches!(what, Due::Synced { .. } | Due::Durable { .. })
             && let Some(until_us) = self.disks.stalled_until(sim.now_us)
         {
             self.later(sim, until_us - sim.now_us, what);
@@ -320,31 +330,33 @@ impl Node {
         };
         match what {
             Due::Tick => self.wake(sim),
-            Due::Synced => {
-                let again = process.synced()?;
+            Due::Synced { worker } => {
+                let again = process.workers[worker].synced()?;
                 self.wake(sim);
                 if again {
-                    self.begin_sync(sim);
+                    self.begin_sync(sim, worker);
                 }
             }
-            Due::Durable { up_to } => {
-                process.made_durable(up_to)?;
+            Due::Durable { worker, up_to } => {
+                process.workers[worker].made_durable(up_to)?;
                 self.wake(sim);
             }
-            Due::Round { number } => {
+            Due::Round { worker, number } => {
                 let is_short = sim.plan.round_us.is_none() && self.script_rng.one_in(4);
                 let scripts = if is_short {
                     self.script_rng.range(1, 3)
                 } else {
                     u64::MAX
                 };
-                process.rounds.end(number, scripts);
+                process.workers[worker].rounds.end(number, scripts);
                 self.wake(sim);
             }
             Due::Maintain => {
-                process.maintain()?;
-                let available_bytes = self.disks.available(sim, process.store.engine());
-                let is_full = process.store.health().is_full;
+                for worker in &mut process.workers {
+                    worker.maintain()?;
+                }
+                let available_bytes = self.disks.available(sim, process.first().engine());
+                let is_full = process.first().health().is_full;
                 sim.counts.filled += u64::from(!is_full && available_bytes < sim.plan.store.low_space_bytes);
                 if available_bytes < u64::MAX || is_full {
                     self.input(sim, Input::DiskSpace { available_bytes });
@@ -369,7 +381,8 @@ impl Node {
     /// Whether it was told to stop and has nothing left to do.
     pub(crate) fn has_shut_down(&self) -> bool {
         let process = self.process.as_ref().filter(|_| self.is_stopping);
-        process.is_some_and(|process| process.store.is_drained())
+        process
+            .is_some_and(|process| process.is_settled() && process.stores().all(|store| store.is_drained()))
     }
 }
 

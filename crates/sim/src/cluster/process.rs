@@ -1,104 +1,26 @@
-//! One process: the store, its Raft log and its engine, driven turn by turn exactly as the server does it.
+//! One process: its workers on one engine, and the messages between them.
 //!
-//! A turn takes the inputs that have come in, then advances, sends, applies and answers until nothing is left
-//! to do. Log batches are written at once, in order; their sync, and the engine's, complete later.
-
-use std::collections::VecDeque;
+//! In a turn of the process, workers take turns in any order until none has anything left to do. But now and then one rests,
+//! as a thread does that is not scheduled: until the next tick at most.
 
 use bytes::Bytes;
 use quorate_controller::Controller;
-use quorate_proto::{CommandError, Labels, PeerMessage, Published};
-use quorate_raft::Entry;
+use quorate_proto::Labels;
 use quorate_storage::disk::{Disk, SimDisk, is_down};
-use quorate_storage::engine::{BatchSeq, Durability, Engine, EngineError, ModelDisk, ModelEngine};
-use quorate_storage::log::{LogError, LogOp, LogOptions, OpenError, RaftLog};
-use quorate_storage::{Identity, ShardId, StoreId};
+use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
+use quorate_storage::log::{LogOptions, LogSet, OpenError};
+use quorate_storage::{Identity, ShardId};
+use quorate_store::rsm::StateMachine;
 use quorate_store::{
-    Bootstrap, ClientOutcome, Input, LogToken, Registration, ReplicaStatus, RequestId, Store, StoreError,
-    StoreOptions, Times,
+    Bootstrap, Counters, Input, Registration, ReplicaStatus, Store, StoreOptions, Times, worker_of,
 };
 
-use super::scripts::Rounds;
+use super::turn::{Stop, Turn};
+use super::worker::{ROUNDS_MAX, Worker};
+use crate::rng::Rng;
 
-/// Rounds of one turn after which the store is taken to go round in circles.
-const ROUNDS_MAX: usize = 1000;
-/// Steps of log housekeeping in a row, at most: these logs have a few dozen segments.
-const MAINTAIN_STEPS: usize = 3_000;
-
-/// Why a process ended by itself.
-#[derive(Debug)]
-pub(crate) enum Stop {
-    /// The simulated disk died under it, as planned.
-    Down,
-    /// The log failed (P2).
-    Log(String),
-    /// The engine failed.
-    Engine(String),
-    /// It was told that its store was removed.
-    Gone,
-    /// It found itself in a state that must not be.
-    Broken(String),
-    /// Housekeeping of its log does not end.
-    Endless(String),
-}
-
-impl From<LogError> for Stop {
-    fn from(error: LogError) -> Self {
-        if is_down(&error.source) {
-            Stop::Down
-        } else {
-            Stop::Log(error.to_string())
-        }
-    }
-}
-
-impl From<EngineError> for Stop {
-    fn from(error: EngineError) -> Self {
-        Stop::Engine(error.to_string())
-    }
-}
-
-impl From<StoreError> for Stop {
-    fn from(error: StoreError) -> Self {
-        match error {
-            StoreError::Engine(error) => error.into(),
-            StoreError::NotAdmitted {
-                reason: CommandError::StoreRemoved,
-                ..
-            } => Stop::Gone,
-            other => Stop::Broken(other.to_string()),
-        }
-    }
-}
-
-/// What a turn gave, in order.
-#[derive(Default)]
-pub(crate) struct Turn {
-    /// Its monotonic time.
-    pub(crate) mono_us: u64,
-    /// A tick passed.
-    pub(crate) ticked: bool,
-    /// It took a read under a lease.
-    pub(crate) used_lease: bool,
-    /// Requests of clients that it took.
-    pub(crate) taken: Vec<RequestId>,
-    pub(crate) sends: Vec<(StoreId, PeerMessage)>,
-    pub(crate) replies: Vec<(RequestId, ClientOutcome)>,
-    /// Stores whose connection it was told of, and whether that began or ended.
-    pub(crate) peers: Vec<(StoreId, bool)>,
-    /// The numbers of the rounds of scripts that it began.
-    pub(crate) rounds: Vec<u64>,
-    pub(crate) published: Vec<Published>,
-    /// What was given to the log, for the oracles.
-    pub(crate) log: Vec<LogOp>,
-    /// Entries that were applied.
-    pub(crate) applied: Vec<(ShardId, Entry)>,
-    pub(crate) make_durable: Option<BatchSeq>,
-    /// A log write waits for a sync, and none was under way.
-    pub(crate) begin_sync: bool,
-    /// Why the process stopped, if it did.
-    pub(crate) stop: Option<Stop>,
-}
+/// In one of so many turns a worker begins to rest.
+const REST_ONE_IN: u64 = 12;
 
 fn open_failed(disk: &SimDisk, error: &OpenError) -> Stop {
     match disk.list() {
@@ -109,16 +31,13 @@ fn open_failed(disk: &SimDisk, error: &OpenError) -> Stop {
 
 /// A running process.
 pub(crate) struct Process {
-    pub(crate) store: Store<ModelEngine>,
-    log: RaftLog<SimDisk>,
-    durability: Box<dyn Durability>,
-    /// Written and not yet reported as durable; the second: what the sync under way will report.
-    written: Option<LogToken>,
-    syncing: Option<LogToken>,
+    pub(crate) workers: Vec<Worker>,
     /// The monotonic time before which no tick may come (L1).
     pub(crate) next_tick_us: u64,
-    pub(crate) inbox: VecDeque<Input>,
-    pub(super) rounds: Rounds,
+    /// Decides which worker runs, and nothing else.
+    rng: Rng,
+    /// Of all workers, after the last turn.
+    pub(crate) counters: Counters,
     pub(crate) notes: Vec<String>,
 }
 
@@ -126,6 +45,7 @@ pub(crate) struct Process {
 pub(crate) struct Startup<'a> {
     pub(crate) identity: Identity,
     pub(crate) process: u64,
+    pub(crate) workers: usize,
     pub(crate) options: StoreOptions,
     pub(crate) log_options: LogOptions,
     pub(crate) bootstrap: &'a Bootstrap,
@@ -140,49 +60,70 @@ pub(crate) struct Startup<'a> {
 impl Process {
     /// Starts: formats empty disks first, as the server does.
     pub(crate) fn start(startup: &Startup<'_>, times: Times) -> Result<Self, Stop> {
-        let open_log = || {
-            RaftLog::open(
+        let open_logs = |count: Option<usize>| {
+            LogSet::find(
                 startup.disk.clone(),
                 startup.identity,
                 startup.log_options.clone(),
             )
+            .and_then(|set| {
+                let count = count.unwrap_or(set.count());
+                set.open_for(count, |shard| worker_of(shard, count), LogSet::open_each)
+            })
             .map_err(|error| open_failed(startup.disk, &error))
         };
         let store = startup.identity.store;
-        let (mut log, mut recovered) = open_log()?;
+        let mut logs = open_logs(startup.is_formatted.then_some(startup.workers))?;
         let mut engine = ModelEngine::open(startup.engine)?;
         // The log comes last when a store is formatted: without it, nothing was promised. With it, the
         // engine was lost, and what it held comes from the log or from the peers.
         // A store that begins without a replica has nothing to write there.
         let is_unformatted = Store::is_unformatted(&engine)?;
         let has_first = !startup.bootstrap.log_batch(store).ops.is_empty();
-        let is_new = !startup.is_formatted && recovered.shards.is_empty() && !startup.is_damaged && has_first;
+        let is_new = !startup.is_formatted
+            && logs.iter().all(|(_, recovered)| recovered.shards.is_empty())
+            && !startup.is_damaged
+            && has_first;
         if is_new || is_unformatted {
             startup
                 .bootstrap
                 .write(&mut engine, store, &mut Controller::default())?;
             engine.durability().make_durable()?;
             if is_new {
+                let (log, _) = &mut logs[0];
                 log.write(&startup.bootstrap.log_batch(store))?;
                 log.sync()?;
             }
-            drop((engine, log));
-            (log, recovered) = open_log()?;
+            drop((engine, logs));
+            logs = open_logs(Some(startup.workers))?;
             engine = ModelEngine::open(startup.engine)?;
         }
-        let notes = recovered.notes.clone();
+        let (logs, recovered): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
+        let notes: Vec<String> = recovered.iter().flat_map(|of| of.notes.clone()).collect();
         // What a killed process left in memory must not be vouched for (P1).
-        let mut durability = engine.durability();
-        durability.make_durable()?;
-        let store = Store::open(
+        engine.durability().make_durable()?;
+        let parts = recovered.into_iter().map(|recovered| {
+            let machine: Box<dyn StateMachine> = Box::new(Controller::default());
+            (engine.clone(), recovered, machine)
+        });
+        let stores = Store::open_workers(
             startup.identity,
             startup.process,
             startup.options.clone(),
-            engine,
-            recovered,
-            Box::new(Controller::default()),
+            parts.collect(),
             times,
         )?;
+        let workers = stores
+            .into_iter()
+            .zip(logs)
+            .map(|(store, log)| Worker::new(store, log));
+        let mut process = Self {
+            workers: workers.collect(),
+            next_tick_us: times.mono_us + startup.options.tick_us,
+            rng: Rng::new(startup.process),
+            counters: Counters::default(),
+            notes,
+        };
         let name = Bytes::from(format!("n{}", startup.identity.store));
         let register = Input::Register(Registration {
             client: name.clone(),
@@ -191,37 +132,72 @@ impl Process {
             labels: Labels::new(),
             roles: Default::default(),
         });
-        let status = store.status(times);
+        process.input(register);
+        let status = process.status(times);
         if let Some(replica) = status.iter().find(|replica| replica.rebuild.is_some())
             && !startup.is_damaged
         {
             return Err(Stop::Broken(format!(
                 "shard {} is quarantined although no disk was damaged: {}",
                 replica.shard,
-                notes.join("; ")
+                process.notes.join("; ")
             )));
         }
-        Ok(Self {
-            store,
-            log,
-            durability,
-            written: None,
-            syncing: None,
-            next_tick_us: times.mono_us + startup.options.tick_us,
-            inbox: VecDeque::from([register]),
-            rounds: Rounds::default(),
-            notes,
-        })
+        Ok(process)
+    }
+
+    /// The worker that has the connections to other nodes, and the controller's shard.
+    pub(crate) fn first(&self) -> &Store<ModelEngine> {
+        &self.workers[0].store
+    }
+
+    /// The worker that is looked at for what all of them must know. Others have to tell it most of that.
+    pub(crate) fn last(&self) -> &Worker {
+        &self.workers[self.workers.len() - 1]
+    }
+
+    /// The worker that has a shard, if this node does.
+    pub(crate) fn store_of(&self, shard: ShardId) -> &Store<ModelEngine> {
+        &self.workers[worker_of(shard, self.workers.len())].store
+    }
+
+    pub(crate) fn stores(&self) -> impl Iterator<Item = &Store<ModelEngine>> {
+        self.workers.iter().map(|worker| &worker.store)
+    }
+
+    /// Whether the workers have taken all that they were told by each other.
+    pub(crate) fn is_settled(&self) -> bool {
+        !self.workers.iter().any(Worker::has_mail)
+    }
+
+    /// Gives an input to the workers that it is for.
+    pub(crate) fn input(&mut self, input: Input) {
+        let count = self.workers.len();
+        let number = match &input {
+            Input::Tick | Input::Shutdown => {
+                return self
+                    .workers
+                    .iter_mut()
+                    .for_each(|worker| worker.inbox.push_back(input.clone()));
+            }
+            Input::Client(request) => (request.stream % count as u64) as usize,
+            Input::AskController { id, .. } => (id.0 % count as u64) as usize,
+            Input::TransferLeader { shard, .. } => worker_of(*shard, count),
+            Input::ChangeUsers { .. } | Input::Subscribers { .. } | Input::KeyEvents(_) => count - 1,
+            _ => 0,
+        };
+        self.workers[number].inbox.push_back(input);
     }
 
     /// Whether a peer is the one that was first seen under its id; from now on it is, if none was (P7).
     pub(crate) fn knows(&mut self, peer: Identity, disk: &ModelDisk) -> Result<bool, Stop> {
-        if let Some(known) = self.store.bindings()?.get(&peer.store) {
+        let store = &mut self.workers[0].store;
+        if let Some(known) = store.bindings()?.get(&peer.store) {
             return Ok(*known == peer.incarnation);
         }
-        self.store.bind_peer(peer.store, peer.incarnation)?;
+        store.bind_peer(peer.store, peer.incarnation)?;
         disk.begin_make_durable();
-        self.durability.make_durable()?;
+        store.engine().durability().make_durable()?;
         Ok(true)
     }
 
@@ -231,117 +207,59 @@ impl Process {
             mono_us: times.mono_us,
             ..Turn::default()
         };
-        let reads = self.store.counters().reads_by_lease;
-        turn.stop = self.work(times, tick_us, &mut turn).err();
-        turn.used_lease = self.store.counters().reads_by_lease > reads;
+        turn.ticked = times.mono_us >= self.next_tick_us;
+        if turn.ticked {
+            self.next_tick_us = times.mono_us + tick_us;
+            self.input(Input::Tick);
+            self.workers
+                .iter_mut()
+                .for_each(|worker| worker.rests_until_us = 0);
+        } else if self.workers.len() > 1 && self.rng.one_in(REST_ONE_IN) {
+            let number = self.rng.below(self.workers.len() as u64) as usize;
+            self.workers[number].rests_until_us = times.mono_us + self.rng.range_log(20, tick_us);
+        }
+        turn.stop = self.work(times, &mut turn).err();
+        let waiting = self.workers.iter().filter(|worker| worker.has_work());
+        turn.rests_us = waiting
+            .map(|worker| worker.rests_until_us.saturating_sub(times.mono_us))
+            .min();
+        let mut counters = *self.first().counters();
+        self.stores()
+            .skip(1)
+            .for_each(|store| counters.add_shown(store.counters()));
+        turn.used_lease = counters.reads_by_lease > self.counters.reads_by_lease;
+        self.counters = counters;
         turn
     }
 
-    fn work(&mut self, times: Times, tick_us: u64, turn: &mut Turn) -> Result<(), Stop> {
-        if times.mono_us >= self.next_tick_us {
-            self.next_tick_us = times.mono_us + tick_us;
-            self.inbox.push_back(Input::Tick);
-            turn.ticked = true;
-        }
-        let requests = self.inbox.iter().filter_map(|input| match input {
-            Input::Client(request) => Some(request.id),
-            _ => None,
-        });
-        turn.taken.extend(requests);
-        while let Some(input) = self.inbox.pop_front() {
-            match input {
-                Input::PeerUp { store, .. } => turn.peers.push((store, true)),
-                Input::PeerDown { store } => turn.peers.push((store, false)),
-                _ => {}
-            }
-            self.store.handle(times, input)?;
-        }
-        for rounded in self.rounds.ended.drain(..) {
-            self.store.round_ended(times, rounded)?;
-        }
-        let mut rounds = 0;
-        loop {
-            self.store.advance(times)?;
-            turn.sends.append(&mut self.store.effects().sends);
-            turn.applied.extend(
-                self.store
-                    .entries_to_apply()
-                    .map(|(shard, entry)| (shard, entry.clone())),
-            );
-            self.store.apply(times)?;
-            self.take_effects(turn)?;
-            rounds += 1;
-            if !self.store.has_work() {
+    fn work(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
+        let count = self.workers.len();
+        for _ in 0..ROUNDS_MAX {
+            let first = self.rng.below(count as u64) as usize;
+            let mut numbers = (first..count).chain(0..first);
+            let runs = |worker: &Worker| worker.has_work() && worker.rests_until_us <= times.mono_us;
+            let Some(number) = numbers.find(|number| runs(&self.workers[*number])) else {
                 return Ok(());
-            }
-            if rounds == ROUNDS_MAX {
-                return Err(Stop::Broken(format!("a turn does not end: {ROUNDS_MAX} rounds")));
-            }
-        }
-    }
-
-    fn take_effects(&mut self, turn: &mut Turn) -> Result<(), Stop> {
-        let effects = self.store.effects();
-        turn.sends.append(&mut effects.sends);
-        turn.replies.append(&mut effects.replies);
-        turn.published.append(&mut effects.published);
-        turn.rounds
-            .extend(effects.rounds.drain(..).map(|round| self.rounds.begin(round)));
-        // Nodes find each other here whatever they are told.
-        effects.stores = None;
-        turn.make_durable = effects.make_durable.take().or(turn.make_durable);
-        for (token, batch) in std::mem::take(&mut effects.log) {
-            let written = self.log.write(&batch);
-            turn.log.extend(batch.ops);
-            written?;
-            self.written = Some(token);
-            if self.syncing.is_none() {
-                self.syncing = Some(token);
-                turn.begin_sync = true;
+            };
+            self.workers[number].work(times, turn)?;
+            for (to, message) in std::mem::take(self.workers[number].store.mail()) {
+                self.workers[to].mail.push_back(message);
             }
         }
-        // A sync that begins in this turn covers all of the turn.
-        if turn.begin_sync {
-            self.syncing = self.written;
-        }
-        Ok(())
-    }
-
-    /// The sync under way ends. Returns whether another one begins.
-    pub(crate) fn synced(&mut self) -> Result<bool, Stop> {
-        let Some(token) = self.syncing.take() else {
-            return Ok(false);
-        };
-        self.log.sync()?;
-        self.inbox.push_back(Input::LogWritten { token });
-        if self.written > Some(token) {
-            self.syncing = self.written;
-        }
-        Ok(self.syncing.is_some())
-    }
-
-    /// The engine's "make durable" ends.
-    pub(crate) fn made_durable(&mut self, up_to: BatchSeq) -> Result<(), Stop> {
-        self.durability.make_durable()?;
-        self.inbox.push_back(Input::EngineDurable { up_to });
-        Ok(())
-    }
-
-    /// Housekeeping of the log.
-    pub(crate) fn maintain(&mut self) -> Result<(), Stop> {
-        for _ in 0..=MAINTAIN_STEPS {
-            if !self.log.maintain()? {
-                return Ok(());
-            }
-        }
-        Err(Stop::Endless(format!("{MAINTAIN_STEPS} steps and no end")))
+        Err(Stop::Broken(format!(
+            "workers do not come to an end: {ROUNDS_MAX} turns"
+        )))
     }
 
     pub(crate) fn runs_scripts(&self) -> bool {
-        !self.rounds.running.is_empty()
+        self.workers
+            .iter()
+            .any(|worker| !worker.rounds.running.is_empty())
     }
 
     pub(crate) fn status(&self, times: Times) -> Vec<ReplicaStatus> {
-        self.store.status(times)
+        let mut all = self.first().status(times);
+        all.extend(self.stores().skip(1).flat_map(|store| store.status(times)));
+        all
     }
 }

@@ -44,7 +44,7 @@ impl Cluster {
         let descriptor = self
             .leader_of(shard)
             .and_then(|leader| self.nodes[leader].process.as_ref())
-            .and_then(|process| process.store.descriptor(ShardId(shard)));
+            .and_then(|process| process.store_of(ShardId(shard)).descriptor(ShardId(shard)));
         let members = descriptor.map_or(&[][..], |descriptor| &descriptor.membership.members);
         members.iter().map(|(_, store)| *store).collect()
     }

@@ -38,7 +38,7 @@ pub(super) fn lacks(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<Opti
         let Some(process) = &cluster.nodes[node].process else {
             return Ok(Some(format!("node {} is down", node + 1)));
         };
-        let routes = process.store.routes();
+        let routes = process.last().store.routes();
         let known = routes.iter().map(|r| u64::from(r.end_slot - r.start_slot));
         if known.sum::<u64>() >= u64::from(SLOTS) {
             coverage::check(node, &routes)?;

@@ -35,7 +35,7 @@ pub(super) fn unswept(cluster: &Cluster) -> Result<Option<String>, Violation> {
         let leader = cluster
             .leader_of(*shard)
             .and_then(|node| cluster.nodes[node].process.as_ref());
-        let Some(Process { store, .. }) = leader else {
+        let Some(store) = leader.map(|process| process.store_of(ShardId(*shard))) else {
             continue;
         };
         let Some(spaces) = store.descriptor(ShardId(*shard)).map(|of| of.spaces()) else {
@@ -57,7 +57,7 @@ fn left_on(node: &Node, process: &Process) -> Result<Option<String>, Violation> 
     let mut spaces = BTreeSet::new();
     let mut owned: Vec<(Space, Range<u16>)> = Vec::new();
     for replica in &node.status {
-        if let Some(of) = process.store.descriptor(replica.shard) {
+        if let Some(of) = process.store_of(replica.shard).descriptor(replica.shard) {
             spaces.extend([of.space, of.sessions]);
             // What clients have in the controller's shard may be in any slot.
             let slots = match replica.shard {
@@ -77,7 +77,7 @@ fn left_on(node: &Node, process: &Process) -> Result<Option<String>, Violation> 
             && (!b"deg".contains(&kind) || owners.any(|(_, slots)| slots.contains(&slot)))
     };
     for kind in KINDS {
-        for found in process.store.engine().scan(&[*kind], &[*kind + 1]) {
+        for found in process.first().engine().scan(&[*kind], &[*kind + 1]) {
             let (key, _) = found.map_err(Violation::unreadable)?;
             if !is_owned(*kind, &key) {
                 let key = key.escape_ascii();

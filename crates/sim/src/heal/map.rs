@@ -48,7 +48,7 @@ fn shard_lacks(cluster: &Cluster, known: &ShardHeartbeat) -> Option<String> {
     let shard = known.shard;
     let truth = cluster.leader_of(shard.0).and_then(|node| {
         let node = &cluster.nodes[node];
-        let store = &node.process.as_ref()?.store;
+        let store = node.process.as_ref()?.store_of(shard);
         Some((
             node.identity.store,
             store.leads_in(shard)?,

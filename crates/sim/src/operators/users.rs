@@ -157,7 +157,14 @@ impl Users {
         let (Some(process), Some(_)) = (process, cluster.sim.plan.load.change_users_us_max) else {
             return Ok(());
         };
-        let (copy, server) = (process.store.users(), self.servers.entry(node).or_default());
+        // K4: it would take that first.
+        if process.last().has_mail() {
+            return Ok(());
+        }
+        let (copy, server) = (
+            process.last().store.users(),
+            self.servers.entry(node).or_default(),
+        );
         let (change, bytes) = (copy.get().edition.change, &copy.get().table);
         let fail = |property, what: &str| {
             Err(Violation::new(
@@ -186,7 +193,7 @@ impl Users {
         if change == 0 {
             // Most stores have had the users durably, so none of them can be open again.
             let open = cluster.nodes.iter().filter_map(|node| node.process.as_ref());
-            let open = open.filter(|process| process.store.users().get().edition.change == 0);
+            let open = open.filter(|process| process.first().users().get().edition.change == 0);
             if !self.changed.is_empty() && 2 * open.count() >= cluster.members().len() {
                 return fail(
                     IN_FORCE,
@@ -236,6 +243,7 @@ impl Users {
             let standing = node
                 .process
                 .as_ref()?
+                .last()
                 .store
                 .users()
                 .standing(node.clock.times(cluster.sim.now_us).mono_us);

@@ -282,7 +282,7 @@ impl Oracles {
     ) -> Result<(), Violation> {
         let at = (node, status.shard);
         self.members.seen(at, status.replica)?;
-        self.ranges.seen(node, status)?;
+
         self.split_lease.seen(at, status)?;
         self.mirrors.entry(at).seen_term = status.term;
         if status.lease {

@@ -35,8 +35,13 @@ impl Oracles {
         let found = process.status(times);
         for replica in &found {
             let shard = replica.shard;
-            let vote = process.store.vote(shard).unwrap_or_default();
-            self.found((node, shard), replica, vote, process.store.log_entries(shard))?;
+            let vote = process.store_of(shard).vote(shard).unwrap_or_default();
+            self.found(
+                (node, shard),
+                replica,
+                vote,
+                process.store_of(shard).log_entries(shard),
+            )?;
         }
         for at in self.mirrors.shards(node) {
             if found.iter().all(|replica| replica.shard != at.1) {
@@ -121,7 +126,7 @@ impl Oracles {
                     let (applied, _) = cluster.nodes[node]
                         .process
                         .as_ref()?
-                        .store
+                        .store_of(*shard)
                         .digest(*shard)
                         .ok()??;
                     (applied.index >= entry.index).then_some(applied.stamp_ms)
@@ -156,7 +161,7 @@ impl Oracles {
         let Some(process) = &state.process else {
             return Ok(());
         };
-        process.store.validate();
+        process.stores().for_each(|store| store.validate());
         let (before, now) = (std::mem::take(&mut state.status), process.status(times));
         if turn.used_lease {
             Leases::check_used(node, before.iter().chain(&now).map(standing))?;
@@ -211,7 +216,13 @@ impl Oracles {
             });
             format!("n{} turn: {}", node + 1, shards.collect::<Vec<_>>().join("; "))
         });
-        self.ranges.check()?;
+        // Until then, the new shard of a split may be on its way to another worker.
+        if process.is_settled() {
+            for replica in &now {
+                self.ranges.seen(node, replica)?;
+            }
+            self.ranges.check()?;
+        }
         let mut leads = now.iter().filter(|replica| replica.role == Role::Leader);
         let leads = leads.find(|replica| replica.shard == CONTROLLER);
         self.overviews
@@ -231,7 +242,7 @@ impl Oracles {
         shard: ShardId,
         conf_ver: u64,
     ) -> Result<(), Violation> {
-        let descriptor = process.store.descriptor(shard).filter(|_| plan.grows());
+        let descriptor = process.store_of(shard).descriptor(shard).filter(|_| plan.grows());
         let Some(of) = descriptor.filter(|of| of.conf_state.voters_outgoing.is_empty()) else {
             return Ok(());
         };
@@ -321,8 +332,8 @@ impl Oracles {
         let Some(process) = &cluster.nodes[node].process else {
             return Ok(());
         };
-        coverage::overlaps(node, &process.store.routes())?;
-        let entries = process.store.log_entries(shard);
+        coverage::overlaps(node, &process.last().store.routes())?;
+        let entries = process.store_of(shard).log_entries(shard);
         let entries: Vec<_> = entries
             .map(|entry| (entry.index, entry.term, hash_of(entry)))
             .collect();
@@ -354,7 +365,10 @@ impl Oracles {
         let Some(process) = &cluster.nodes[node].process else {
             return Ok(None);
         };
-        let found = process.store.digest(shard).map_err(Violation::unreadable)?;
+        let found = process
+            .store_of(shard)
+            .digest(shard)
+            .map_err(Violation::unreadable)?;
         let Some((applied, digest)) = found else {
             return Ok(None);
         };
@@ -362,9 +376,9 @@ impl Oracles {
         cluster.sim.counts.digests += 1;
         // Later replicas at this position must have the same digest, and so the same rows.
         if !self.state_machine.has_digest(shard, applied.index)
-            && let Some(of) = process.store.descriptor(shard)
+            && let Some(of) = process.store_of(shard).descriptor(shard)
         {
-            let spread = structure::check(process.store.engine(), of.spaces()).map_err(|violation| {
+            let spread = structure::check(process.first().engine(), of.spaces()).map_err(|violation| {
                 let detail = format!("shard {shard} on node {}: {}", node + 1, violation.detail);
                 Violation::new(violation.property, detail)
             })?;
@@ -396,9 +410,9 @@ fn check_leaving(process: &Process, node: usize, log: &[LogOp]) -> Result<(), Vi
         };
         let leaves = |entry: &Entry| {
             matches!(&entry.payload, Payload::ConfChange(change) if change.leaves_joint())
-                && process.store.leads_in(*shard) == Some(entry.term)
+                && process.store_of(*shard).leads_in(*shard) == Some(entry.term)
         };
-        let descriptor = process.store.descriptor(*shard);
+        let descriptor = process.store_of(*shard).descriptor(*shard);
         let Some(of) = descriptor.filter(|_| entries.iter().any(leaves)) else {
             continue;
         };

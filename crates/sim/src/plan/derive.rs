@@ -79,6 +79,9 @@ impl Plan {
             replicas: options
                 .replicas
                 .unwrap_or(*Rng::new(seed ^ 0x5245_504C).pick(&[3, 3, 3, 2, 9])),
+            workers: options
+                .workers
+                .map_or_else(|| workers(seed, profile), |count| vec![count.into()]),
             fault_us: options.fault_ms.unwrap_or(fault_ms) * 1000,
             fault_gap_us,
             only_faults: options.faults.clone(),
@@ -109,6 +112,16 @@ impl Plan {
 fn rate(rng: &mut Rng, is_used: bool, low: u64, high: u64) -> u64 {
     let ppm = rng.range_log(low, high);
     if is_used { ppm } else { 0 }
+}
+
+/// Half of the seeds have one worker, a quarter three, and a quarter another number at each start.
+fn workers(seed: u64, profile: Profile) -> Vec<usize> {
+    match Rng::new(seed ^ 0x3031_4E75).below(4) {
+        _ if profile == Profile::Calm => vec![1],
+        0 => vec![3],
+        1 => vec![1, 3, 2, 2, 4],
+        _ => vec![1],
+    }
 }
 
 /// How many stores a cluster may have.

@@ -132,6 +132,8 @@ pub struct Plan {
     pub shards: u16,
     /// Replicas of each data shard, if there are as many stores.
     pub replicas: u8,
+    /// The numbers of workers. If there are several, nodes differ, and each start of a node takes the next.
+    pub workers: Vec<usize>,
     /// Settings of every store; each gets a seed of its own.
     pub store: StoreOptions,
     /// Settings of the Raft log.

@@ -25,6 +25,8 @@ pub struct Options {
     pub shards: Option<u16>,
     /// Replicas of each data shard.
     pub replicas: Option<u8>,
+    /// Workers of each node.
+    pub workers: Option<u8>,
     /// Clients; the first ones of those that the seed has.
     pub clients: Option<u64>,
     /// Of the kinds of faults that the seed uses, only these.
@@ -72,6 +74,7 @@ impl Options {
             ("nodes", self.nodes),
             ("shards", self.shards.map(u64::from)),
             ("replicas", self.replicas.map(u64::from)),
+            ("workers", self.workers.map(u64::from)),
             ("clients", self.clients),
             ("fault-ms", self.fault_ms),
         ];

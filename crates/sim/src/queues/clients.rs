@@ -70,7 +70,7 @@ pub(super) struct Clients {
 /// Whether a node's server would take these commands.
 pub(super) fn has_queues(cluster: &Cluster, node: usize) -> bool {
     let process = cluster.nodes[node].process.as_ref();
-    process.is_some_and(|process| process.store.knows(Feature::Queues))
+    process.is_some_and(|process| process.stores().all(|store| store.knows(Feature::Queues)))
 }
 
 /// So many clients of a node subscribe to the channel, and one of them asks for the events of expired keys.

@@ -163,6 +163,7 @@ impl World {
                     let process = self.cluster.nodes[*node].process.as_ref()?;
                     Some(
                         process
+                            .last()
                             .store
                             .audience()
                             .subscribers(TopicKind::Channel, CHANNEL.as_bytes()),

@@ -149,6 +149,10 @@ impl Messages {
                 owed.remove(&(published.shard, published.index));
             }
         }
+        // What a worker sends goes through the first one.
+        if node.process.as_ref().is_some_and(|process| !process.is_settled()) {
+            return;
+        }
         let led = node.status.iter().filter(|replica| replica.role == Role::Leader);
         for shard in led.map(|replica| replica.shard) {
             for (to, owed) in owed.iter_mut() {

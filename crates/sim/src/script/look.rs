@@ -197,10 +197,10 @@ impl World {
         let Some(process) = &self.cluster.nodes[node].process else {
             return Ok(None);
         };
-        let Some(descriptor) = process.store.descriptor(ShardId(shard)) else {
+        let Some(descriptor) = process.store_of(ShardId(shard)).descriptor(ShardId(shard)) else {
             return Ok(None);
         };
-        let exported = kv::export(process.store.engine(), descriptor.spaces(), None, usize::MAX)
+        let exported = kv::export(process.first().engine(), descriptor.spaces(), None, usize::MAX)
             .map_err(Violation::unreadable)?;
         let bytes = exported
             .pairs
@@ -218,7 +218,7 @@ impl World {
         let Some(process) = &self.cluster.nodes[node].process else {
             return Ok(None);
         };
-        let pairs = process.store.engine().scan(&[], &[]);
+        let pairs = process.first().engine().scan(&[], &[]);
         let bytes: Result<u64, _> = pairs
             .map(|pair| pair.map(|(key, value)| (key.len() + value.len()) as u64))
             .sum();
@@ -235,11 +235,11 @@ impl World {
         let Some(process) = &self.cluster.nodes[node].process else {
             return Ok(None);
         };
-        let Some(descriptor) = process.store.descriptor(ShardId(shard)) else {
+        let Some(descriptor) = process.store_of(ShardId(shard)).descriptor(ShardId(shard)) else {
             return Ok(None);
         };
         let stored = process
-            .store
+            .first()
             .engine()
             .get(&kv::data_key(descriptor.space, key))
             .map_err(Violation::unreadable)?;
@@ -256,14 +256,19 @@ impl World {
         self.cluster.nodes[node]
             .process
             .as_ref()
-            .map(|process| process.store.counters())
+            .map(|process| &process.counters)
     }
 
     /// For how long a node's state engine has stood still, if its store thinks so.
     #[must_use]
     pub fn engine_stalled_us(&self, node: usize) -> Option<u64> {
         let process = self.cluster.nodes[node].process.as_ref();
-        process.and_then(|process| process.store.engine_stalled_us())
+        process.and_then(|process| {
+            process
+                .stores()
+                .filter_map(|store| store.engine_stalled_us())
+                .max()
+        })
     }
 
     /// Messages between two nodes so far, in one direction; bytes are counted once [`World::count_bytes`] was

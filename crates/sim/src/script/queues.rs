@@ -19,7 +19,9 @@ impl World {
     pub fn await_queues(&mut self) -> Result<u64, Violation> {
         self.wait_until("the cluster switches its version", 30 * SECOND, |world| {
             let mut processes = world.cluster.nodes.iter().map(|node| node.process.as_ref());
-            processes.all(|process| process.is_some_and(|process| process.store.knows(Feature::Queues)))
+            processes.all(|process| {
+                process.is_some_and(|process| process.stores().all(|store| store.knows(Feature::Queues)))
+            })
         })
     }
 

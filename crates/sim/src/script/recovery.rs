@@ -77,7 +77,8 @@ impl World {
     #[must_use]
     pub fn log_terms(&self, node: usize, shard: u64) -> BTreeMap<Index, Term> {
         let process = self.cluster.nodes[node].process.iter();
-        let entries = process.flat_map(|process| process.store.log_entries(ShardId(shard)));
+        let entries =
+            process.flat_map(|process| process.store_of(ShardId(shard)).log_entries(ShardId(shard)));
         entries.map(|entry| (entry.index, entry.term)).collect()
     }
 
@@ -88,7 +89,7 @@ impl World {
         let Some(process) = &self.cluster.nodes[node].process else {
             return found;
         };
-        for entry in process.store.log_entries(ShardId(shard)) {
+        for entry in process.store_of(ShardId(shard)).log_entries(ShardId(shard)) {
             if let Payload::Normal(data) = &entry.payload
                 && let Ok(command) = Command::decode(data)
                 && let Op::Set { key, value, .. } = command.op

@@ -60,10 +60,11 @@ impl Setup {
         setup.no_log_gc()
     }
 
-    /// Another seed: other moments of everything that is left to chance.
+    /// Another seed: other moments of everything that is left to chance. With an even one, nodes have three workers.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
+        self.plan.workers = vec![if seed.is_multiple_of(2) { 3 } else { 1 }];
         self
     }
 

@@ -215,7 +215,10 @@ impl Workload {
                 Reply::Bulk(SessionId(id).to_string().into_bytes())
             }
             Errand::ReadMap => {
-                let routes = node.process.iter().flat_map(|process| process.store.routes());
+                let routes = node
+                    .process
+                    .iter()
+                    .flat_map(|process| process.last().store.routes());
                 let led = routes.filter_map(|route| {
                     let port = route.leader?.0 as i64;
                     let host = Reply::Bulk(format!("n{port}").into_bytes());

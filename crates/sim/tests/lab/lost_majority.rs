@@ -547,6 +547,7 @@ pub(crate) fn run(seed: u64, shape: Shape, seen: &Seen) -> Result<(), Violation>
     // Who comes back is refused, with its old disks or empty ones; nothing changes by it.
     let returns = lost[chance.below(lost.len() as u64) as usize];
     world.start_node(returns);
+    world.wait_until("it comes back", SECOND, |world| world.is_up(returns))?;
     world.wait_until("who comes back is refused", PATIENCE_US, |world| {
         !world.is_up(returns)
     })?;

@@ -82,7 +82,8 @@ fn a_round_that_outlasts_its_leader_leaves_nothing(seed: u64) -> Result<(), Viol
 }
 
 fn a_repeat_in_the_same_round_does_not_run(seed: u64) -> Result<(), Violation> {
-    let mut scene = Scene::new(seed)?;
+    // With one worker, different connections are served in the order in which they send.
+    let mut scene = Scene::new(seed | 1)?;
     let leader = scene.nodes[0];
     let once = scene.once(COUNT);
     let tickets = [
@@ -196,7 +197,8 @@ fn a_write_that_waits_too_long_behind_a_round_is_refused(seed: u64) -> Result<()
 
 /// The writes of a round were once answered when it ended, however late that was.
 fn a_write_whose_round_takes_too_long_is_refused(seed: u64) -> Result<(), Violation> {
-    let mut scene = Scene::new(seed)?;
+    // With one worker, different connections are served in the order in which they send.
+    let mut scene = Scene::new(seed | 1)?;
     let leader = scene.nodes[0];
     scene.world.set_round_us(SECOND);
     let mut count = 0;

@@ -6,6 +6,9 @@
 //! few dozen bytes a second, however many shards it leads.
 //!
 //! An answer in another term comes from a leader that knows nothing yet, so all shards are reported again.
+//!
+//! The first worker sends the heartbeats, and the others report to it. While one of them does not, the whole store is silent:
+//! the controller must not conclude that replicas are missing (docs/adr/0006).
 
 use quorate_proto::{
     HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX, ShardHeartbeat,
@@ -23,6 +26,8 @@ use crate::repair::recovery::{reports_after_ms, survivors};
 use crate::replica::Replica;
 use crate::replica::members::members_of;
 use crate::shards::Shards;
+use crate::workers::division::FIRST_WORKER;
+use crate::workers::notes::{Note, REPORT_TICKS_MAX, Report};
 
 /// Ticks after which a heartbeat without an answer counts as lost.
 const LOST_TICKS: u64 = 2 * HEARTBEAT_EVERY_TICKS;
@@ -44,6 +49,13 @@ fn heartbeat_of(replica: &Replica) -> ShardHeartbeat {
     }
 }
 
+/// The shards that a worker leads.
+fn led(shards: &Shards) -> Vec<(ShardSummary, ShardHeartbeat)> {
+    let led = shards.iter().filter(|replica| replica.serves());
+    led.map(|replica| (ShardSummary::of(replica), heartbeat_of(replica)))
+        .collect()
+}
+
 impl Control {
     /// Sends a heartbeat if one is due.
     pub(crate) fn heartbeat_tick<E: Engine>(
@@ -56,22 +68,47 @@ impl Control {
         let (ticks, beats) = (host.ticks, &mut self.heartbeats);
         let is_lost = |sent: &SentHeartbeat| Some(sent.to) != leader || ticks >= sent.tick + LOST_TICKS;
         beats.under_way.take_if(|sent| is_lost(sent));
-        if ticks.is_multiple_of(HEARTBEAT_EVERY_TICKS) {
+        let is_due = ticks.is_multiple_of(HEARTBEAT_EVERY_TICKS);
+        if is_due {
             beats.beats += 1;
             let passed_us = HEARTBEAT_EVERY_TICKS * host.options.tick_us;
             for replica in shards.iter_mut().filter(|replica| replica.is_leader()) {
                 let term = replica.raft.term();
                 replica.load.beat(term, passed_us);
             }
+        }
+        if !host.worker.is_first() {
+            if is_due || ticks == 1 || beats.routes_version != host.routes_version {
+                beats.routes_version = host.routes_version;
+                let report = Report {
+                    led: led(shards),
+                    survivors: survivors(host, shards, times),
+                };
+                host.tell_worker(FIRST_WORKER, Note::Report(Box::new(report)));
+            }
+        } else if is_due {
             self.send_heartbeat(host, shards, times, true);
         } else if host.is_stopping() && !beats.has_announced_stop && beats.under_way.is_none() {
             // At once, before the controller orders other stores to hand leaderships back to this one.
             beats.has_announced_stop = true;
             self.send_heartbeat(host, shards, times, true);
-        } else if beats.routes_version != host.routes_version {
+        } else if beats.routes_version != host.routes_version || beats.has_report {
             // A shard has another leader, or was split or moved. That is reported at once.
             self.send_heartbeat(host, shards, times, false);
         }
+    }
+
+    pub(crate) fn take_report<E: Engine>(&mut self, host: &Host<E>, worker: usize, report: Report) {
+        self.reports.insert(worker, (host.ticks, report));
+        self.heartbeats.has_report = true;
+    }
+
+    fn have_all_reported<E: Engine>(&self, host: &Host<E>) -> bool {
+        let recent = self
+            .reports
+            .values()
+            .filter(|(tick, _)| host.ticks <= tick + REPORT_TICKS_MAX);
+        recent.count() + 1 == host.worker.count
     }
 
     /// Sends a heartbeat, unless one is under way, or nothing has changed and none is due.
@@ -79,21 +116,25 @@ impl Control {
         let Some(to) = shards.leader_of(CONTROLLER) else {
             return;
         };
-        if self.heartbeats.under_way.is_some() {
+        if self.heartbeats.under_way.is_some() || !self.have_all_reported(host) {
             return;
         }
         if is_due {
             self.report_survivors(host, shards, times, to);
         }
         self.heartbeats.routes_version = host.routes_version;
+        self.heartbeats.has_report = false;
         let beats = self.heartbeats.beats;
         let mut leads = 0;
         let (mut reports, mut summaries) = (Vec::new(), Vec::new());
         let mut has_more = false;
-        for replica in shards.iter().filter(|replica| replica.serves()) {
+        let of_others = self
+            .reports
+            .values()
+            .flat_map(|(_, report)| report.led.iter().cloned());
+        for (summary, report) in led(shards).into_iter().chain(of_others) {
             leads += 1;
-            let summary = ShardSummary::of(replica);
-            let shard = replica.descriptor.shard;
+            let shard = report.shard;
             let is_refreshed = is_due && (beats + shard.0).is_multiple_of(REFRESH_BEATS);
             if self.acknowledged.get(&shard) == Some(&summary) && !is_refreshed {
                 continue;
@@ -103,7 +144,7 @@ impl Control {
                 has_more |= self.acknowledged.get(&shard) != Some(&summary);
                 continue;
             }
-            reports.push(heartbeat_of(replica));
+            reports.push(report);
             summaries.push((shard, summary));
         }
         if reports.is_empty() && !is_due {
@@ -118,7 +159,7 @@ impl Control {
                 store: host.identity.store,
                 incarnation: host.identity.incarnation,
                 process: host.process,
-                replicas: shards.len() as u32,
+                replicas: host.common.roster.lock().len() as u32,
                 leads,
                 available_bytes: health.available_bytes,
                 is_full: health.is_full,
@@ -168,7 +209,7 @@ impl Control {
             self.acknowledged.clear();
         }
         self.acknowledged.extend(sent.shards);
-        self.acknowledged.retain(|shard, _| shards.find(*shard).is_some());
+        self.acknowledged.retain(|shard, _| shards.is_in_store(*shard));
         let orders = answer.orders.into_iter().take(ORDERS_MAX);
         host.instructions.extend(orders.map(Instruction::Order));
         if has_more {
@@ -221,7 +262,13 @@ impl Control {
         times: Times,
         to: StoreId,
     ) {
-        for some in survivors(host, shards, times).chunks(SURVIVORS_MAX) {
+        let mut all = survivors(host, shards, times);
+        all.extend(
+            self.reports
+                .values()
+                .flat_map(|(_, report)| report.survivors.clone()),
+        );
+        for some in all.chunks(SURVIVORS_MAX) {
             if to == host.id() {
                 self.take_survivors(shards, times, to, some.to_vec());
             } else {

@@ -14,7 +14,7 @@ pub(crate) mod client;
 pub(crate) mod heartbeats;
 pub(crate) mod orders;
 pub mod rsm;
-mod sent;
+pub(crate) mod sent;
 mod state;
 pub(crate) mod survey;
 mod switching;

@@ -19,6 +19,8 @@ pub(crate) struct Heartbeats {
     pub(super) has_announced_stop: bool,
     /// `Host::routes_version` at the time of the last heartbeat.
     pub(super) routes_version: u64,
+    /// Whether another worker has reported since then.
+    pub(super) has_report: bool,
     pub(super) under_way: Option<SentHeartbeat>,
     /// The leader of the controller that has acknowledged the reports, and its term.
     pub(super) acknowledged_by: Option<(StoreId, Term)>,

@@ -10,6 +10,7 @@ use super::client::ControllerClient;
 use super::rsm::{CONTROLLER, Leadership, Response, StateMachine, rows};
 use super::sent::{Heartbeats, ShardSummary};
 use crate::replica::descriptor::{Descriptor, damaged};
+use crate::workers::notes::Report;
 
 pub(crate) struct Control {
     /// The state machine. It is in use if this store has a replica of shard 0.
@@ -18,6 +19,8 @@ pub(crate) struct Control {
     pub(super) heartbeats: Heartbeats,
     /// What the controller's leader has acknowledged of the shards that this store leads.
     pub(super) acknowledged: BTreeMap<ShardId, ShardSummary>,
+    /// The newest report of each other worker, with the tick in which it came.
+    pub(super) reports: BTreeMap<usize, (u64, Report)>,
     /// The tick in which a peer last connected.
     pub(super) peer_connected: u64,
 }
@@ -29,6 +32,7 @@ impl Control {
             client: ControllerClient::default(),
             heartbeats: Heartbeats::default(),
             acknowledged: BTreeMap::new(),
+            reports: BTreeMap::new(),
             peer_connected: 0,
         }
     }

@@ -48,12 +48,13 @@ impl ClusterVersion {
         self.in_force
     }
 
-    /// The controller has announced a version. Returns the record that must be durable before it is in force here.
-    pub(crate) fn switched(&mut self, version: u16) -> Result<Option<Record>, StoreError> {
+    /// The controller has announced a version. Returns whether that is news: then its record must be durable before it is in
+    /// force here.
+    pub(crate) fn switched(&mut self, version: u16) -> Result<bool, StoreError> {
         check_known(version)?;
         let is_news = version > self.announced;
         self.announced = self.announced.max(version);
-        Ok(is_news.then(|| record(version)))
+        Ok(is_news)
     }
 
     /// The record of an announced version is durable.
@@ -61,12 +62,12 @@ impl ClusterVersion {
         self.in_force = self.in_force.max(version);
     }
 
-    /// The store has met data of a version. Returns the record to write.
-    pub(crate) fn note(&mut self, version: u16) -> Option<Record> {
+    /// The store has met data of a version. Returns whether that is news.
+    pub(crate) fn note(&mut self, version: u16) -> bool {
         let is_news = version > self.in_force;
         self.in_force = self.in_force.max(version);
         self.announced = self.announced.max(version);
-        is_news.then(|| record(version))
+        is_news
     }
 }
 
@@ -80,7 +81,7 @@ fn check_known(version: u16) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn record(version: u16) -> Record {
+pub(crate) fn record(version: u16) -> Record {
     let mut value = vec![FORMAT];
     value.extend_from_slice(&version.to_le_bytes());
     (Bytes::from_static(ROW), Some(value.into()))

@@ -29,6 +29,7 @@ use crate::replica::consensus::new_core;
 use crate::replica::descriptor::{Applied, Descriptor, removed};
 use crate::replica::stage::Stage;
 use crate::shards::Shards;
+use crate::workers::roster::Roster;
 
 /// The most shards that [`UnknownShards`] remembers.
 const CANDIDATES_MAX: usize = 10_000;
@@ -51,18 +52,28 @@ impl UnknownShards {
         envelope: &RaftEnvelope,
     ) -> Result<(), StoreError> {
         let (shard, to) = (envelope.shard, envelope.message.to);
-        if shards.is_removed(shard, to) {
+        let roster = host.common.roster.clone();
+        let mut roster = roster.lock();
+        if roster.is_removed(shard, to) {
             shards.tell(host, from, shard);
             return Ok(());
         }
-        if shards.is_orphan(shard, to) || host.durability.is_erasing(shard) || host.is_stopping() {
+        let must_wait = roster.is_being_born(shard) || host.durability.is_erasing(shard);
+        if must_wait || roster.is_orphan(shard, to) || host.is_stopping() {
             return Ok(());
         }
         let body = &envelope.message.body;
         let is_candidate = matches!(body, MessageBody::Vote { .. } | MessageBody::PreVote { .. });
         if is_from_leader(body) || is_candidate && self.is_known(host, shard) {
             self.0.remove(&shard);
-            create(host, shards, shard, to, (envelope.message.from, from))?;
+            create(
+                host,
+                shards,
+                &mut roster,
+                shard,
+                to,
+                (envelope.message.from, from),
+            )?;
         }
         Ok(())
     }
@@ -109,6 +120,7 @@ pub(crate) fn misdirected<E: Engine>(
 fn create<E: Engine>(
     host: &mut Host<E>,
     shards: &mut Shards,
+    roster: &mut Roster,
     shard: ShardId,
     own: ReplicaId,
     leader: (ReplicaId, StoreId),
@@ -135,6 +147,7 @@ fn create<E: Engine>(
     let records = [descriptor.record(), applied.record(shard)];
     let records = records.into_iter().map(|(key, value)| (key, Some(value)));
     let batch = host.write(records.collect())?;
+    roster.written(&descriptor);
     let state = HardState::default();
     let raft = new_core(
         &host.options,
@@ -183,6 +196,12 @@ pub(crate) fn remove<E: Engine>(
     at: usize,
     info: ShardInfo,
 ) -> Result<(), StoreError> {
+    let roster = host.common.roster.clone();
+    let mut roster = roster.lock();
+    // K2: the engine has another state of it than this worker knows. It is told again within a second.
+    if roster.is_being_born(shards[at].descriptor.shard) {
+        return Ok(());
+    }
     end_all(host, shards, at);
     let replica = shards.remove(at);
     host.dirty = shards
@@ -205,6 +224,7 @@ pub(crate) fn remove<E: Engine>(
     changes.push((key, Some(value)));
     shards.add_tombstone(tombstone);
     let batch = host.write(changes)?;
+    roster.remove(shard, own);
     let next = Next::Erase(own, replica.descriptor.spaces());
     host.durability.after_batch(batch, shard, next);
     shards.take_report(info);

@@ -22,7 +22,7 @@
 use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split};
 use quorate_raft::{ConfState, Entry, HardState, Payload, ReplicaId, Role};
 use quorate_storage::ShardId;
-use quorate_storage::engine::{BatchSeq, Engine};
+use quorate_storage::engine::Engine;
 
 use super::steps::is_settled;
 use crate::durability::Next;
@@ -36,6 +36,8 @@ use crate::replica::descriptor::{Applied, Descriptor, members_only};
 use crate::replica::stage::Stage;
 use crate::shards::Shards;
 use crate::start::bootstrap::FIRST;
+use crate::workers::notes::{Birth, Note};
+use crate::workers::roster::Roster;
 
 /// Election timeouts for which the new shard's replica on the leader's store goes on campaigning.
 const CAMPAIGN_TIMEOUTS: u64 = 4;
@@ -63,18 +65,6 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
         return Err(CommandError::WrongIds);
     }
     Ok(())
-}
-
-/// The new shard's replica on this store, when the split is applied.
-enum ChildReplica {
-    /// It does not exist, and is created.
-    New,
-    /// It exists without any state, and gets its data.
-    Empty(usize),
-    /// The log knows it, but the engine has lost it. It is created, but its votes cannot be trusted (P3).
-    Lost,
-    /// This store is to have none, or has already removed it.
-    None,
 }
 
 /// Applies a split, in a batch of its own.
@@ -125,18 +115,9 @@ pub(crate) fn apply_split<E: Engine>(
     Ok(ended)
 }
 
-/// Finds the new shard's replica on this store. `own` is its id.
-fn replica_here(shards: &Shards, child: ShardId, own: Option<ReplicaId>) -> ChildReplica {
-    let Some(own) = own else { return ChildReplica::None };
-    if shards.is_removed(child, own) {
-        return ChildReplica::None;
-    }
-    match shards.find(child) {
-        Some(at) if shards[at].descriptor.replica != own => ChildReplica::None,
-        Some(at) => ChildReplica::Empty(at),
-        None if shards.is_orphan(child, own) => ChildReplica::Lost,
-        None => ChildReplica::New,
-    }
+/// Whether this store is to have this replica of the new shard. It may have it already, without any state.
+fn is_wanted_here(roster: &Roster, child: ShardId, own: ReplicaId) -> bool {
+    !roster.is_removed(child, own) && roster.replica_of(child).is_none_or(|here| here == own)
 }
 
 /// Writes both shards in one batch.
@@ -181,9 +162,12 @@ fn divide<E: Engine>(
     };
     let mut txn = Txn::new(&host.engine);
     let given = replica.split_off(&mut txn, &host.engine, &child)?;
-    let leads = replica.serves();
-    let replica_here = replica_here(shards, split.child, own);
-    if !matches!(replica_here, ChildReplica::None) {
+    let campaigns = replica.serves();
+
+    let roster = host.common.roster.clone();
+    let mut roster = roster.lock();
+    let own = own.filter(|own| is_wanted_here(&roster, split.child, *own));
+    if own.is_some() {
         for (key, value) in [child.record(), applied.record(split.child)] {
             txn.put(key, value);
         }
@@ -191,44 +175,60 @@ fn divide<E: Engine>(
     let batch = txn.into_batch();
     let batch = host.engine.write(batch)?;
     host.counters.splits += 1;
-    match replica_here {
-        ChildReplica::None => host.drop_spaces(batch, split.child, child.spaces()),
-        replica_here => create_child(host, shards, child, applied, given, batch, replica_here)?,
+    roster.written(&replica.descriptor);
+    if let Some(own) = own {
+        let had_log = roster.replica_of(split.child).is_none() && roster.is_orphan(split.child, own);
+        roster.written(&child);
+        roster.set_being_born(split.child, true);
+        drop(roster);
+        let birth = Birth {
+            descriptor: child,
+            applied,
+            sessions: given,
+            batch,
+            had_log,
+            campaigns,
+        };
+        if host.worker.has(split.child) {
+            take_birth(host, shards, birth)?;
+        } else {
+            host.tell_worker(host.worker.of(split.child), Note::Birth(Box::new(birth)));
+        }
+    } else {
+        host.drop_spaces(batch, split.child, child.spaces());
     }
     shards.refresh();
-    if let Some(at) = shards.find(split.child).filter(|_| leads) {
-        shards[at].changing.campaign_ticks = CAMPAIGN_TIMEOUTS * u64::from(host.options.election_ticks);
-    }
     shards.membership_changed(host, at);
-
     Ok(())
 }
 
-/// Creates the new shard's replica. It takes part once its first state is durable (P4).
-fn create_child<E: Engine>(
+/// Creates the new shard's replica, at its worker. It takes part once its first state is durable (P4).
+pub(crate) fn take_birth<E: Engine>(
     host: &mut Host<E>,
     shards: &mut Shards,
-    child: Descriptor,
-    applied: Applied,
-    sessions: quorate_proto::SessionTotals,
-    batch: BatchSeq,
-    replica_here: ChildReplica,
+    birth: Birth,
 ) -> Result<(), StoreError> {
+    let Birth {
+        descriptor: child,
+        applied,
+        sessions,
+        batch,
+        had_log,
+        campaigns,
+    } = birth;
     let (shard, own) = (child.shard, child.replica);
-    let before = match replica_here {
-        ChildReplica::Empty(at) => shards[at].raft.hard_state(),
-        _ => HardState::default(),
-    };
+    let empty = shards.find(shard);
+    let before = empty.map_or(HardState::default(), |at| shards[at].raft.hard_state());
     let state = first_state(before);
     let raft = new_core(&host.options, &child, applied, state, FIRST, Vec::new())?;
-    let stage = Stage::Creating {
-        batch,
-        had_log: matches!(replica_here, ChildReplica::Lost),
-    };
+    let stage = Stage::Creating { batch, had_log };
     let mut replica = Replica::new(raft, child, applied, sessions).beginning(stage, None, None);
+    if campaigns {
+        replica.changing.campaign_ticks = CAMPAIGN_TIMEOUTS * u64::from(host.options.election_ticks);
+    }
     host.durability
         .after_batch(batch, shard, Next::WriteFirstRecords(own));
-    if let ChildReplica::Empty(at) = replica_here {
+    if let Some(at) = empty {
         let old = &mut shards[at];
         assert!(
             !old.is_initialized() && !old.is_installing(),
@@ -243,6 +243,9 @@ fn create_child<E: Engine>(
     } else {
         shards.push(replica);
     }
+    shards.refresh();
+    host.common.roster.lock().set_being_born(shard, false);
+    host.routes_version += 1;
     Ok(())
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn request_split<E: Engine>(
     write: NewWrite,
 ) -> Result<(), StoreError> {
     let refusal = match (slot, ids) {
-        (Some(slot), Some(ids)) => match split_at(shards, at, slot, ids) {
+        (Some(slot), Some(ids)) => match split_at(host, shards, at, slot, ids) {
             Ok(split) => return propose_split(host, shards, times, at, split, write),
             Err(error) => error,
         },
@@ -75,13 +75,17 @@ fn can_split(shards: &Shards, at: usize, slot: Option<u16>) -> Result<(), Comman
 }
 
 /// The split at `slot` with these ids, if it can be made now.
-fn split_at(shards: &Shards, at: usize, slot: u16, ids: &SplitIds) -> Result<Split, CommandError> {
+fn split_at<E: Engine>(
+    host: &Host<E>,
+    shards: &Shards,
+    at: usize,
+    slot: u16,
+    ids: &SplitIds,
+) -> Result<Split, CommandError> {
     can_split(shards, at, Some(slot))?;
     let descriptor = &shards[at].descriptor;
     let members = &descriptor.membership.members;
-    let is_known = shards.find(ids.child).is_some()
-        || shards.reported(ids.child).is_some()
-        || shards.tombstone(ids.child).is_some();
+    let is_known = host.common.roster.lock().knows(ids.child) || shards.reported(ids.child).is_some();
     if ids.replicas.len() != members.len() || is_known {
         return Err(CommandError::WrongIds);
     }

@@ -53,6 +53,12 @@ impl Audience {
         by_pattern + self.subscribers(TopicKind::Channel, channel)
     }
 
+    /// How many clients of one store subscribe to a topic.
+    pub(super) fn count(&self, store: StoreId, topic: &Topic) -> u32 {
+        let stores = self.kinds[place(topic.kind)].get(&topic.name);
+        stores.and_then(|stores| stores.get(&store)).copied().unwrap_or(0)
+    }
+
     pub(super) fn set(&mut self, store: StoreId, topic: &Topic, count: u32) {
         let topics = &mut self.kinds[place(topic.kind)];
         if count > 0 {

@@ -21,6 +21,7 @@ use crate::host::Host;
 use crate::io::Times;
 use crate::kv::KeyEvents;
 use crate::replica::descriptor::damaged;
+use crate::workers::notes::Note;
 
 /// How much a store keeps to send it again, and for how long. An election takes a second or two.
 const TAIL_BYTES_MAX: usize = 4 << 20;
@@ -33,6 +34,8 @@ const ROW: &[u8] = b"k";
 pub(crate) struct PubSub {
     /// Shared with the rounds that run.
     pub(crate) audience: Arc<Audience>,
+    /// The subscribers among this worker's clients, if the store has other workers.
+    own: Audience,
     setting: KeyEventsSetting,
     /// What the replicas here have applied, with the time. Oldest first.
     tail: VecDeque<(u64, Published)>,
@@ -59,6 +62,14 @@ fn send<E: Engine>(host: &mut Host<E>, to: StoreId, message: PubSubMessage) {
 fn send_to_all<E: Engine>(host: &mut Host<E>, message: &PubSubMessage) {
     for to in host.peers.all_up().collect::<Vec<_>>() {
         send(host, to, message.clone());
+    }
+}
+
+/// Passes a message to the other workers, as if another store had sent it.
+fn tell_workers<E: Engine>(host: &mut Host<E>, message: &PubSubMessage) {
+    if host.worker.has_company() {
+        let (from, message) = (host.id(), PeerMessage::PubSub(Box::new(message.clone())));
+        host.tell_workers(Note::Peer { from, message });
     }
 }
 
@@ -89,13 +100,12 @@ impl PubSub {
         events: KeyEvents,
     ) -> Result<(), EngineError> {
         let set_ms = times.wall_ms.max(self.setting.set_ms.saturating_add(1));
-        self.adopt(
-            host,
-            KeyEventsSetting {
-                set_ms,
-                flags: events.0,
-            },
-        )
+        let setting = KeyEventsSetting {
+            set_ms,
+            flags: events.0,
+        };
+        tell_workers(host, &PubSubMessage::KeyEvents(setting));
+        self.adopt(host, setting)
     }
 
     /// Keeps a setting that is newer, and passes it on: its sender may not reach every store.
@@ -104,6 +114,9 @@ impl PubSub {
             return Ok(());
         }
         self.setting = setting;
+        if !host.worker.is_first() {
+            return Ok(());
+        }
         let row = [&setting.set_ms.to_le_bytes()[..], &setting.flags.to_le_bytes()].concat();
         let batch = host.write(vec![(Bytes::from_static(ROW), Some(row.into()))])?;
         // Nothing is to be dropped. But no log has the row, so the engine must be asked to make it durable.
@@ -112,10 +125,34 @@ impl PubSub {
         Ok(())
     }
 
-    /// So many clients of this node subscribe to a topic now.
-    pub(crate) fn subscribed<E: Engine>(&mut self, host: &mut Host<E>, topic: Topic, count: u32) {
+    /// So many clients of this worker subscribe to a topic now.
+    pub(crate) fn subscribed<E: Engine>(&mut self, host: &mut Host<E>, topic: Topic, now: u32) {
+        let mut before = self.audience.count(host.id(), &topic);
+        if host.worker.has_company() {
+            before = self.own.count(host.id(), &topic);
+            self.own.set(host.id(), &topic, now);
+            host.tell_workers(Note::Subscribers {
+                topic: topic.clone(),
+                before,
+                now,
+            });
+        }
+        self.count_changed(host, topic, before, now);
+    }
+
+    /// Some worker of this store has another number of subscribers.
+    pub(crate) fn count_changed<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        topic: Topic,
+        before: u32,
+        now: u32,
+    ) {
+        let count = self.audience.count(host.id(), &topic) - before + now;
         Arc::make_mut(&mut self.audience).set(host.id(), &topic, count);
-        send_to_all(host, &PubSubMessage::Subscribers { topic, count });
+        if host.worker.is_first() {
+            send_to_all(host, &PubSubMessage::Subscribers { topic, count });
+        }
     }
 
     pub(crate) fn message<E: Engine>(
@@ -141,11 +178,13 @@ impl PubSub {
         store: StoreId,
         leads: impl Fn(ShardId) -> bool,
     ) {
-        for (topic, count) in self.audience.of(host.id()) {
-            send(host, store, PubSubMessage::Subscribers { topic, count });
-        }
-        if self.setting != KeyEventsSetting::default() {
-            send(host, store, PubSubMessage::KeyEvents(self.setting));
+        if host.worker.is_first() {
+            for (topic, count) in self.audience.of(host.id()) {
+                send(host, store, PubSubMessage::Subscribers { topic, count });
+            }
+            if self.setting != KeyEventsSetting::default() {
+                send(host, store, PubSubMessage::KeyEvents(self.setting));
+            }
         }
         for published in self.late(leads) {
             send(host, store, PubSubMessage::Published(published));
@@ -204,7 +243,9 @@ impl PubSub {
     }
 
     fn spread<E: Engine>(&mut self, host: &mut Host<E>, published: Published) {
-        send_to_all(host, &PubSubMessage::Published(published.clone()));
+        let message = PubSubMessage::Published(published.clone());
+        send_to_all(host, &message);
+        tell_workers(host, &message);
         self.deliver(host, published);
     }
 

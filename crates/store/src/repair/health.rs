@@ -22,6 +22,8 @@ use quorate_storage::StoreId;
 pub(crate) struct Health {
     pub(crate) own: StoreHealth,
     pub(crate) available_bytes: Option<u64>,
+    /// Whether a write to this worker's log has been pending for too long.
+    pub(crate) is_late: bool,
     /// Log writes that may not be durable yet, with the time at which the log got them.
     pub(crate) pending: VecDeque<(LogToken, u64)>,
     /// The last report of each peer that is full or slow, and the tick in which it came.

@@ -34,6 +34,7 @@ use crate::replica::members::members_of;
 use crate::replica::stage::Stage;
 use crate::shards::Shards;
 use crate::start::bootstrap::FIRST;
+use crate::workers::notes::REPORT_TICKS_MAX;
 
 /// Election timeouts without a leader after which a replica reports what it holds.
 const SILENT_TIMEOUTS: u64 = 3;
@@ -110,7 +111,12 @@ fn silent_us<E: Engine>(host: &Host<E>) -> u64 {
 /// Milliseconds without a leader after which the controller's leader has a replica's report: it comes with the next
 /// heartbeat, and one heartbeat may be lost.
 pub(crate) fn reports_after_ms<E: Engine>(host: &Host<E>) -> u64 {
-    (silent_us(host) + 2 * HEARTBEAT_EVERY_TICKS * host.options.tick_us).div_ceil(1000)
+    let on_the_way = if host.worker.has_company() {
+        REPORT_TICKS_MAX
+    } else {
+        0
+    };
+    (silent_us(host) + (on_the_way + 2 * HEARTBEAT_EVERY_TICKS) * host.options.tick_us).div_ceil(1000)
 }
 
 /// The reports of this store's replicas that have no leader.
@@ -231,6 +237,7 @@ fn force<E: Engine>(
     let changes = vec![(key, Some(value)), forced.record(recovery.shard)];
     replica.become_only_member(descriptor, forced);
     let batch = host.write(changes)?;
+    host.common.roster.lock().written(&replica.descriptor);
     host.durability
         .after_batch(batch, recovery.shard, Next::LeadAlone(recovery.replica));
     shards.refresh();
@@ -269,10 +276,12 @@ fn create_empty<E: Engine>(
     recovery: &Recovery,
 ) -> Result<(), StoreError> {
     let shard = recovery.shard;
-    let is_known = shards.find(shard).is_some()
-        || shards.was_here(shard, recovery.replica)
+    let roster = host.common.roster.clone();
+    let mut roster = roster.lock();
+    let is_known = roster.replica_of(shard).is_some()
+        || roster.was_here(shard, recovery.replica)
         || host.durability.is_erasing(shard);
-    if is_known || !shards.is_free(recovery.start_slot, recovery.end_slot) {
+    if is_known || !roster.is_free(shard, (recovery.start_slot, recovery.end_slot)) {
         return Ok(());
     }
     let space = host.spaces.take();
@@ -318,6 +327,7 @@ fn create_empty<E: Engine>(
     }
     let batch = txn.into_batch();
     let batch = host.engine.write(batch)?;
+    roster.written(&descriptor);
     let state = forced.raise(first_state(HardState::default()));
     let raft = new_core(&host.options, &descriptor, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating {

@@ -44,8 +44,10 @@ impl<E: Engine> Host<E> {
         let timeout_us = self.options.election_timeout_us();
         let oldest = self.health.pending.front().map(|(_, since)| *since);
         let is_late = |since| times.mono_us.saturating_sub(since) > timeout_us;
+        self.health.is_late = oldest.is_some_and(is_late);
+        let is_any_late = self.health.is_late || self.others.iter().any(|other| other.is_late);
         // A store that stops reports itself as slow, so that it gets no leadership.
-        let is_slow = self.is_stopping() || oldest.is_some_and(is_late);
+        let is_slow = self.is_stopping() || is_any_late;
         let changed = is_slow != self.health.own.is_slow;
         self.health.own.is_slow = is_slow;
         if changed || (self.health.is_unhealthy() && self.ticks.is_multiple_of(TELL_TICKS)) {
@@ -58,6 +60,9 @@ impl<E: Engine> Host<E> {
     }
 
     fn broadcast_health(&mut self) {
+        if !self.worker.is_first() {
+            return;
+        }
         let stores: Vec<StoreId> = self.peers.all_up().collect();
         for store in stores {
             let message = PeerMessage::StoreHealth(self.health.own);
@@ -68,7 +73,7 @@ impl<E: Engine> Host<E> {
     /// Sends a new peer this store's health, unless it is healthy.
     pub(crate) fn tell_health_to(&mut self, store: StoreId) {
         self.health.forget(store);
-        if self.health.is_unhealthy() {
+        if self.health.is_unhealthy() && self.worker.is_first() {
             let message = PeerMessage::StoreHealth(self.health.own);
             self.send((store, message));
         }

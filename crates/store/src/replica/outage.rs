@@ -47,6 +47,10 @@ impl Outage {
         }
     }
 
+    pub(crate) fn has_majority(&self) -> bool {
+        self.has_majority
+    }
+
     fn patience_us(&self, options: &StoreOptions) -> u64 {
         let timeouts = if self.has_majority {
             ELECTION_TIMEOUTS

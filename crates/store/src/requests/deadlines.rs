@@ -28,6 +28,15 @@ impl Deadlines {
         self.held_up_until_us = (self.held_up_until_us.max(now_us) + takes_us).min(now_us + DELAY_US_MAX);
     }
 
+    pub(crate) fn held_up_until_us(&self) -> u64 {
+        self.held_up_until_us
+    }
+
+    /// The log of another worker got a large write.
+    pub(crate) fn hold_up_until(&mut self, until_us: u64) {
+        self.held_up_until_us = self.held_up_until_us.max(until_us);
+    }
+
     /// Whether a large write may still be under way. An election waits for it too: votes go to the log behind it.
     pub(crate) fn is_held_up(&self, now_us: u64) -> bool {
         now_us < self.held_up_until_us

@@ -3,6 +3,9 @@
 //! Every forwarded write has a session: its client's, or one of this node's (S6). So it can be sent again until its
 //! deadline, whatever happens to an attempt (O2; see `attempts`). Requests of one connection keep their order,
 //! whichever route they take (`lanes`).
+//!
+//! A request for a shard that another worker of this store leads is forwarded too, but gets no session: nothing is lost on
+//! that way.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +25,7 @@ use crate::io::Times;
 use crate::kv;
 use crate::replica::Waiter;
 use crate::shards::Shards;
+use crate::workers::division::{WORKERS_MAX, Worker};
 
 /// A request for a replica here that leads.
 #[derive(Debug)]
@@ -87,14 +91,14 @@ pub(crate) struct Requests {
 
 impl Requests {
     /// `process` separates the ids of forwards from those of earlier processes, whose answers may still arrive.
-    pub(crate) fn new(process: u64, seed: u64, store: StoreId) -> Self {
+    pub(crate) fn new(process: u64, seed: u64, store: StoreId, worker: Worker) -> Self {
         Self {
             under_way: 0,
-            last_forward: spread(process),
+            last_forward: worker.first_forward(spread(process)),
             last_order: 0,
             forwards: BTreeMap::new(),
             lanes: Lanes::default(),
-            own: OwnSessions::new([seed, process, store.0]),
+            own: OwnSessions::new([seed.wrapping_add(worker.number as u64), process, store.0]),
         }
     }
 
@@ -179,8 +183,13 @@ impl Requests {
             Place::Elsewhere(shard) => {
                 let is_reachable = |store| store != host.identity.store && host.peers.is_up(store);
                 let hint = self.lanes.hint(ticket.lane);
-                hint.filter(|store| is_reachable(*store))
-                    .or_else(|| shards.store_for(shard, is_reachable))
+                match shards.neighbor(shard).map(|neighbor| neighbor.leader) {
+                    Some(leader) if leader == Some(host.id()) => leader,
+                    Some(leader) => hint.or(leader).filter(|store| is_reachable(*store)),
+                    None => hint
+                        .filter(|store| is_reachable(*store))
+                        .or_else(|| shards.store_for(shard, is_reachable)),
+                }
             }
         }
     }
@@ -238,17 +247,16 @@ impl Requests {
             self.lanes.examined(ticket.lane);
             return None;
         }
-        if to == host.identity.store
-            && let Place::Here(at) = place
-        {
+        if to == host.identity.store {
             // A script's entry has its effects, from which it could not be run again. With a session the request is kept.
             if matches!(&routed.request.body, ForwardBody::Write(op) if kv::scripts::scripted(op).is_some()) {
                 self.give_session(host, shards, times, place, &mut routed);
             }
-            self.lanes.sent(&ticket, to);
-            return Some(ForLeader::new(at, in_order, routed));
-        }
-        if routed.request.mode == RouteMode::Redirect {
+            if let Place::Here(at) = place {
+                self.lanes.sent(&ticket, to);
+                return Some(ForLeader::new(at, in_order, routed));
+            }
+        } else if routed.request.mode == RouteMode::Redirect {
             let outcome = match routed.unsure {
                 Some(reason) => ClientOutcome::Unknown(reason),
                 None => ClientOutcome::Redirect { leader: to },
@@ -256,12 +264,15 @@ impl Requests {
             self.reply(host, ticket.id, outcome);
             self.lanes.examined(ticket.lane);
             return None;
+        } else {
+            self.give_session(host, shards, times, place, &mut routed);
+            host.counters.forwards += 1;
         }
         self.forward(host, shards, times, (place, to), in_order, routed);
         None
     }
 
-    /// Forwards a request to another store.
+    /// Forwards a request to another store, or to another worker of this one.
     fn forward<E: Engine>(
         &mut self,
         host: &mut Host<E>,
@@ -269,16 +280,17 @@ impl Requests {
         times: Times,
         (place, to): (Place, StoreId),
         in_order: bool,
-        mut routed: Routed,
+        routed: Routed,
     ) {
-        self.give_session(host, shards, times, place, &mut routed);
         self.lanes.sent(&routed.ticket(), to);
-        self.last_forward = self.last_forward.wrapping_add(1);
-        host.counters.forwards += 1;
+        self.last_forward = self.last_forward.wrapping_add(WORKERS_MAX as u64);
         let id = self.last_forward;
         let Some((shard, epoch)) = shards.epoch_of(place) else {
             unreachable!("{place:?} was looked up in this turn")
         };
+        // Other stores may have reported a split that the worker has not applied. It would refuse their epoch again and again.
+        let neighbor = shards.neighbor(shard).filter(|_| to == host.id());
+        let epoch = neighbor.map_or(epoch, |neighbor| neighbor.descriptor.epoch);
         let request = Request {
             id,
             shard,
@@ -288,7 +300,7 @@ impl Requests {
             session: routed.request.session,
             body: routed.request.body.clone(),
         };
-        host.send((to, PeerMessage::Request(request)));
+        host.pass(to, PeerMessage::Request(request));
         let forward = Forward {
             to,
             shard,

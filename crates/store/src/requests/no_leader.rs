@@ -36,13 +36,13 @@ impl Shards {
 
     /// The refusal for a request whose shard has no leader.
     pub(crate) fn why_no_leader<E: Engine>(&self, host: &Host<E>, shard: ShardId) -> Refusal {
-        let Some(at) = self.find(shard) else {
-            return Refusal::NoLeader(shard);
+        let descriptor = match (self.find(shard), self.neighbor(shard)) {
+            (Some(at), _) if !self.reaches_majority(host, at) => &self[at].descriptor,
+            (_, Some(neighbor)) if neighbor.outage.is_some_and(|outage| !outage.has_majority()) => {
+                &neighbor.descriptor
+            }
+            _ => return Refusal::NoLeader(shard),
         };
-        if self.reaches_majority(host, at) {
-            return Refusal::NoLeader(shard);
-        }
-        let descriptor = &self[at].descriptor;
         let voters = descriptor.conf_state.voters.iter();
         let stores: Vec<StoreId> = voters.filter_map(|id| descriptor.store_of(*id)).collect();
         let reachable = stores.iter().filter(|store| host.is_reachable(**store)).count();

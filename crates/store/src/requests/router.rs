@@ -12,9 +12,9 @@ use crate::replica::Replica;
 /// Where a shard is served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Place {
-    /// A replica of this store.
+    /// A replica of this worker.
     Here(usize),
-    /// Other stores hold the shard.
+    /// Another worker or other stores hold the shard.
     Elsewhere(ShardId),
 }
 
@@ -137,23 +137,26 @@ impl Router {
         self.reported.get(&shard)
     }
 
-    /// Takes a report about a shard, unless a newer one is known. Returns whether it says anything new.
-    pub(crate) fn take_report(&mut self, info: ShardInfo) -> bool {
+    /// Takes reports about shards, unless newer ones are known. Returns whether they say anything new.
+    pub(crate) fn take_reports(&mut self, reports: impl IntoIterator<Item = ShardInfo>) -> bool {
         let age = |info: &ShardInfo| (info.epoch.version, info.epoch.conf_ver, info.term);
-        match self.reported.get(&info.shard) {
-            Some(known) if age(known) > age(&info) => false,
-            Some(known) if age(known) == age(&info) && info.leader.is_none() => false,
-            known => {
-                let is_news =
-                    known.is_none_or(|known| age(known) != age(&info) || known.leader != info.leader);
-                let is_moved = known.is_none_or(|known| known.epoch.version != info.epoch.version);
-                self.reported.insert(info.shard, info);
-                if is_moved {
-                    self.fill();
+        let (mut is_news, mut is_moved) = (false, false);
+        for info in reports {
+            match self.reported.get(&info.shard) {
+                Some(known) if age(known) > age(&info) => {}
+                Some(known) if age(known) == age(&info) && info.leader.is_none() => {}
+                known => {
+                    is_news |=
+                        known.is_none_or(|known| age(known) != age(&info) || known.leader != info.leader);
+                    is_moved |= known.is_none_or(|known| known.epoch.version != info.epoch.version);
+                    self.reported.insert(info.shard, info);
                 }
-                is_news
             }
         }
+        if is_moved {
+            self.fill();
+        }
+        is_news
     }
 
     /// The store that gets requests for a shard that is not here: its leader if that is known and reachable, and
@@ -210,10 +213,10 @@ mod tests {
     #[test]
     fn a_report_from_before_a_split_claims_no_slots() {
         let mut router = router();
-        router.take_report(told(1, 1, (0, 100)));
+        router.take_reports([told(1, 1, (0, 100))]);
         let places = |router: &Router| [10, 60].map(|slot| router.place_of(Target::Slot(slot)));
         assert_eq!(places(&router), [Some(Place::Here(0)), None]);
-        router.take_report(told(7, 2, (50, 100)));
+        router.take_reports([told(7, 2, (50, 100))]);
         let elsewhere = Some(Place::Elsewhere(ShardId(7)));
         assert_eq!(places(&router), [Some(Place::Here(0)), elsewhere]);
     }
@@ -221,8 +224,8 @@ mod tests {
     #[test]
     fn a_replica_that_has_not_applied_a_split_gives_its_slots_away() {
         let mut router = router();
-        router.take_report(told(1, 3, (0, 30)));
-        router.take_report(told(7, 3, (30, 50)));
+        router.take_reports([told(1, 3, (0, 30))]);
+        router.take_reports([told(7, 3, (30, 50))]);
         let places = [10, 40].map(|slot| router.place_of(Target::Slot(slot)));
         let elsewhere = Some(Place::Elsewhere(ShardId(7)));
         assert_eq!(places, [Some(Place::Here(0)), elsewhere]);

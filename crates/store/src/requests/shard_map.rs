@@ -37,9 +37,9 @@ impl Shards {
             return;
         };
         let is_member = |store: StoreId| info.membership.members.iter().any(|(_, on)| *on == store);
-        for store in host.peers.all_up().filter(|store| !is_member(*store)) {
-            let message = PeerMessage::ShardInfo(info.clone());
-            host.out.sends.push((store, message));
+        let others: Vec<StoreId> = host.peers.all_up().filter(|store| !is_member(*store)).collect();
+        for store in others {
+            host.send((store, PeerMessage::ShardInfo(info.clone())));
         }
     }
 

@@ -29,7 +29,8 @@ impl Requests {
             .values_mut()
             .filter(|forward| forward.shard == shard)
         {
-            forward.deposed = if Some(forward.to) == leader {
+            // Another worker answers by itself.
+            forward.deposed = if Some(forward.to) == leader || forward.to == host.id() {
                 None
             } else {
                 forward.deposed.or(Some(host.ticks))
@@ -59,11 +60,10 @@ impl Requests {
 
     /// Why a request could not be sent in time.
     fn why_late<E: Engine>(&self, host: &Host<E>, shards: &Shards, routed: &Routed) -> Refusal {
-        match shards.place_of(routed.request.target) {
+        match shards.shard_of(routed.request.target) {
             None => Refusal::NoShard,
-            Some(Place::Here(at)) if shards[at].outage().is_none() => Refusal::Behind,
-            Some(Place::Here(at)) => shards.why_no_leader(host, shards[at].descriptor.shard),
-            Some(Place::Elsewhere(shard)) => Refusal::NoLeader(shard),
+            Some(shard) if shards.is_in_store(shard) && shards.outage_of(shard).is_none() => Refusal::Behind,
+            Some(shard) => shards.why_no_leader(host, shard),
         }
     }
 
@@ -103,12 +103,7 @@ impl Requests {
         });
         let late = |forward: &&Forward| {
             host.deadlines.is_late(forward.routed.deadline_us, times.mono_us)
-                || self.has_waited_too_long(
-                    host,
-                    times,
-                    shards.get(forward.shard).and_then(|replica| replica.outage()),
-                    &forward.routed,
-                )
+                || self.has_waited_too_long(host, times, shards.outage_of(forward.shard), &forward.routed)
         };
         let forwards = self.forwards.iter();
         let late: Vec<u64> = forwards
@@ -156,6 +151,7 @@ impl Requests {
         let target = self.lanes.first(lane)?.request.target;
         match shards.place_of(target)? {
             Place::Here(at) => shards[at].outage(),
+            Place::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),
             Place::Elsewhere(shard) => self.lanes.is_idle(lane).then(|| {
                 let has_majority = shards.reported(shard).is_some_and(|info| {
                     let members = &info.membership.members;

@@ -18,6 +18,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::io::Times;
 use crate::kv::{self, Space, sessions};
+use crate::replica::Replica;
 use crate::shards::Shards;
 
 /// Ticks without progress after which sender and receiver give a snapshot up. The core then starts another one.
@@ -34,6 +35,7 @@ impl<E: Engine> Snapshots<E> {
 
     fn discard(&mut self, host: &mut Host<E>, shard: ShardId) {
         if let Some(receiving) = self.receiving.remove(&shard) {
+            host.common.roster.lock().release(shard);
             let last = host.engine.last_batch();
             host.drop_spaces(last, shard, receiving.space.into());
         }
@@ -95,8 +97,9 @@ impl<E: Engine> Snapshots<E> {
             return Ok(());
         }
         let (shard, header) = (chunk.shard, &chunk.header);
+        let slots = (header.start_slot, header.end_slot);
         let is_old = header.meta.index <= replica.raft.commit() || header.term < replica.raft.term();
-        let fits = shards.range_fits(at, header.start_slot, header.end_slot);
+        let fits = range_fits(host, replica, slots);
         // The core may have accepted a complete snapshot and not said so yet, so no other one replaces it.
         let is_taken = self
             .receiving
@@ -114,9 +117,15 @@ impl<E: Engine> Snapshots<E> {
             self.begin_staging(host, &chunk);
         }
         let was_complete = self.is_complete(shard);
-        let next = self.stage(host, &chunk)?;
+        let mut next = self.stage(host, &chunk)?;
         if !was_complete && self.is_complete(shard) {
-            step_snapshot(host, shards, times, at, &chunk)?;
+            // K2: until it is installed, no other replica may get the slots.
+            if replica.is_initialized() || host.common.roster.lock().claim(shard, slots) {
+                step_snapshot(host, shards, times, at, &chunk)?;
+            } else {
+                self.discard(host, shard);
+                next = None;
+            }
         }
         acknowledge(host, from, &chunk, next);
         Ok(())
@@ -194,6 +203,7 @@ impl<E: Engine> Snapshots<E> {
         let records = [replica.descriptor.record(), replica.applied.record(shard)];
         let records = records.into_iter().map(|(key, value)| (key, Some(value)));
         let batch = host.write(records.collect())?;
+        host.common.roster.lock().written(&replica.descriptor);
         let own = replica.descriptor.replica;
         replica.begin_install(work);
         host.durability.after_batch(batch, shard, Next::ResetLog(own));
@@ -205,6 +215,19 @@ impl<E: Engine> Snapshots<E> {
         }
         Ok(())
     }
+}
+
+/// Whether a replica may take a snapshot with these slots. A replica that has state takes its own range, or what splits
+/// have left of it. One that has none takes any range that no other replica of the store has.
+fn range_fits<E: Engine>(host: &Host<E>, replica: &Replica, (start_slot, end_slot): (u16, u16)) -> bool {
+    let descriptor = &replica.descriptor;
+    if replica.is_initialized() {
+        return descriptor.start_slot <= start_slot && end_slot <= descriptor.end_slot;
+    }
+    host.common
+        .roster
+        .lock()
+        .is_free(descriptor.shard, (start_slot, end_slot))
 }
 
 fn acknowledge<E: Engine>(host: &mut Host<E>, to: StoreId, chunk: &SnapshotChunk, next: Option<u32>) {

@@ -235,7 +235,8 @@ impl<E: Engine> Snapshots<E> {
 
     /// Renews the allowance, ends snapshots that are done or stalled, and sends lost chunks again.
     pub(super) fn sending_tick(&mut self, host: &mut Host<E>, shards: &mut Shards) -> Result<(), StoreError> {
-        let rate = host.options.snapshot_bytes_per_second;
+        let senders = 1 + host.others.iter().filter(|other| other.sends_snapshots).count() as u64;
+        let rate = host.options.snapshot_bytes_per_second / senders;
         let each_tick = (u128::from(rate) * u128::from(host.options.tick_us)).div_ceil(1_000_000);
         let each_tick = i64::try_from(each_tick).unwrap_or(i64::MAX).max(1);
         self.allowance = self.allowance.saturating_add(each_tick).min(each_tick);

@@ -45,6 +45,10 @@ impl<E: Engine> Snapshots<E> {
             ignores_rate: false,
         }
     }
+
+    pub(crate) fn is_sending(&self) -> bool {
+        !self.sending.is_empty()
+    }
 }
 
 /// A snapshot being staged.

@@ -42,7 +42,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn client(&mut self, times: Times, request: ClientRequest) -> Result<(), StoreError> {
         // A view is read where it was taken, whoever leads its shard by now.
         if let ForwardBody::Read(Query::Backup(query)) = &request.body
-            && let Some(answer) = self.backup_views.answer(*query, times.mono_us)?
+            && let Some(answer) = self.backup_views.lock().answer(*query, times.mono_us)?
         {
             self.host
                 .out
@@ -302,7 +302,11 @@ impl<E: Engine> Store<E> {
         now_us: u64,
     ) -> Result<Answer, StoreError> {
         if query.step != BackupStep::Open {
-            return Ok(self.backup_views.answer(query, now_us)?.unwrap_or(Answer::Nil));
+            return Ok(self
+                .backup_views
+                .lock()
+                .answer(query, now_us)?
+                .unwrap_or(Answer::Nil));
         }
         let (replica, host) = (&self.shards[at], &self.host);
         let descriptor = &replica.descriptor;
@@ -316,7 +320,7 @@ impl<E: Engine> Store<E> {
             wall_ms: time.wall_ms,
         };
         let state = (descriptor.spaces(), time);
-        Ok(self.backup_views.open(&host.engine, state, moment, now_us))
+        Ok(self.backup_views.lock().open(&host.engine, state, moment, now_us))
     }
 
     /// The read's slot belongs to another shard by now, which `outcome` names.

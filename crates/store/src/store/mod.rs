@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | `open` | creates the replicas from what the engine and the log hold |
 //! | `peers` | handles messages of other nodes |
+//! | `workers` | exchanges messages with the other workers of the store |
 //! | `lead` | takes requests as a leader |
 //! | `rounds` | has scripts run, and proposes their effects |
 //! | `long_replies` | answers reads of large collections in parts |
@@ -33,6 +34,7 @@ mod status;
 mod tick;
 mod turn;
 mod under_replicated;
+mod workers;
 
 pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
@@ -68,8 +70,12 @@ use crate::snapshots::Snapshots;
 use crate::store::backup_views::BackupViews;
 use crate::store::long_replies::LongReplies;
 use crate::users::{self, UserCopy};
+use crate::workers::division::FIRST_WORKER;
+use crate::workers::notes::Note;
+use crate::workers::roster::Shared;
+use crate::workers::telling::Telling;
 
-/// All shards of one node.
+/// All shards of one node, or those of one of its workers ([`Store::open_workers`]).
 pub struct Store<E: Engine> {
     host: Host<E>,
     shards: Shards,
@@ -82,7 +88,9 @@ pub struct Store<E: Engine> {
     steady_clock: SteadyClock,
     survey: Survey,
     long_replies: LongReplies<E>,
-    backup_views: BackupViews<E>,
+    /// A backup comes back for its view to the node, not to a worker.
+    backup_views: Shared<BackupViews<E>>,
+    telling: Telling,
     /// Committed entries that the cores have handed out in this turn, by the place of the replica.
     to_apply: Vec<(usize, Vec<Entry>)>,
     /// Vectors that the cores reuse.
@@ -96,26 +104,12 @@ impl<E: Engine> Store<E> {
             Input::Client(request) => self.client(times, request)?,
             Input::Peer { from, message } => self.peer(times, from, message)?,
             Input::PeerUp { store, version } => {
-                self.host.peers.up(store, version, times.mono_us);
-                self.users.ask(&mut self.host, store, times.mono_us);
-                self.control.peer_connected(self.host.ticks);
-                self.host.tell_health_to(store);
-                self.shards.tell_new_peer(&mut self.host, store);
-                self.snapshots.resume(&mut self.host, store)?;
-                let leads = |shard| self.shards.get(shard).is_some_and(Replica::is_leader);
-                self.pubsub.peer_up(&mut self.host, store, leads);
+                self.host.tell_workers(Note::PeerUp { store, version });
+                self.peer_up(times, store, version)?;
             }
             Input::PeerDown { store } => {
-                self.host.peers.down(store);
-                self.users.peer_down(store);
-                self.requests.peer_down(&mut self.host, store);
-                self.pubsub.peer_down(store);
-                for replica in self.shards.iter_mut() {
-                    replica.waits.peer_down(store);
-                    if let Some(peer) = replica.descriptor.replica_on(store) {
-                        replica.raft.report_unreachable(peer);
-                    }
-                }
+                self.host.tell_workers(Note::PeerDown { store });
+                self.peer_down(store);
             }
             Input::Tick => self.tick(times)?,
             Input::TransferLeader { shard, to } => transfer_to(&mut self.host, &mut self.shards, shard, to)?,
@@ -162,6 +156,12 @@ impl<E: Engine> Store<E> {
                 for instruction in std::mem::take(&mut self.host.instructions) {
                     let (host, shards) = (&mut self.host, &mut self.shards);
                     match instruction {
+                        Instruction::Order(order) if !host.worker.has(order.shard) => {
+                            host.tell_worker(host.worker.of(order.shard), Note::Order(Box::new(order)))
+                        }
+                        Instruction::Recover(recovery) if !host.worker.has(recovery.shard) => {
+                            host.tell_worker(host.worker.of(recovery.shard), Note::Recover(recovery))
+                        }
                         Instruction::Order(order) => take_order(host, shards, times, &order)?,
                         Instruction::Recover(recovery) => recovery::recover(host, shards, times, &recovery)?,
                     }
@@ -263,7 +263,11 @@ impl<E: Engine> Store<E> {
             };
             match purpose {
                 Purpose::Driver(id) => host.out.replies.push((id, ClientOutcome::Done(answer))),
-                Purpose::Users(id) => self.users.recorded(host, times.mono_us, id, answer)?,
+                Purpose::Users(id) if host.worker.is_first() => {
+                    self.users
+                        .recorded(host, times.mono_us, (FIRST_WORKER, id), answer)?
+                }
+                Purpose::Users(id) => host.tell_worker(FIRST_WORKER, Note::UsersRecorded { id, answer }),
                 // A refused command is sent again if it is still due.
                 Purpose::Record => {}
                 Purpose::Split(shard) => ids_for_split(host, &mut self.shards, times, shard, &answer)?,
@@ -326,6 +330,7 @@ impl<E: Engine> Store<E> {
         self.host.request_events.shrink_to_fit();
         self.host.out.sends.shrink_to_fit();
         self.host.out.replies.shrink_to_fit();
+        self.host.mail.shrink_to_fit();
         self.requests.free_buffers();
         self.shards.iter_mut().for_each(Replica::free_buffers);
     }

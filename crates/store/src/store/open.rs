@@ -14,7 +14,7 @@ use crate::control::rsm::{CONTROLLER, StateMachine};
 use crate::control::survey::Survey;
 use crate::durability::Next;
 use crate::error::StoreError;
-use crate::host::Host;
+use crate::host::{Common, Host};
 use crate::io::{StoreOptions, Times};
 use crate::kv::{Txn, sessions};
 use crate::membership::lifecycle::UnknownShards;
@@ -33,6 +33,9 @@ use crate::snapshots::Snapshots;
 use crate::space::{self, Garbage};
 use crate::start::bootstrap::FIRST;
 use crate::users::UserCopy;
+use crate::workers::division::{WORKERS_MAX, Worker};
+use crate::workers::roster::Shared;
+use crate::workers::telling::Telling;
 
 impl<E: Engine> Store<E> {
     /// Whether an engine is empty: it was never formatted, or it was lost.
@@ -64,30 +67,92 @@ impl<E: Engine> Store<E> {
         machine: Box<dyn StateMachine>,
         times: Times,
     ) -> Result<Self, StoreError> {
-        let descriptors = Descriptor::load_all(&engine)?;
-        let garbage = space::unreferenced(&engine, &descriptors)?;
+        let parts = vec![(engine, recovered, machine)];
+        Ok(Self::open_workers(identity, process, options, parts, times)?.remove(0))
+    }
+
+    /// [`Store::open`] for a store with several workers. Each gets a handle of the same engine, what its own log held of the
+    /// shards that [`worker_of`](crate::worker_of) gives it, and a machine.
+    ///
+    /// # Panics
+    ///
+    /// Unless they are 1 to [`WORKERS_MAX`].
+    pub fn open_workers(
+        identity: Identity,
+        process: u64,
+        mut options: StoreOptions,
+        parts: Vec<(E, Recovered, Box<dyn StateMachine>)>,
+        times: Times,
+    ) -> Result<Vec<Self>, StoreError> {
+        let count = parts.len();
+        assert!((1..=WORKERS_MAX).contains(&count), "{count} workers");
+        let descriptors = Descriptor::load_all(&parts[0].0)?;
+        let mut garbage = space::unreferenced(&parts[0].0, &descriptors)?;
         let used = descriptors.iter().flat_map(|of| [of.space, of.sessions]);
         let left = garbage.iter().map(Garbage::space);
-        let next_space = used.chain(left).max().map_or(1, |space| space.0 + 1);
-        let first_id = spread(process);
-        let mut store = Self {
-            requests: Requests::new(process, options.seed, identity.store),
-            users: UserCopy::load(&engine)?,
-            pubsub: PubSub::load(&engine)?,
-            host: Host::new(identity, process, options, engine, next_space, times)?,
-            shards: Shards::default(),
-            snapshots: Snapshots::new(first_id),
-            control: Control::new(machine),
-            unknown_shards: UnknownShards::default(),
-            steady_clock: SteadyClock::default(),
-            survey: Survey::default(),
-            long_replies: LongReplies::new(first_id),
-            backup_views: BackupViews::new(first_id.wrapping_add(identity.store.0 << 40)),
-            to_apply: Vec::new(),
-            buffers: Buffers::new(),
+        let common = Common {
+            roster: Shared::default(),
+            next_space: Shared::new(used.chain(left).max().map_or(1, |space| space.0 + 1)),
+            version: Shared::default(),
         };
-        let last_batch = store.host.engine.last_batch();
-        store.host.drop_data(last_batch, CONTROLLER, garbage);
+        options.log_retention_store_bytes /= count as u64;
+        let first_id = spread(process);
+        let backup_views = Shared::new(BackupViews::new(first_id.wrapping_add(identity.store.0 << 40)));
+        let mut workers = Vec::new();
+        for (number, (engine, recovered, machine)) in parts.into_iter().enumerate() {
+            let worker = Worker { number, count };
+            let mut store = Self {
+                requests: Requests::new(process, options.seed, identity.store, worker),
+                users: UserCopy::load(&engine)?,
+                pubsub: PubSub::load(&engine)?,
+                host: Host::new(
+                    identity,
+                    process,
+                    options.clone(),
+                    engine,
+                    (worker, common.clone()),
+                    times,
+                )?,
+                shards: Shards::default(),
+                snapshots: Snapshots::new(first_id),
+                control: Control::new(machine),
+                unknown_shards: UnknownShards::default(),
+                steady_clock: SteadyClock::default(),
+                survey: Survey::default(),
+                // After a split, the question for the rest of a reply may come to another worker.
+                long_replies: LongReplies::new(first_id.wrapping_add((number as u64) << 48)),
+                backup_views: backup_views.clone(),
+                telling: Telling::default(),
+                to_apply: Vec::new(),
+                buffers: Buffers::new(),
+            };
+            if worker.is_first() {
+                let last_batch = store.host.engine.last_batch();
+                store
+                    .host
+                    .drop_data(last_batch, CONTROLLER, std::mem::take(&mut garbage));
+            }
+            let own = descriptors.iter().filter(|of| worker.has(of.shard));
+            store.open_replicas(own.cloned(), recovered)?;
+            store.run_queues(times)?;
+            workers.push(store);
+        }
+        // So each one knows all shards of the store from the start.
+        for from in 0..count {
+            for (to, message) in std::mem::take(workers[from].mail()) {
+                workers[to].receive(times, message)?;
+            }
+        }
+        Ok(workers)
+    }
+
+    fn open_replicas(
+        &mut self,
+        descriptors: impl Iterator<Item = Descriptor>,
+        recovered: Recovered,
+    ) -> Result<(), StoreError> {
+        let roster = self.host.common.roster.clone();
+        let mut roster = roster.lock();
         // Every replica in the engine also had records in the log (P4). If they are missing, its votes may be lost too (P3).
         let lost = RecoveredShard {
             quarantined: true,
@@ -106,35 +171,39 @@ impl<E: Engine> Store<E> {
             // If the engine was lost and written again, it may hold replicas that were removed long ago.
             let is_dead = log.tombstone.is_some_and(|dead| descriptor.replica <= dead);
             let shard = descriptor.shard;
-            let replica = store.open_replica(descriptor, log)?;
+            roster.found(&descriptor);
+            let replica = self.open_replica(descriptor, log)?;
             let is_removed = replica
                 .descriptor
                 .membership
                 .has_removed(replica.descriptor.replica);
             if let Some(info) = replica.info().filter(|_| is_dead || is_removed) {
-                store.host.to_remove.push((shard, info));
+                self.host.to_remove.push((shard, info));
             }
-            store.shards.push(replica);
+            self.shards.push(replica);
         }
         // Log records of replicas that the engine does not know stay untouched (P4), unless the replica was removed.
-        for (shard, tombstone) in Tombstone::load_all(&store.host.engine)? {
+        for (shard, tombstone) in Tombstone::load_all(&self.host.engine)? {
+            self.shards.take_report(tombstone.info.clone());
+            if !self.host.worker.has(shard) {
+                continue;
+            }
             let log = recovered.get(&shard);
             let replica = log.and_then(|log| log.replica);
             if let Some(replica) = replica.filter(|replica| *replica <= tombstone.replica) {
-                store.host.log_ops.push(LogOp::Tombstone { shard, replica });
+                self.host.log_ops.push(LogOp::Tombstone { shard, replica });
             }
-            store.shards.take_report(tombstone.info.clone());
-            store.shards.add_tombstone(tombstone);
+            roster.remove(shard, tombstone.replica);
+            self.shards.add_tombstone(tombstone);
         }
         // The engine may have been lost. Such a replica may have given votes and acknowledgements that are lost with it.
         for (shard, log) in recovered {
             if let Some(replica) = log.replica.filter(|replica| log.tombstone < Some(*replica)) {
-                store.shards.add_orphan(shard, replica);
+                roster.add_orphan(shard, replica);
             }
         }
-        store.shards.refresh();
-        store.run_queues(times)?;
-        Ok(store)
+        self.shards.refresh();
+        Ok(())
     }
 
     /// Says that no earlier process of this store has run since `mono_us`, for example because this one has locked the

@@ -14,9 +14,65 @@ use crate::membership::lifecycle::misdirected;
 use crate::repair::rebuild::{answer_term, term_answer};
 use crate::replica::{Replica, Waiter};
 use crate::requests::ForLeader;
+use crate::workers::notes::Note;
 
 impl<E: Engine> Store<E> {
+    pub(super) fn peer_up(&mut self, times: Times, store: StoreId, version: u16) -> Result<(), StoreError> {
+        self.host.peers.up(store, version, times.mono_us);
+        if self.host.worker.is_first() {
+            self.users.ask(&mut self.host, store, times.mono_us);
+        }
+        self.control.peer_connected(self.host.ticks);
+        self.host.tell_health_to(store);
+        self.shards.tell_new_peer(&mut self.host, store);
+        self.snapshots.resume(&mut self.host, store)?;
+        let leads = |shard| self.shards.get(shard).is_some_and(Replica::is_leader);
+        self.pubsub.peer_up(&mut self.host, store, leads);
+        Ok(())
+    }
+
+    pub(super) fn peer_down(&mut self, store: StoreId) {
+        self.host.peers.down(store);
+        self.users.peer_down(store);
+        self.requests.peer_down(&mut self.host, store);
+        self.pubsub.peer_down(store);
+        for replica in self.shards.iter_mut() {
+            replica.waits.peer_down(store);
+            if let Some(peer) = replica.descriptor.replica_on(store) {
+                replica.raft.report_unreachable(peer);
+            }
+        }
+    }
+
+    /// Takes a message from a connection, and passes it to the workers that it is for.
     pub(super) fn peer(
+        &mut self,
+        times: Times,
+        from: StoreId,
+        message: PeerMessage,
+    ) -> Result<(), StoreError> {
+        if self.users.shuns(from, times.mono_us) && !matches!(message, PeerMessage::Users(_)) {
+            return Ok(());
+        }
+        let host = &mut self.host;
+        if host.worker.has_company() {
+            match host.worker.addressee(&message) {
+                Some(worker) if worker == host.worker.number => {}
+                Some(worker) => {
+                    host.tell_worker(worker, Note::Peer { from, message });
+                    return Ok(());
+                }
+                None => host.tell_workers(Note::Peer {
+                    from,
+                    message: message.clone(),
+                }),
+            }
+        }
+        self.take_message(times, from, message)
+    }
+
+    /// Takes a message that is for this worker.
+    pub(super) fn take_message(
         &mut self,
         times: Times,
         from: StoreId,
@@ -31,7 +87,6 @@ impl<E: Engine> Store<E> {
                         .message(&mut store.host, times.mono_us, from, *message)
                 })?;
             }
-            _ if self.users.shuns(from, times.mono_us) => {}
             PeerMessage::Raft(envelope) => return self.step(times, from, envelope),
             PeerMessage::Request(request) => return self.forwarded(times, from, request),
             PeerMessage::Response(response) => self.requests.answered(host, from, response),

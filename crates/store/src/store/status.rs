@@ -86,7 +86,7 @@ impl<E: Engine> Store<E> {
                 }
                 Place::Elsewhere(shard) => {
                     let info = self.shards.reported(shard)?;
-                    (shard, info.leader, &info.membership)
+                    (shard, self.shards.leader_of(shard), &info.membership)
                 }
             };
             Some(ShardRoute {

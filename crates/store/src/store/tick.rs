@@ -3,6 +3,7 @@
 use quorate_storage::engine::Engine;
 
 use super::Store;
+use crate::api::ClientRequest;
 use crate::error::StoreError;
 use crate::io::Times;
 use crate::membership::split::campaign_for_child;
@@ -52,7 +53,7 @@ impl<E: Engine> Store<E> {
         let asked_again = self.control.client.tick(host, self.requests.own_sessions());
         self.survey.tick(host, shards)?;
         self.long_replies.tick(times.mono_us);
-        self.backup_views.tick(times.mono_us);
+
         self.pubsub.trim(times.mono_us);
         self.control.heartbeat_tick(host, shards, times);
         self.control.record_reports(host, shards, times);
@@ -60,18 +61,28 @@ impl<E: Engine> Store<E> {
         host.spaces.tick(&mut host.engine)?;
         host.stopping = host.stopping.map(|ticks| ticks + 1);
         leaders::tick(host, shards, times)?;
-        self.control.version_tick(host, shards, times)?;
-        let question = self.update_users(|store| {
-            store
-                .users
-                .tick(&mut store.host, times.mono_us, store.control.machine().users())
-        })?;
+        let question = if host.worker.is_first() {
+            self.store_tick(times)?
+        } else {
+            None
+        };
         for request in asked_again.into_iter().chain(question) {
             self.client(times, request)?;
         }
         self.host.ticked_us = times.mono_us;
         self.bound_replay();
         Ok(())
+    }
+
+    /// What the first worker does for the whole store. Returns its question about the users, if it has one.
+    fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
+        self.backup_views.lock().tick(times.mono_us);
+        self.control.version_tick(&mut self.host, &self.shards, times)?;
+        Ok(self.update_users(|store| {
+            store
+                .users
+                .tick(&mut store.host, times.mono_us, store.control.machine().users())
+        })?)
     }
 
     /// Ticks the core, if the replica takes part.

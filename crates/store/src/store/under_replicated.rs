@@ -10,6 +10,7 @@ use crate::control::rsm::CONTROLLER;
 use crate::replica::descriptor::Descriptor;
 use crate::requests::router::Place;
 use crate::start::first_placement::CONTROLLER_REPLICAS;
+use crate::workers::division::FIRST_WORKER;
 
 /// How many replicas a shard should have in a cluster whose shards have `replicas`. The controller's shard has at most
 /// three, and no more than the others.
@@ -50,7 +51,9 @@ impl<E: Engine> Store<E> {
     /// How many replicas each shard should have; `None` until the controller has told this store.
     #[must_use]
     pub fn replicas(&self) -> Option<u8> {
-        self.control.replicas()
+        self.control
+            .replicas()
+            .or(self.host.others[FIRST_WORKER].replicas)
     }
 
     /// How many shards have fewer replicas than they should, counting only those on this store and on connected ones.
@@ -59,16 +62,16 @@ impl<E: Engine> Store<E> {
     pub fn under_replicated(&self) -> Option<u64> {
         let replicas = self.replicas()?;
         let is_there = |store: StoreId| store == self.id() || self.host.peers.is_up(store);
-        let here = self.shards.iter().filter(|replica| replica.is_initialized());
-        let here = here.map(|replica| {
-            let of = &replica.descriptor;
-            (of.shard, voters(of, is_there))
-        });
+        let own = self.shards.iter().map(|replica| &replica.descriptor);
+        let here = own.chain(self.shards.neighbors().map(|neighbor| &neighbor.descriptor));
+        // A replica has no voters until it has the shard's state.
+        let here = here.filter(|of| !of.conf_state.voters.is_empty());
+        let here = here.map(|of| (of.shard, voters(of, is_there)));
         let elsewhere = self.shards.runs().filter_map(|(_, _, place)| match place {
             Place::Here(_) => None,
-            Place::Elsewhere(shard) => Some(shard),
+            Place::Elsewhere(shard) => (!self.shards.is_in_store(shard)).then_some(shard),
         });
-        let controller = self.shards.find(CONTROLLER).is_none().then_some(CONTROLLER);
+        let controller = (!self.shards.is_in_store(CONTROLLER)).then_some(CONTROLLER);
         let told = elsewhere
             .chain(controller)
             .filter_map(|shard| Some((shard, reported_voters(self.shards.reported(shard)?, is_there))));

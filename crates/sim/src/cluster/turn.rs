@@ -1,0 +1,87 @@
+//! What a turn of a process gives, and why a process ends by itself.
+
+use quorate_proto::{CommandError, PeerMessage, Published};
+use quorate_raft::Entry;
+use quorate_storage::disk::is_down;
+use quorate_storage::engine::{BatchSeq, EngineError};
+use quorate_storage::log::{LogError, LogOp};
+use quorate_storage::{ShardId, StoreId};
+use quorate_store::{ClientOutcome, RequestId, StoreError};
+
+/// Why a process ended by itself.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    /// The simulated disk died under it, as planned.
+    Down,
+    /// The log failed (P2).
+    Log(String),
+    /// The engine failed.
+    Engine(String),
+    /// It was told that its store was removed.
+    Gone,
+    /// It found itself in a state that must not be.
+    Broken(String),
+    /// Housekeeping of its log does not end.
+    Endless(String),
+}
+
+impl From<LogError> for Stop {
+    fn from(error: LogError) -> Self {
+        if is_down(&error.source) {
+            Stop::Down
+        } else {
+            Stop::Log(error.to_string())
+        }
+    }
+}
+
+impl From<EngineError> for Stop {
+    fn from(error: EngineError) -> Self {
+        Stop::Engine(error.to_string())
+    }
+}
+
+impl From<StoreError> for Stop {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Engine(error) => error.into(),
+            StoreError::NotAdmitted {
+                reason: CommandError::StoreRemoved,
+                ..
+            } => Stop::Gone,
+            other => Stop::Broken(other.to_string()),
+        }
+    }
+}
+
+/// What a turn gave, in order.
+#[derive(Default)]
+pub(crate) struct Turn {
+    /// Its monotonic time.
+    pub(crate) mono_us: u64,
+    /// A tick passed.
+    pub(crate) ticked: bool,
+    /// It took a read under a lease.
+    pub(crate) used_lease: bool,
+    /// Requests of clients that it took.
+    pub(crate) taken: Vec<RequestId>,
+    pub(crate) sends: Vec<(StoreId, PeerMessage)>,
+    pub(crate) replies: Vec<(RequestId, ClientOutcome)>,
+    /// Stores whose connection it was told of, and whether that began or ended.
+    pub(crate) peers: Vec<(StoreId, bool)>,
+    /// The rounds of scripts that it began: the worker, and its number for the round.
+    pub(crate) rounds: Vec<(usize, u64)>,
+    pub(crate) published: Vec<Published>,
+    /// What was given to the log, for the oracles.
+    pub(crate) log: Vec<LogOp>,
+    /// Entries that were applied.
+    pub(crate) applied: Vec<(ShardId, Entry)>,
+    /// By worker.
+    pub(crate) make_durable: Vec<(usize, BatchSeq)>,
+    /// The workers of which a log write waits for a sync, while none was under way.
+    pub(crate) begin_sync: Vec<usize>,
+    /// A worker with something to do rests for so long.
+    pub(crate) rests_us: Option<u64>,
+    /// Why the process stopped, if it did.
+    pub(crate) stop: Option<Stop>,
+}

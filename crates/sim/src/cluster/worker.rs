@@ -1,0 +1,156 @@
+//! One worker of a process: its store and its Raft log, driven turn by turn exactly as the server does it.
+//!
+//! A turn takes the inputs that have come in, then advances, sends, applies and answers until nothing is left
+//! to do. Log batches are written at once, in order; their sync, and the engine's, complete later.
+
+use std::collections::VecDeque;
+
+use quorate_storage::disk::{PrefixedDisk, SimDisk};
+use quorate_storage::engine::{BatchSeq, Engine, ModelEngine};
+use quorate_storage::log::RaftLog;
+use quorate_store::{Input, LogToken, Store, Times, WorkerMessage};
+
+use super::scripts::Rounds;
+use super::turn::{Stop, Turn};
+
+/// Rounds of one turn after which the store is taken to go round in circles.
+pub(super) const ROUNDS_MAX: usize = 1000;
+/// Steps of log housekeeping in a row, at most: these logs have a few dozen segments.
+const MAINTAIN_STEPS: usize = 3_000;
+
+pub(crate) struct Worker {
+    pub(crate) store: Store<ModelEngine>,
+    log: RaftLog<PrefixedDisk<SimDisk>>,
+    /// Written and not yet reported as durable; the second: what the sync under way will report.
+    written: Option<LogToken>,
+    syncing: Option<LogToken>,
+    pub(super) inbox: VecDeque<Input>,
+    pub(super) mail: VecDeque<WorkerMessage>,
+    pub(super) rounds: Rounds,
+    /// Its thread does not run before this monotonic time.
+    pub(super) rests_until_us: u64,
+}
+
+impl Worker {
+    pub(super) fn new(store: Store<ModelEngine>, log: RaftLog<PrefixedDisk<SimDisk>>) -> Self {
+        Self {
+            store,
+            log,
+            written: None,
+            syncing: None,
+            inbox: VecDeque::new(),
+            mail: VecDeque::new(),
+            rounds: Rounds::default(),
+            rests_until_us: 0,
+        }
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.has_mail() || !self.inbox.is_empty() || !self.rounds.ended.is_empty() || self.store.has_work()
+    }
+
+    pub(crate) fn has_mail(&self) -> bool {
+        !self.mail.is_empty()
+    }
+
+    pub(super) fn work(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
+        // K4: before the requests of clients.
+        while let Some(message) = self.mail.pop_front() {
+            self.store.receive(times, message)?;
+        }
+        let requests = self.inbox.iter().filter_map(|input| match input {
+            Input::Client(request) => Some(request.id),
+            _ => None,
+        });
+        turn.taken.extend(requests);
+        while let Some(input) = self.inbox.pop_front() {
+            match input {
+                Input::PeerUp { store, .. } => turn.peers.push((store, true)),
+                Input::PeerDown { store } => turn.peers.push((store, false)),
+                _ => {}
+            }
+            self.store.handle(times, input)?;
+        }
+        for rounded in self.rounds.ended.drain(..) {
+            self.store.round_ended(times, rounded)?;
+        }
+        for _ in 0..ROUNDS_MAX {
+            self.store.advance(times)?;
+            turn.sends.append(&mut self.store.effects().sends);
+            turn.applied.extend(
+                self.store
+                    .entries_to_apply()
+                    .map(|(shard, entry)| (shard, entry.clone())),
+            );
+            self.store.apply(times)?;
+            self.take_effects(turn)?;
+            if !self.store.has_work() {
+                return Ok(());
+            }
+        }
+        Err(Stop::Broken(format!("a turn does not end: {ROUNDS_MAX} rounds")))
+    }
+
+    fn take_effects(&mut self, turn: &mut Turn) -> Result<(), Stop> {
+        let worker = self.store.worker();
+        let effects = self.store.effects();
+        turn.sends.append(&mut effects.sends);
+        turn.replies.append(&mut effects.replies);
+        // All workers get the messages. The node's subscribers are clients of the last.
+        let published = effects.published.drain(..);
+        turn.published
+            .extend(published.filter(|_| worker.number + 1 == worker.count));
+        let rounds = effects.rounds.drain(..);
+        turn.rounds
+            .extend(rounds.map(|round| (worker.number, self.rounds.begin(round))));
+        // Nodes find each other here whatever they are told.
+        effects.stores = None;
+        turn.make_durable
+            .extend(effects.make_durable.take().map(|up_to| (worker.number, up_to)));
+        for (token, batch) in std::mem::take(&mut effects.log) {
+            let written = self.log.write(&batch);
+            turn.log.extend(batch.ops);
+            written?;
+            self.written = Some(token);
+            if self.syncing.is_none() {
+                self.syncing = Some(token);
+                turn.begin_sync.push(worker.number);
+            }
+        }
+        // A sync that begins in this turn covers all of the turn.
+        if turn.begin_sync.contains(&worker.number) {
+            self.syncing = self.written;
+        }
+        Ok(())
+    }
+
+    /// The sync under way ends. Returns whether another one begins.
+    pub(super) fn synced(&mut self) -> Result<bool, Stop> {
+        let Some(token) = self.syncing.take() else {
+            return Ok(false);
+        };
+        self.log.sync()?;
+        self.inbox.push_back(Input::LogWritten { token });
+        if self.written > Some(token) {
+            self.syncing = self.written;
+        }
+        Ok(self.syncing.is_some())
+    }
+
+    /// The engine's "make durable" ends.
+    pub(super) fn made_durable(&mut self, up_to: BatchSeq) -> Result<(), Stop> {
+        self.store.engine().durability().make_durable()?;
+        self.inbox.push_back(Input::EngineDurable { up_to });
+        Ok(())
+    }
+
+    /// Housekeeping of the log.
+    pub(super) fn maintain(&mut self) -> Result<(), Stop> {
+        for _ in 0..=MAINTAIN_STEPS {
+            if !self.log.maintain()? {
+                return Ok(());
+            }
+        }
+        Err(Stop::Endless(format!("{MAINTAIN_STEPS} steps and no end")))
+    }
+}

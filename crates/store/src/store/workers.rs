@@ -1,0 +1,99 @@
+//! Messages between the workers of a store.
+
+use quorate_storage::engine::Engine;
+
+use super::Store;
+use crate::error::StoreError;
+use crate::host::Instruction;
+use crate::io::Times;
+use crate::membership::split::take_birth;
+use crate::workers::division::{FIRST_WORKER, Worker};
+use crate::workers::neighbors::Change;
+use crate::workers::notes::{Condition, Note, WorkerMessage};
+
+impl<E: Engine> Store<E> {
+    /// Which of its store's workers this is.
+    #[must_use]
+    pub fn worker(&self) -> Worker {
+        self.host.worker
+    }
+
+    /// Messages for other workers, each with the number of its receiver. The driver takes them out and passes them to
+    /// [`Store::receive`] there: all of them, in order.
+    ///
+    /// K4: it posts them before it sends or replies anything. And before it gives a worker the request of a client, it
+    /// gives it all that was posted for it when the request arrived.
+    pub fn mail(&mut self) -> &mut Vec<(usize, WorkerMessage)> {
+        if self.host.worker.has_company() {
+            let host = &mut self.host;
+            let condition = Condition {
+                version: host.version.in_force(),
+                is_late: host.health.is_late,
+                sends_snapshots: self.snapshots.is_sending(),
+                held_up_until_us: host.deadlines.held_up_until_us(),
+                is_full: host.health.own.is_full,
+                replicas: self.control.replicas(),
+            };
+            self.telling.condition(host, condition);
+            self.telling.replicas(host, &self.shards);
+            if host.worker.is_first() {
+                self.telling.users(host, &self.users);
+            }
+        }
+        &mut self.host.mail
+    }
+
+    /// Takes a message of another worker. The driver reads `times` after it has received the message.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::handle`].
+    pub fn receive(&mut self, times: Times, message: WorkerMessage) -> Result<(), StoreError> {
+        let host = &mut self.host;
+        match message.note {
+            Note::Peer { from, message } => self.take_message(times, from, message)?,
+            Note::Send { to, link, message } => {
+                // K3: on a new connection it could overtake what was lost with the old one.
+                if host.peers.link(to) == Some(link) {
+                    host.send((to, message));
+                }
+            }
+            Note::PeerUp { store, version } => self.peer_up(times, store, version)?,
+            Note::PeerDown { store } => self.peer_down(store),
+            Note::Condition(condition) => {
+                host.version.note(condition.version);
+                host.deadlines.hold_up_until(condition.held_up_until_us);
+                if message.from == FIRST_WORKER {
+                    host.health.own.is_full = condition.is_full;
+                }
+                host.others[message.from] = condition;
+            }
+            Note::Replicas(changes) => self.neighbors_changed(&changes),
+            Note::Report(report) => self.control.take_report(host, message.from, *report),
+            Note::Order(order) => host.instructions.push(Instruction::Order(*order)),
+            Note::Recover(recovery) => host.instructions.push(Instruction::Recover(recovery)),
+            Note::Birth(birth) => take_birth(host, &mut self.shards, *birth)?,
+            Note::Users(lease) => self.update_users(|store| {
+                store.users.follow(*lease);
+                Ok(())
+            })?,
+            Note::UsersRecorded { id, answer } => {
+                self.users
+                    .recorded(host, times.mono_us, (message.from, id), answer)?;
+            }
+            Note::Reply(id, outcome) => host.out.replies.push((id, outcome)),
+            Note::Subscribers { topic, before, now } => self.pubsub.count_changed(host, topic, before, now),
+        }
+        self.run_queues(times)
+    }
+
+    fn neighbors_changed(&mut self, changes: &[Change]) {
+        let rerouted = self.shards.take_changes(changes);
+        self.host.routes_version += u64::from(!rerouted.is_empty());
+        for shard in rerouted {
+            if self.shards.leader_of(shard).is_some() || self.shards.neighbor(shard).is_none() {
+                self.requests.retry_parked(&mut self.host, &self.shards, shard);
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! What workers tell each other.
+
+use std::sync::Arc;
+
+use quorate_proto::{
+    Answer, Order, PeerMessage, Recovery, SessionTotals, ShardHeartbeat, Survivor, Topic, Users,
+};
+use quorate_storage::StoreId;
+use quorate_storage::engine::BatchSeq;
+
+use super::neighbors::Change;
+use crate::api::{ClientOutcome, RequestId};
+use crate::control::sent::ShardSummary;
+use crate::io::HEARTBEAT_EVERY_TICKS;
+use crate::replica::descriptor::{Applied, Descriptor};
+
+/// Ticks after which a [`Report`] is too old for a heartbeat. One comes after half as many.
+pub(crate) const REPORT_TICKS_MAX: u64 = 2 * HEARTBEAT_EVERY_TICKS;
+
+/// A message from one worker of a store to another. See [`Store::mail`](crate::Store::mail).
+#[derive(Clone, Debug)]
+pub struct WorkerMessage {
+    pub(crate) from: usize,
+    pub(crate) note: Note,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Note {
+    /// A message of another store; or of this one, if a worker treats another like a peer.
+    Peer {
+        from: StoreId,
+        message: PeerMessage,
+    },
+    /// For the first worker: send this, if the connection with this number is still up (K3).
+    Send {
+        to: StoreId,
+        link: u64,
+        message: PeerMessage,
+    },
+    PeerUp {
+        store: StoreId,
+        version: u16,
+    },
+    PeerDown {
+        store: StoreId,
+    },
+    Condition(Condition),
+    Replicas(Arc<[Change]>),
+    /// For the first worker's heartbeats.
+    Report(Box<Report>),
+    /// What the controller wants of a shard of the receiver.
+    Order(Box<Order>),
+    Recover(Box<Recovery>),
+    Birth(Box<Birth>),
+    Users(Box<UserLease>),
+    /// For the first worker: the controller has answered a change of the users.
+    UsersRecorded {
+        id: RequestId,
+        answer: Answer,
+    },
+    /// The outcome of that change.
+    Reply(RequestId, ClientOutcome),
+    /// How many clients of the sender subscribed to a topic, and how many do now.
+    Subscribers {
+        topic: Topic,
+        before: u32,
+        now: u32,
+    },
+}
+
+/// What a worker has found out about the whole store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Condition {
+    /// The cluster's version. The engine has the record of it.
+    pub(crate) version: u16,
+    /// A write to its log is late (H2).
+    pub(crate) is_late: bool,
+    pub(crate) sends_snapshots: bool,
+    /// Until then, large writes may hold up others.
+    pub(crate) held_up_until_us: u64,
+    /// Only the first worker finds these out: whether the disk is full (H1), and how many replicas shards should have.
+    pub(crate) is_full: bool,
+    pub(crate) replicas: Option<u8>,
+}
+
+/// A worker's part of the store's heartbeats.
+#[derive(Clone, Debug)]
+pub(crate) struct Report {
+    /// The shards that it leads.
+    pub(crate) led: Vec<(ShardSummary, ShardHeartbeat)>,
+    pub(crate) survivors: Vec<Survivor>,
+}
+
+/// A replica to which a split has given its first state.
+#[derive(Clone, Debug)]
+pub(crate) struct Birth {
+    pub(crate) descriptor: Descriptor,
+    pub(crate) applied: Applied,
+    pub(crate) sessions: SessionTotals,
+    /// The batch of the engine that has the state.
+    pub(crate) batch: BatchSeq,
+    /// The log knows the replica, but the engine had lost it. So its votes cannot be trusted (P3).
+    pub(crate) had_log: bool,
+    /// This store led the shard that was split.
+    pub(crate) campaigns: bool,
+}
+
+/// The first worker's users, and whether clients may be judged by them.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct UserLease {
+    pub(crate) users: Users,
+    pub(crate) end_us: u64,
+    pub(crate) behind_us: Option<u64>,
+    pub(crate) doubt_us: u64,
+    pub(crate) came_late: bool,
+}
