@@ -191,7 +191,7 @@ fn a_damaged_file_is_refused_by_name() {
         .filter(|path| {
             !path
                 .file_name()
-                .is_some_and(|name| name.to_string_lossy().starts_with("spare"))
+                .is_some_and(|name| name.to_string_lossy().contains("spare-"))
         })
         .collect();
     assert!(ours.len() >= 2, "the identity and the log at least: {ours:?}");

@@ -23,10 +23,11 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use quorate_proto::Topic;
-use quorate_store::RouteMode;
+use quorate_store::{RouteMode, Worker};
 use quorate_tls::Stream;
 
 use crate::client::{ClientSession, Numbering};
+use crate::post::Tally;
 use stall::Stall;
 
 /// Bytes that one read asks for.
@@ -35,10 +36,10 @@ const READ_BYTES: usize = 64 << 10;
 const READS_PER_TURN: usize = 4;
 /// Bytes that are written to a connection at a time, for the same reason.
 const WRITE_BYTES: usize = 1 << 20;
-/// The low bits of a connection's id are its place. The others count how often the place was used.
+/// The low bits of a connection's id are its place and its worker. The others count how often the place was used.
 const PLACE_BITS: u32 = 20;
-/// Most connections at a time.
-pub(crate) const CONNECTIONS_MAX: usize = (1 << PLACE_BITS) - FREE_PLACES_MIN;
+/// Places of all workers together.
+pub(crate) const PLACES: usize = 1 << PLACE_BITS;
 /// A place is used again only when at least this many are free, and then the one that has been free longest. So an id
 /// comes back only after four million connections, when no answer to a request of the old one can be left.
 const FREE_PLACES_MIN: usize = 1024;
@@ -101,7 +102,7 @@ pub(crate) struct Connections {
     handshakes: usize,
     pub(crate) handshakes_failed: u64,
     /// Connections that a command blocks.
-    pub(crate) blocked_clients: usize,
+    blocked_clients: usize,
     /// The subscriptions of connections that were closed, until the reactor takes them.
     pub(crate) unsubscribed: Vec<(u32, Topic)>,
     open: usize,
@@ -109,19 +110,20 @@ pub(crate) struct Connections {
     draining: bool,
     /// Open connections that were refused.
     refused: usize,
-    /// Connections ever opened.
-    opened: u64,
+    worker: Worker,
     /// Bytes that all connections hold, and the limit.
     held: usize,
     held_max: usize,
+    /// Bytes that the connections of the other workers hold.
+    pub(crate) held_by_others: usize,
     bytes_in: u64,
     bytes_out: u64,
     scratch: Box<[u8]>,
 }
 
 impl Connections {
-    /// `held_max` limits the bytes that all connections hold together.
-    pub(crate) fn new(first_token: usize, held_max: usize) -> Self {
+    /// `held_max` limits the bytes that the connections of all workers hold together.
+    pub(crate) fn new(first_token: usize, held_max: usize, worker: Worker) -> Self {
         Self {
             first_token,
             places: Vec::new(),
@@ -138,21 +140,22 @@ impl Connections {
             open: 0,
             draining: false,
             refused: 0,
-            opened: 0,
+            worker,
             held: 0,
             held_max,
+            held_by_others: 0,
             bytes_in: 0,
             bytes_out: 0,
             scratch: vec![0; READ_BYTES].into_boxed_slice(),
         }
     }
 
-    /// Adds an accepted socket. Returns its place.
+    /// Adds an accepted socket, with its answer to CLIENT ID and its address. Returns its place.
     pub(crate) fn add(
         &mut self,
         mut socket: Stream<TcpStream>,
         registry: &Registry,
-        peer: String,
+        (number, peer): (u64, String),
         (mode, numbering): (RouteMode, Numbering),
         wall_ms: u64,
     ) -> io::Result<usize> {
@@ -163,15 +166,14 @@ impl Connections {
             return Err(error);
         }
         self.uses[at] = self.uses[at].wrapping_add(1) & ((1 << (32 - PLACE_BITS)) - 1);
-        let id = (self.uses[at] << PLACE_BITS) | at as u32;
-        self.opened += 1;
+        let id = (self.uses[at] << PLACE_BITS) | (at * self.worker.count + self.worker.number) as u32;
         self.places[at] = Some(Box::new(Connection {
             socket,
             session: ClientSession::new(id, peer, mode, wall_ms)
-                .with_number(self.opened)
+                .with_number(number)
                 .with_numbering(numbering),
             id,
-            number: self.opened,
+            number,
             readable: false,
             ending: false,
             ended: false,
@@ -184,7 +186,7 @@ impl Connections {
             waits: false,
             stall: Stall::default(),
         }));
-        self.newcomers.insert(self.opened, (at, None));
+        self.newcomers.insert(number, (at, None));
         self.open += 1;
         Ok(at)
     }
@@ -204,9 +206,33 @@ impl Connections {
         self.open
     }
 
-    /// How many connections are served, and how many were refused and are still open.
-    pub(crate) fn served_and_refused(&self) -> (usize, usize) {
-        (self.open - self.refused, self.refused)
+    /// How many connections were refused and are still open.
+    pub(crate) fn refused(&self) -> usize {
+        self.refused
+    }
+
+    /// For how many connections there are ids on all workers, beside so many refused ones on each.
+    pub(crate) fn most(&self, refused: usize) -> usize {
+        PLACES - self.worker.count * (FREE_PLACES_MIN + refused + 1)
+    }
+
+    /// What the connections add to their worker's tally.
+    pub(crate) fn tally(&self) -> Tally {
+        Tally {
+            open: self.open as u64,
+            served: (self.open - self.refused) as u64,
+            blocked: self.blocked_clients as u64,
+            newcomers: self.newcomers.len() as u64,
+            held: self.held as u64,
+            bytes_in: self.bytes_in,
+            bytes_out: self.bytes_out,
+            ..Tally::default()
+        }
+    }
+
+    /// The worker that has the connection with this id.
+    pub(crate) fn worker_of(&self, id: u32) -> usize {
+        id as usize % PLACES % self.worker.count
     }
 
     /// Tells a new connection why it is refused.
@@ -226,7 +252,7 @@ impl Connections {
 
     /// The place of the connection with this id, if it still exists.
     pub(crate) fn place_of(&self, id: u32) -> Option<usize> {
-        let at = (id & ((1 << PLACE_BITS) - 1)) as usize;
+        let at = (id % PLACES as u32 / self.worker.count as u32) as usize;
         self.places
             .get(at)?
             .as_ref()

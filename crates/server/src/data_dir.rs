@@ -26,6 +26,8 @@ use crate::whole_file;
 const MAGIC: &[u8; 8] = b"QUORSTOR";
 /// In version 1 the state engine's directory is one of fjall.
 const VERSION: u32 = 2;
+/// From this version on the directory may have the logs of several workers.
+const VERSION_OF_WORKERS: u32 = 3;
 const BYTES: usize = 8 + 4 + 16 + 8 + 16 + 4;
 
 /// Why a directory cannot be used.
@@ -234,7 +236,7 @@ impl DataDir {
 
     /// Ends formatting. From now on the directory belongs to the store.
     pub(crate) fn end_format(&self, identity: &Identity) -> Result<(), DataDirError> {
-        self.replace("STORE", &encode(identity))?;
+        self.replace("STORE", &encode(identity, VERSION))?;
         self.remove("JOINING")?;
         self.remove_marker()
     }
@@ -242,12 +244,21 @@ impl DataDir {
     /// Gives a store this program's format version, before its engine is opened and taken over. From then on older
     /// programs refuse the directory, in which they would find no engine.
     pub(crate) fn upgrade(&self, identity: &Identity) -> Result<(), DataDirError> {
-        let current = encode(identity);
-        if fs::read(self.path.join("STORE")).is_ok_and(|found| found == current) {
+        self.raise_version(identity, VERSION)
+    }
+
+    /// Likewise before the log is divided among workers. Older programs would find no log.
+    pub(crate) fn upgrade_for_workers(&self, identity: &Identity) -> Result<(), DataDirError> {
+        self.raise_version(identity, VERSION_OF_WORKERS)
+    }
+
+    fn raise_version(&self, identity: &Identity, version: u32) -> Result<(), DataDirError> {
+        let found = fs::read(self.path.join("STORE")).unwrap_or_default();
+        if (version..=VERSION_OF_WORKERS).any(|version| found == encode(identity, version)) {
             // The last process may have died before the new name was durable.
             return self.sync_dir();
         }
-        self.replace("STORE", &current)
+        self.replace("STORE", &encode(identity, version))
     }
 
     fn remove_marker(&self) -> Result<(), DataDirError> {
@@ -359,10 +370,10 @@ pub(crate) fn is_empty(path: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-fn encode(identity: &Identity) -> Vec<u8> {
+fn encode(identity: &Identity, version: u32) -> Vec<u8> {
     let mut out = Vec::with_capacity(BYTES);
     out.extend_from_slice(MAGIC);
-    out.extend_from_slice(&VERSION.to_le_bytes());
+    out.extend_from_slice(&version.to_le_bytes());
     out.extend_from_slice(&identity.cluster.0.to_le_bytes());
     out.extend_from_slice(&identity.store.0.to_le_bytes());
     out.extend_from_slice(&identity.incarnation.0.to_le_bytes());
@@ -387,9 +398,9 @@ fn decode(bytes: &[u8]) -> Result<Identity, String> {
             .fold(0u128, |n, byte| n << 8 | u128::from(*byte))
     };
     let version = number(take(4)?) as u32;
-    if version > VERSION {
+    if version > VERSION_OF_WORKERS {
         return Err(format!(
-            "format version {version} is newer than {VERSION}, the newest that this program reads"
+            "format version {version} is newer than {VERSION_OF_WORKERS}, the newest that this program reads"
         ));
     }
     let cluster = ClusterId(number(take(16)?));

@@ -112,6 +112,13 @@ impl Latencies {
         all.filter(|(family, access, of)| of.count() > 0 || *family == "string" && *access != "other")
     }
 
+    /// Adds those of another worker.
+    pub(crate) fn add(&mut self, other: &Self) {
+        for (own, other) in self.0.iter_mut().flatten().zip(other.0.iter().flatten()) {
+            *own = own.plus(other);
+        }
+    }
+
     /// Of all families together.
     pub(crate) fn of(&self, access: Access) -> Histogram {
         let each = self.0.iter().map(|of| &of[access as usize]);

@@ -1,14 +1,14 @@
 //! The I/O around [`quorate_store`]: sockets, threads, files and clocks.
 //!
-//! [`run`] runs a node. One reactor thread owns the store and all client and peer sockets, and drives them in turns. It
-//! also writes the Raft log, except when the disk is slow: then a thread beside it does. Engine durability and HTTP
+//! [`run`] runs a node. Each of its workers is a reactor thread that owns some shards and sockets, and drives them in turns. It
+//! also writes their Raft log, except when the disk is slow: then a thread beside it does. Engine durability and HTTP
 //! have threads of their own. This crate decides nothing about consensus or data. It moves bytes, reads clocks and
 //! carries out the store's effects.
 //!
 //! | module | duty |
 //! | --- | --- |
 //! | [`config`] | the settings of a node |
-//! | `run` | opens or formats a data directory and starts all parts |
+//! | `run`, `start` | opens or formats a data directory; starts all parts |
 //! | [`offline`] | reads the data directory of a node that does not run |
 //! | `new_store` | turns an empty directory into a store: a first member, one that joins, or a cluster of its own |
 //! | `address_book` | the peer addresses of the other stores |
@@ -16,6 +16,7 @@
 //! | [`whole_file`] | replaces small files atomically |
 //! | `descriptors` | how many files and clients may be open |
 //! | `reactor` | the turn: reads all input, hands it to the store, carries out its effects |
+//! | `post` | the queues between workers |
 //! | `connections` | client sockets with edge-triggered readiness |
 //! | [`client`] | a client's session: parses commands, makes requests of the store, replies in order |
 //! | [`resp`] | Redis's wire protocol |
@@ -60,12 +61,14 @@ mod log_writer;
 mod memory;
 mod new_store;
 mod node_command;
+mod post;
 mod process;
 mod publish;
 mod rates;
 mod reactor;
 mod run;
 mod script_workers;
+mod start;
 mod users;
 mod view;
 

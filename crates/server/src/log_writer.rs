@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use quorate_raft::{Entry, Payload};
 use quorate_storage::ShardId;
-use quorate_storage::disk::RealDisk;
+use quorate_storage::disk::{PrefixedDisk, RealDisk};
 use quorate_storage::log::{LogBatch, LogError, LogOp, RaftLog};
 use quorate_store::LogToken;
 
@@ -86,7 +86,7 @@ pub(crate) struct LogWriter {
 
 /// What the reactor and the thread share.
 struct Shared {
-    log: Mutex<RaftLog<RealDisk>>,
+    log: Mutex<RaftLog<PrefixedDisk<RealDisk>>>,
     /// Moving average of the time that a write with its sync takes.
     average_us: AtomicU64,
     /// By duration, as in a [`Histogram`].
@@ -99,7 +99,7 @@ struct Shared {
 impl LogWriter {
     /// `wake` is called after each completion on the thread.
     pub(crate) fn spawn(
-        log: RaftLog<RealDisk>,
+        log: RaftLog<PrefixedDisk<RealDisk>>,
         placement: LogSync,
         wake: impl Fn() + Send + 'static,
     ) -> std::io::Result<Self> {
@@ -271,13 +271,13 @@ impl Drop for LogWriter {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, RaftLog<RealDisk>> {
+    fn lock(&self) -> MutexGuard<'_, RaftLog<PrefixedDisk<RealDisk>>> {
         // A poisoned lock is safe to use: after a failure the log itself refuses to go on (P2).
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether the batch needs a sync.
-    fn write(&self, log: &mut RaftLog<RealDisk>, batch: &LogBatch) -> Result<bool, LogError> {
+    fn write(&self, log: &mut RaftLog<PrefixedDisk<RealDisk>>, batch: &LogBatch) -> Result<bool, LogError> {
         log.write(batch)?;
         self.count(batch);
         Ok(batch.sync)
@@ -289,7 +289,7 @@ impl Shared {
     }
 
     /// `started`: when the write began that this sync completes. Returns the microseconds since then.
-    fn sync(&self, log: &mut RaftLog<RealDisk>, started: Instant) -> Result<u64, LogError> {
+    fn sync(&self, log: &mut RaftLog<PrefixedDisk<RealDisk>>, started: Instant) -> Result<u64, LogError> {
         let syncing = Instant::now();
         log.sync()?;
         let sync_us = syncing.elapsed().as_micros() as u64;

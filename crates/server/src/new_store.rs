@@ -116,7 +116,7 @@ fn format_as(
     first: Option<&Bootstrap>,
 ) -> Result<Opened, RunError> {
     dir.begin_format()?;
-    let mut opened = open(dir, identity, config)?;
+    let mut opened = open(dir, identity, config, 1)?;
     let engine_failed = |source| RunError::Engine {
         dir: dir.engine(),
         source,
@@ -129,13 +129,14 @@ fn format_as(
     }
     opened.engine.durability().make_durable().map_err(engine_failed)?;
     if let Some(first) = first {
-        opened.log.write(&first.log_batch(identity.store))?;
-        opened.log.sync()?;
+        let (log, _) = &mut opened.logs[0];
+        log.write(&first.log_batch(identity.store))?;
+        log.sync()?;
     }
     dir.end_format(&identity)?;
     drop(opened);
     tracing::info!(store = identity.store.0, cluster = %identity.cluster, "store formatted");
-    open(dir, identity, config)
+    open(dir, identity, config, config.workers)
 }
 
 /// The first state of a cluster. All first members begin with it.

@@ -3,34 +3,37 @@
 use quorate_raft::Role;
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
-use quorate_store::{ReplicaStatus, Store, StoreError, Times};
+use quorate_store::{ReplicaStatus, Store, StoreError};
 
 use crate::client::{NodeCommand, QUORATE_SUBCOMMANDS};
 use crate::resp::RespValue;
 
-/// Runs a command and returns its reply.
-///
-/// # Errors
-///
-/// If the state engine fails, and the node must stop. A faulty command gets an error reply instead.
-pub(crate) fn run<E: Engine>(
-    store: &Store<E>,
-    times: Times,
-    command: &NodeCommand,
-) -> Result<RespValue, StoreError> {
+/// What a command asks.
+pub(crate) enum Question {
+    Digest(ShardId),
+    Status,
+}
+
+/// Reads a command. A faulty one gets the text of an error reply.
+pub(crate) fn parse(command: &NodeCommand) -> Result<Question, String> {
     // The first is QUORATE itself.
     let args: Vec<&[u8]> = command.args.iter().skip(1).map(|arg| arg.as_ref()).collect();
     let (name, rest) = args
         .split_first()
         .map_or((&b""[..], &[][..]), |(name, rest)| (*name, rest));
     match (name.to_ascii_lowercase().as_slice(), rest) {
-        (b"digest", [shard]) => digest(store, shard),
-        (b"status", []) => Ok(RespValue::Array(store.status(times).iter().map(row).collect())),
-        (b"digest" | b"status", _) => Ok(RespValue::Error(format!(
+        (b"digest", [shard]) => {
+            let shard = std::str::from_utf8(shard).ok().and_then(|text| text.parse().ok());
+            Ok(Question::Digest(ShardId(
+                shard.ok_or("ERR the shard is not a number")?,
+            )))
+        }
+        (b"status", []) => Ok(Question::Status),
+        (b"digest" | b"status", _) => Err(format!(
             "ERR wrong number of arguments for 'quorate|{}' command",
             String::from_utf8_lossy(name).to_ascii_lowercase()
-        ))),
-        _ => Ok(RespValue::Error(format!(
+        )),
+        _ => Err(format!(
             "ERR unknown subcommand '{}'. Try QUORATE HELP, or one of {}.",
             // Control characters could end the reply's line.
             String::from_utf8_lossy(name)
@@ -43,19 +46,12 @@ pub(crate) fn run<E: Engine>(
                 .filter_map(|(usage, _)| usage.split(' ').next())
                 .collect::<Vec<_>>()
                 .join(", ")
-        ))),
+        )),
     }
 }
 
 /// QUORATE DIGEST shard: applied index, applied term, digest of the content. Reads the whole shard.
-fn digest<E: Engine>(store: &Store<E>, shard: &[u8]) -> Result<RespValue, StoreError> {
-    let Some(shard) = std::str::from_utf8(shard)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .map(ShardId)
-    else {
-        return Ok(RespValue::Error("ERR the shard is not a number".into()));
-    };
+pub(crate) fn digest<E: Engine>(store: &Store<E>, shard: ShardId) -> Result<RespValue, StoreError> {
     Ok(match store.digest(shard)? {
         Some((applied, digest)) => RespValue::Array(vec![
             number(applied.index.0),
@@ -67,6 +63,10 @@ fn digest<E: Engine>(store: &Store<E>, shard: &[u8]) -> Result<RespValue, StoreE
 }
 
 /// QUORATE STATUS: one map for each replica of this store.
+pub(crate) fn status(replicas: &[ReplicaStatus]) -> RespValue {
+    RespValue::Array(replicas.iter().map(row).collect())
+}
+
 fn row(status: &ReplicaStatus) -> RespValue {
     let role = match status.role {
         Role::Leader => "leader",
@@ -118,7 +118,7 @@ mod tests {
     use quorate_storage::engine::{ModelDisk, ModelEngine};
     use quorate_storage::log::{Recovered, RecoveredShard};
     use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
-    use quorate_store::{Bootstrap, FIRST, RequestId, StoreOptions};
+    use quorate_store::{Bootstrap, FIRST, RequestId, StoreOptions, Times};
 
     use super::*;
 
@@ -173,15 +173,14 @@ mod tests {
             .split(' ')
             .map(|arg| Bytes::copy_from_slice(arg.as_bytes()))
             .collect();
-        run(
-            &store(),
-            Times::default(),
-            &NodeCommand {
-                id: RequestId(0),
-                args,
-            },
-        )
-        .unwrap()
+        match parse(&NodeCommand {
+            id: RequestId(0),
+            args,
+        }) {
+            Ok(Question::Digest(shard)) => digest(&store(), shard).unwrap(),
+            Ok(Question::Status) => status(&store().status(Times::default())),
+            Err(text) => RespValue::Error(text),
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use quorate_storage::Identity;
 use quorate_storage::disk::OverlayDisk;
 use quorate_storage::engine::{Engine as _, EngineError, LsmEngine, WriteBatch};
-use quorate_storage::log::{LogOptions, OpenError, RaftLog, Recovered};
+use quorate_storage::log::{LogOptions, LogSet, OpenError, Recovered};
 pub use quorate_storage::{ShardId, StoreId};
 use quorate_store::inspect::{self, ShardReport};
 use quorate_store::recovery_offline::{self, Standing};
@@ -82,11 +82,12 @@ impl Offline {
             path: dir.log(),
             source,
         })?;
-        let (_, recovered) =
-            RaftLog::open(disk, identity, LogOptions::default()).map_err(|source| OfflineError::Log {
-                path: dir.log(),
-                source,
-            })?;
+        let logs = LogSet::find(disk, identity, LogOptions::default()).and_then(|set| set.open_each());
+        let logs = logs.map_err(|source| OfflineError::Log {
+            path: dir.log(),
+            source,
+        })?;
+        let recovered = Recovered::joined(logs.into_iter().map(|(_, recovered)| recovered));
         dir.upgrade(&identity)?;
         let engine = LsmEngine::open(dir.engine()).map_err(|source| OfflineError::Engine {
             path: dir.engine(),

@@ -11,7 +11,9 @@ use quorate_store::{ReplicaStatus, Standing};
 use crate::client::NodeView;
 use crate::config::HostPort;
 use crate::reactor::Reactor;
-use crate::status::{Addresses, NodeStatus, PeerRow, ShardRole, ShardRow};
+use crate::status::{
+    Addresses, Counters, Histogram, Latencies, NodeStatus, PeerRow, STALE_AFTER, ShardRole, ShardRow,
+};
 
 /// Microseconds between two accounts, and what each replica adds to that: gathering takes about 100 ns for a
 /// replica, so it never takes more than a thousandth of a core.
@@ -31,7 +33,33 @@ pub(crate) struct Lag {
     shards_behind: u64,
 }
 
-/// Publishes an account if it is time for one.
+/// A worker's part of the node's account.
+pub(crate) struct Account {
+    at_us: u64,
+    shards: Vec<ShardRow>,
+    counters: Counters,
+    latencies: Latencies,
+    sync_times: Histogram,
+    shards_behind: u64,
+    engine_stalled_us: Option<u64>,
+}
+
+impl Account {
+    fn add(&mut self, other: &Self) {
+        self.at_us = self.at_us.min(other.at_us);
+        self.shards.extend_from_slice(&other.shards);
+        let longest_us = self.counters.log_sync_us_max.max(other.counters.log_sync_us_max);
+        self.counters.add_shown(&other.counters);
+        self.counters.store.add_shown(&other.counters.store);
+        self.counters.log_sync_us_max = longest_us;
+        self.latencies.add(&other.latencies);
+        self.sync_times = self.sync_times.plus(&other.sync_times);
+        self.shards_behind += other.shards_behind;
+        self.engine_stalled_us = self.engine_stalled_us.max(other.engine_stalled_us);
+    }
+}
+
+/// Gives an account if it is time for one. The first worker publishes those of all.
 pub(crate) fn status(reactor: &mut Reactor) {
     let now_us = reactor.times.mono_us;
     if now_us < reactor.next_publish_us {
@@ -44,9 +72,34 @@ pub(crate) fn status(reactor: &mut Reactor) {
     let pause_us = if is_settled { EVERY_US } else { 0 };
     reactor.next_publish_us = now_us + pause_us + EVERY_US_PER_REPLICA * rows.len() as u64;
     take_over(reactor, &replicas);
+    measure_lag(reactor, &replicas);
+    let mut account = Account {
+        at_us: now_us,
+        shards: rows,
+        counters: reactor.counters,
+        latencies: reactor.latencies.clone(),
+        sync_times: reactor.log.sync_times(),
+        shards_behind: reactor.lag.shards_behind,
+        engine_stalled_us: reactor.store.engine_stalled_us(),
+    };
+    let worker = reactor.worker;
+    if !worker.is_first() {
+        return reactor.ask(0, move |first| {
+            first.accounts.insert(worker.number, account);
+            Ok(())
+        });
+    }
+    reactor.accounts.values().for_each(|other| account.add(other));
+    // If one worker says nothing, neither does the node, which is then not ready.
+    if reactor.accounts.len() + 1 == worker.count && now_us < account.at_us + STALE_AFTER.as_micros() as u64 {
+        account.shards.sort_by_key(|row| row.shard);
+        publish(reactor, account, &replicas);
+    }
+}
+
+fn publish(reactor: &mut Reactor, account: Account, replicas: &[ReplicaStatus]) {
     let health = reactor.store.health();
     let awaits_version = awaits_version(reactor);
-    measure_lag(reactor, &replicas);
     let (view, config) = (reactor.view.view(), &reactor.config);
     reactor.shared.publish(NodeStatus {
         addresses: Addresses {
@@ -66,14 +119,14 @@ pub(crate) fn status(reactor: &mut Reactor) {
         disk_low_space_bytes: config.low_space_bytes,
         replicas_wanted: reactor.store.replicas(),
         shards_under_replicated: reactor.store.under_replicated(),
-        shards_without_leader: without_leader(view, &replicas),
-        shards_behind: reactor.lag.shards_behind,
-        engine_stalled_s: reactor.store.engine_stalled_us().map(|us| us / 1_000_000),
+        shards_without_leader: without_leader(view, replicas),
+        shards_behind: account.shards_behind,
+        engine_stalled_s: account.engine_stalled_us.map(|us| us / 1_000_000),
         slots_without_leader: reactor.view.slots_without_leader(),
-        shards: rows,
-        counters: reactor.counters,
-        latencies: reactor.latencies.clone(),
-        sync_times: reactor.log.sync_times(),
+        shards: account.shards,
+        counters: account.counters,
+        latencies: account.latencies,
+        sync_times: account.sync_times,
         routes: view.routes.clone(),
     });
 }
@@ -164,15 +217,19 @@ fn shard(reactor: &Reactor, row: &ReplicaStatus) -> ShardRow {
 /// Takes over what the reactor does not count itself.
 fn take_over(reactor: &mut Reactor, replicas: &[ReplicaStatus]) {
     let sum = |of: fn(&ReplicaStatus) -> u64| replicas.iter().map(of).sum();
-    let (log, peers) = (reactor.log.stats(), reactor.peers.stats());
+    let log = reactor.log.stats();
     let counters = &mut reactor.counters;
     counters.store = *reactor.store.counters();
     (counters.client_read_bytes, counters.client_written_bytes) = reactor.connections.bytes();
     counters.connections_open = reactor.connections.open() as u64;
     counters.handshakes_failed = reactor.connections.handshakes_failed;
-    counters.peer_read_bytes = peers.bytes_in;
-    counters.peer_written_bytes = peers.bytes_out;
-    counters.peers_connected = reactor.view.peers_connected();
+    counters.workers = 1;
+    if let Some(links) = &reactor.links {
+        let peers = links.peers.stats();
+        counters.peer_read_bytes = peers.bytes_in;
+        counters.peer_written_bytes = peers.bytes_out;
+        counters.peers_connected = reactor.view.peers_connected();
+    }
     counters.log_syncs = log.syncs;
     counters.log_sync_us = log.sync_us;
     counters.log_sync_us_max = log.sync_us_max;

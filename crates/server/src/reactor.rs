@@ -1,4 +1,5 @@
-//! The reactor: one thread that owns the client sockets, the peer sockets and the store, and drives them in turns.
+//! The reactor: the thread of a worker. It owns some of the clients' sockets and some of the shards, and drives them in
+//! turns. The first worker also has the ports, the peers and the logins.
 //!
 //! A turn reads all input and hands it to the store, sends appends, applies and replies, then writes the log, and then
 //! sends the acknowledgements (`docs/internals/architecture.md`, "A turn"). The thread never sleeps and blocks only on
@@ -11,32 +12,38 @@ mod peers;
 mod slice;
 mod stop;
 mod users;
+mod workers;
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Receiver;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
-use quorate_proto::{CLUSTER_VERSION_MIN, PeerMessage};
-use quorate_storage::StoreId;
+use quorate_proto::CLUSTER_VERSION_MIN;
 use quorate_storage::engine::LsmEngine;
-use quorate_store::{ClientOutcome, ClientRequest, Input, Registration, RequestId, Store, StoreError, Times};
-use quorate_transport::{PeerEvent, Peers};
+use quorate_store::{
+    ClientOutcome, ClientRequest, Input, Registration, RequestId, Store, StoreError, Times, Worker,
+};
 
+pub(crate) use self::peers::Links;
 use self::slice::Slice;
-use crate::address_book::AddressBook;
+use self::workers::Company;
+pub(crate) use self::workers::{Letter, run_all};
 use crate::certificates::Certificates;
 use crate::client::{Errand, NodeCommand};
 use crate::config::{HostPort, ServerConfig};
-use crate::connections::{CONNECTIONS_MAX, Connections};
+use crate::connections::{Connections, PLACES};
 use crate::engine_worker::EngineWorker;
 use crate::latency::{Answered, Latencies};
 use crate::log_writer::LogWriter;
+use crate::post::{Look, Post};
+use crate::publish::Account;
 use crate::run::RunError;
 use crate::script_workers::ScriptWorkers;
 use crate::status::{Counters, Shared};
@@ -56,13 +63,16 @@ pub(crate) const FIRST_PEER_TOKEN: usize = 1 << 24;
 /// How often [`Reactor::gather`] polls before a sync, and how many log operations must wait for the sync.
 const GATHER_ROUNDS: usize = 4;
 const GATHER_ENTRIES: usize = 2;
+/// A yield that takes longer has given the core to something that keeps it, such as a merge. Then there is a pause without.
+const YIELD_US_MAX: u64 = 2_000;
+const YIELD_PAUSE_US: u64 = 100_000;
 /// Microseconds between two calls of [`Reactor::tidy`].
 const TIDY_US: u64 = 5_000_000;
 /// Events taken by one poll.
 const EVENTS: usize = 1024;
 
 const _: () = assert!(
-    FIRST_CLIENT_TOKEN + CONNECTIONS_MAX < FIRST_PEER_TOKEN,
+    FIRST_CLIENT_TOKEN + PLACES < FIRST_PEER_TOKEN,
     "every client's token is below the peers'"
 );
 
@@ -70,31 +80,38 @@ const _: () = assert!(
 pub(crate) struct Parts {
     pub(crate) config: ServerConfig,
     pub(crate) poll: Poll,
-    /// The clients' port, and then the one for TLS alone if there is one.
+    pub(crate) post: Arc<Post<Letter>>,
+    /// The clients' port, and then the one for TLS alone if there is one. Only the first worker has them, and the next two.
     pub(crate) listeners: Vec<TcpListener>,
     /// Connections of the HTTP thread, each with the client for which it speaks.
-    pub(crate) from_http: Receiver<(TcpStream, SocketAddr)>,
+    pub(crate) from_http: Option<Receiver<(TcpStream, SocketAddr)>>,
+    pub(crate) links: Option<Links>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) hasher: Hasher,
+    pub(crate) changes: Changes,
     pub(crate) store: Store<LsmEngine>,
-    pub(crate) peers: Peers,
     pub(crate) log: LogWriter,
     pub(crate) engine: EngineWorker,
     pub(crate) scripts: ScriptWorkers,
     pub(crate) shared: Arc<Shared>,
     pub(crate) shutdown: Arc<AtomicBool>,
     pub(crate) view: ViewKeeper,
-    pub(crate) book: AddressBook,
     /// Whether this process has formatted the store.
     pub(crate) is_new: bool,
 }
 
 pub(crate) struct Reactor {
     pub(crate) config: ServerConfig,
+    pub(crate) worker: Worker,
+    company: Company,
+    /// The newest account of each of the other workers, at the first.
+    pub(crate) accounts: BTreeMap<usize, Account>,
     poll: Poll,
     /// Empty once a stopping node has closed its ports.
     listeners: Vec<TcpListener>,
-    from_http: Receiver<(TcpStream, SocketAddr)>,
+    from_http: Option<Receiver<(TcpStream, SocketAddr)>>,
+    /// Clients that have come so far.
+    arrivals: u64,
     certificates: Arc<Certificates>,
     hasher: Hasher,
     logins: Logins,
@@ -105,7 +122,7 @@ pub(crate) struct Reactor {
     accept_more: bool,
     accept_failures: u64,
     pub(crate) store: Store<LsmEngine>,
-    pub(crate) peers: Peers,
+    pub(crate) links: Option<Links>,
     pub(crate) connections: Connections,
     pub(crate) log: LogWriter,
     engine: EngineWorker,
@@ -114,7 +131,6 @@ pub(crate) struct Reactor {
     pub(crate) shared: Arc<Shared>,
     shutdown: Arc<AtomicBool>,
     pub(crate) view: ViewKeeper,
-    book: AddressBook,
     pub(crate) counters: Counters,
     /// Commands that end at the next reading of the clock.
     answered: Answered,
@@ -131,43 +147,37 @@ pub(crate) struct Reactor {
     pub(crate) next_publish_us: u64,
     next_disk_check_us: u64,
     next_tidy_us: u64,
-    /// When the node began to stop.
-    stopping_us: Option<u64>,
-    /// When the stopping node closed its port.
-    port_closed_us: Option<u64>,
-    /// Responses with large values that wait until their peer has taken earlier ones, each with the time when its
-    /// request expires.
-    bulk_responses: Vec<(u64, StoreId, PeerMessage)>,
+    next_yield_us: u64,
+    stop: stop::Stop,
     /// Replies that wait for the next poll, because their sessions have had their slice of time.
     postponed: Vec<(RequestId, ClientOutcome)>,
-    // Buffers that keep their allocations. All but `peer_events` are empty between turns.
+    // Buffers that keep their allocations. They are empty between turns.
     requests: Vec<ClientRequest>,
     node_commands: Vec<NodeCommand>,
     errands: Vec<Errand>,
-    peer_events: Vec<PeerEvent>,
-    sends: Vec<(StoreId, PeerMessage)>,
     replies: Vec<(RequestId, ClientOutcome)>,
     queued: Vec<usize>,
 }
 
 impl Reactor {
-    pub(crate) fn new(parts: Parts) -> Result<Self, RunError> {
+    fn new(parts: Parts) -> Result<Self, RunError> {
         let Parts {
             config,
             poll,
+            post,
             mut listeners,
             from_http,
+            links,
             certificates,
             hasher,
+            changes,
             store,
-            peers,
             log,
             engine,
             scripts,
             shared,
             shutdown,
             view,
-            book,
             is_new,
         } = parts;
         for listener in &mut listeners {
@@ -176,10 +186,15 @@ impl Reactor {
                 .map_err(RunError::os("epoll"))?;
         }
         let times = clock::now();
+        let worker = store.worker();
         let clients_bytes_max = usize::try_from(config.clients_bytes_max).unwrap_or(usize::MAX);
         Ok(Self {
-            changes: Changes::new(&config, store.cluster().0),
+            changes,
             config,
+            worker,
+            company: Company::new(post),
+            accounts: BTreeMap::new(),
+            arrivals: 0,
             poll,
             listeners,
             from_http,
@@ -190,8 +205,8 @@ impl Reactor {
             accept_more: false,
             accept_failures: 0,
             store,
-            peers,
-            connections: Connections::new(FIRST_CLIENT_TOKEN, clients_bytes_max),
+            links,
+            connections: Connections::new(FIRST_CLIENT_TOKEN, clients_bytes_max, worker),
             log,
             engine,
             scripts,
@@ -199,7 +214,6 @@ impl Reactor {
             shared,
             shutdown,
             view,
-            book,
             counters: Counters::default(),
             answered: Answered::default(),
             latencies: Latencies::default(),
@@ -212,21 +226,18 @@ impl Reactor {
             next_publish_us: times.mono_us,
             next_disk_check_us: times.mono_us,
             next_tidy_us: times.mono_us,
-            stopping_us: None,
-            port_closed_us: None,
-            bulk_responses: Vec::new(),
+            next_yield_us: times.mono_us,
+            stop: stop::Stop::default(),
             postponed: Vec::new(),
             requests: Vec::new(),
             node_commands: Vec::new(),
             errands: Vec::new(),
-            peer_events: Vec::new(),
-            sends: Vec::new(),
             replies: Vec::new(),
             queued: Vec::new(),
         })
     }
 
-    pub(crate) fn run(mut self) -> Result<(), RunError> {
+    fn run(&mut self) -> Result<(), RunError> {
         let text = |address: &HostPort| Bytes::from(address.to_string());
         let registration = Registration {
             client: text(&self.config.advertise_listen),
@@ -235,7 +246,9 @@ impl Reactor {
             labels: self.config.labels.clone(),
             roles: self.config.roles,
         };
-        self.store.handle(self.times, Input::Register(registration))?;
+        if self.worker.is_first() {
+            self.store.handle(self.times, Input::Register(registration))?;
+        }
         self.adopt_version();
         self.adopt_users()?;
         self.look_at_locks();
@@ -243,9 +256,14 @@ impl Reactor {
             // Do not block while there is work that no event will announce.
             let has_work = self.connections.unfinished()
                 || self.accept_more
-                || !self.peer_events.is_empty()
+                || self.links.as_ref().is_some_and(Links::has_events)
                 || !self.postponed.is_empty();
-            let timeout = if has_work {
+            let look = self.look_for_letters(!has_work);
+            if look == Look::Closed {
+                // Another worker has failed, and returns why.
+                return Ok(());
+            }
+            let timeout = if has_work || look == Look::Letters {
                 Duration::ZERO
             } else {
                 Duration::from_micros(self.next_tick_us.saturating_sub(clock::now().mono_us))
@@ -275,9 +293,10 @@ impl Reactor {
             match event.token() {
                 WAKE => is_woken = true,
                 LISTENER => self.accept_more = true,
-                token if self.peers.owns(token) => {
-                    self.peers
-                        .on_event(event, self.times.mono_us, &mut self.peer_events);
+                Token(FIRST_PEER_TOKEN..) => {
+                    if let Some(links) = &mut self.links {
+                        links.on_event(event, self.times.mono_us);
+                    }
                 }
                 _ => self.connections.note(event),
             }
@@ -292,8 +311,8 @@ impl Reactor {
             }
         }
         queued.retain(|&at| self.connections.read(at));
-        // Read after the last input, because leases and vote refusals rely on that (L1, L2).
-        self.times = clock::now();
+        // The clock is read after the last input, because leases and vote refusals rely on that (L1, L2).
+        self.take_letters()?;
         self.end_answered(self.times.mono_us);
         if let Some(token) = self.log.completed()? {
             self.store.handle(self.times, Input::LogWritten { token })?;
@@ -306,7 +325,10 @@ impl Reactor {
             self.log.maintain_now();
         }
         self.take_peer_events()?;
+        // The other workers go on with that while this one serves its clients.
+        self.post();
         self.follow_users()?;
+        self.run_tasks()?;
         if is_woken {
             self.take_hashes()?;
             while let Some(rounded) = self.scripts.completed() {
@@ -335,9 +357,13 @@ impl Reactor {
                 break;
             }
         }
-        self.view.update_routes(&self.store);
-        self.view.count_connections(&self.connections, &self.counters);
+        self.update_view();
         Ok(())
+    }
+
+    fn update_view(&mut self) {
+        self.view.update_routes(&self.store);
+        self.view.count_connections(self.tally());
     }
 
     /// Does everything that need not wait for the log.
@@ -363,6 +389,7 @@ impl Reactor {
         }
         self.reply(&mut slice)?;
         self.update_addresses()?;
+        self.post();
         // Before the sync, because finished replies need not wait for it.
         self.connections.flush(self.poll.registry());
         self.unsubscribe_closed()
@@ -382,10 +409,11 @@ impl Reactor {
             if entries < GATHER_ENTRIES {
                 break;
             }
-            std::thread::yield_now();
+            self.yield_core();
             let mut events = std::mem::replace(&mut self.events, Events::with_capacity(0));
             let polled = self.poll.poll(&mut events, Some(Duration::ZERO));
-            let came = polled.is_ok() && !events.is_empty();
+            let came =
+                polled.is_ok() && (!events.is_empty() || self.look_for_letters(false) == Look::Letters);
             let taken = if came { self.take_events(&events) } else { Ok(()) };
             self.events = events;
             taken?;
@@ -397,6 +425,16 @@ impl Reactor {
         Ok(())
     }
 
+    fn yield_core(&mut self) {
+        if self.times.mono_us >= self.next_yield_us {
+            let began = Instant::now();
+            std::thread::yield_now();
+            if began.elapsed().as_micros() as u64 > YIELD_US_MAX {
+                self.next_yield_us = self.times.mono_us + YIELD_PAUSE_US;
+            }
+        }
+    }
+
     fn end_answered(&mut self, now_us: u64) {
         self.answered.end(now_us, &mut self.latencies);
     }
@@ -404,13 +442,13 @@ impl Reactor {
     /// Refuses peers that do not know the version to which the cluster has switched.
     fn adopt_version(&mut self) {
         let version = self.store.version();
-        if version != self.version {
+        if let Some(links) = self.links.as_mut().filter(|_| version != self.version) {
             tracing::info!(
                 version,
                 "this version of the cluster is in force: nodes that do not know it are refused"
             );
             self.version = version;
-            self.peers.speak_from(version);
+            links.peers.speak_from(version);
         }
     }
 
@@ -419,14 +457,13 @@ impl Reactor {
         if self.times.mono_us >= self.next_tidy_us {
             self.next_tidy_us = self.times.mono_us + TIDY_US;
             self.connections.free_buffers();
-            self.peers.free_buffers();
+            self.links.iter_mut().for_each(Links::free_buffers);
+            self.company.free_buffers();
             self.store.free_buffers();
             self.answered.free_buffer();
             self.postponed.shrink_to_fit();
             self.requests.shrink_to_fit();
             self.errands.shrink_to_fit();
-            self.peer_events.shrink_to_fit();
-            self.sends.shrink_to_fit();
             self.replies.shrink_to_fit();
             allocator::tidy();
         }
@@ -442,7 +479,9 @@ impl Reactor {
         // Counted from now and not from when the tick was due, so that two ticks are never closer than a tick (L1, L2).
         self.next_tick_us = self.times.mono_us + u64::from(self.config.tick_ms) * 1000;
         self.connections.tick(self.times.mono_us, self.poll.registry());
-        self.peers.on_timer(self.times.mono_us, &mut self.peer_events);
+        if let Some(links) = &mut self.links {
+            links.on_timer(self.times.mono_us);
+        }
         self.take_peer_events()?;
         self.begin_shutdown()?;
         self.check_disk_space()?;
@@ -454,7 +493,7 @@ impl Reactor {
         // The next reading comes only after the wait for input.
         self.end_answered(clock::now().mono_us);
         self.adopt_version();
-        self.view.refresh(&self.connections, &self.counters);
+        self.view.refresh(self.tally());
         publish::status(self);
         self.tidy();
         let stopped = self.has_stopped();

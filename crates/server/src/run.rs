@@ -1,32 +1,25 @@
-//! Starts a node: opens or formats its directory, then runs the reactor until the node is to stop.
+//! Starts a node: opens or formats its directory, then runs its workers until the node is to stop.
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::thread::ScopedJoinHandle;
 
 use quorate_controller::Controller;
 use quorate_storage::disk::RealDisk;
 use quorate_storage::engine::{Engine, EngineError, LsmEngine, LsmOptions};
-use quorate_storage::log::{LogError, LogOptions, OpenError, RaftLog, Recovered};
+use quorate_storage::log::{LogError, LogOptions, LogSet, OpenError, OpenLog};
 use quorate_storage::{Identity, StoreId};
-use quorate_store::{Store, StoreError};
-use quorate_transport::{PeerConfig, Peers};
+use quorate_store::{Store, StoreError, worker_of};
 
 use crate::address_book::AddressBook;
 use crate::certificates::Certificates;
 use crate::config::{ConfigError, ServerConfig};
 use crate::data_dir::{DataDir, DataDirError};
-use crate::engine_worker::EngineWorker;
 use crate::held_store::HeldStore;
-use crate::log_writer::LogWriter;
-use crate::reactor::{FIRST_PEER_TOKEN, Parts, Reactor, WAKE};
-use crate::script_workers::ScriptWorkers;
-use crate::status::Shared;
-use crate::users::hasher::Hasher;
-use crate::view::ViewKeeper;
-use crate::{clock, data_dir, descriptors, exposure, http, new_store};
+use crate::{clock, data_dir, descriptors, exposure, new_store, start};
 
 /// Why a node did not start, or stopped by itself, in one line for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -176,147 +169,43 @@ pub fn run_and_tell(
     }
     let opened = match found {
         Some(identity) => {
-            let mut opened = open(&dir, identity, &config)?;
+            let mut opened = open(&dir, identity, &config, config.workers)?;
             restore_engine(&mut opened, &dir, &config)?;
             opened
         }
         None => new_store::format(&dir, &config)?,
     };
-    let Opened {
-        identity,
-        engine,
-        log,
-        recovered,
-    } = opened;
-    for note in &recovered.notes {
+    for note in opened.logs.iter().flat_map(|(_, recovered)| &recovered.notes) {
         tracing::warn!(note = note.as_str(), "raft log recovered");
     }
-    HeldStore::beside(&config.data).remember(&identity);
-    let book = AddressBook::open(dir, identity.store, &config)?;
+    HeldStore::beside(&config.data).remember(&opened.identity);
+    let book = AddressBook::open(dir, opened.identity.store, &config)?;
     if !book.peers().is_empty() {
         config.check_told()?;
     }
-
-    let poll = mio::Poll::new().map_err(RunError::os("epoll"))?;
-    let registry = || poll.registry().try_clone().map_err(RunError::os("epoll"));
-    let waker = Arc::new(mio::Waker::new(poll.registry(), WAKE).map_err(RunError::os("eventfd"))?);
-    let wake = {
-        let waker = Arc::clone(&waker);
-        move || drop(waker.wake())
-    };
-    let process = random_u64()?;
-    let options = config.store_options(random_u64()?);
-    let durability = engine.durability();
-    let mut store = Store::open(
-        identity,
-        process,
-        options,
-        engine,
-        recovered,
-        Box::new(Controller::default()),
-        clock::now(),
-    )?;
-    store.set_alone_since(locked_us);
-    let view = ViewKeeper::new(&config, book.peers(), &store, random_u128()?);
-    let mut addresses = book.peers().clone();
-    addresses.insert(identity.store, config.advertise_peer.to_string());
-    let peers = PeerConfig {
-        identity,
-        process,
-        listen: config.peer,
-        addresses,
-        client_address: config.advertise_listen.to_string(),
-        http_address: config.advertise_http.to_string(),
-        frame_bytes_max: config.frame_bytes_max + (64 << 20),
-        first_token: FIRST_PEER_TOKEN,
-    };
-    let peers = Peers::bind(peers, store.bindings()?, registry()?).map_err(|source| RunError::Bind {
-        addr: config.peer,
-        what: "peers",
-        source,
-    })?;
-    let tls_listen = config
-        .security
-        .tls_listen
-        .filter(|address| *address != config.listen);
-    let listeners = [config.listen]
-        .into_iter()
-        .chain(tls_listen)
-        .map(listen_for_clients)
-        .collect::<Result<_, _>>()?;
-    let shared = Shared::new();
-    let (to_reactor, from_http) = std::sync::mpsc::channel();
-    let node = http::Node::new(config.listen, config.request_timeout_ms).behind(http::Door {
-        certificates: Arc::clone(&certificates),
-        serves_plain: config.security.serves_plain(),
-        open_metrics: config.open_metrics,
-        to_reactor,
-        waker,
-    });
-    let hasher = Hasher::spawn(identity.cluster.0, wake.clone())
-        .map_err(RunError::os("starting the thread for passwords"))?;
-    let http = http::spawn(config.http, Arc::clone(&shared), node).map_err(|source| RunError::Bind {
-        addr: config.http,
-        what: "HTTP",
-        source,
-    })?;
-    let log = LogWriter::spawn(log, config.log_sync, wake.clone())
-        .map_err(RunError::os("starting the log thread"))?;
-    let scripts = ScriptWorkers::new(&config, wake.clone());
-    let engine_worker =
-        EngineWorker::spawn(durability, wake).map_err(RunError::os("starting the engine thread"))?;
-    tracing::info!(
-        store = identity.store.0,
-        cluster = %identity.cluster,
-        clients = %config.listen,
-        peers = %config.peer,
-        http = %http.addr(),
-        "node started"
-    );
-    let parts = Parts {
+    let node = start::Node {
         config,
-        poll,
-        listeners,
-        from_http,
         certificates,
-        hasher,
-        store,
-        peers,
-        log,
-        engine: engine_worker,
-        scripts,
-        shared,
         shutdown,
-        view,
         book,
+        locked_us,
         is_new: found.is_none(),
     };
-    let reactor = Reactor::new(parts)?;
-    started();
-    reactor.run()
-}
-
-fn listen_for_clients(addr: SocketAddr) -> Result<mio::net::TcpListener, RunError> {
-    let listener = descriptors::listen(addr).map_err(|source| RunError::Bind {
-        addr,
-        what: "clients",
-        source,
-    })?;
-    Ok(mio::net::TcpListener::from_std(listener))
+    node.run(opened, started)
 }
 
 /// The most segments that the log can have. Each needs a descriptor (`docs/operations.md`, "How large the log
 /// becomes").
 fn log_segments_max(config: &ServerConfig) -> u64 {
     let kept = config.log_retention_bytes;
-    2 * (kept + kept / 4 + (64 << 20)) / config.log_segment_bytes + 6
+    (2 * (kept + kept / 4 + (64 << 20)) / config.log_segment_bytes + 6) * config.workers as u64
 }
 
 pub(crate) struct Opened {
     pub(crate) identity: Identity,
     pub(crate) engine: LsmEngine,
-    pub(crate) log: RaftLog<RealDisk>,
-    pub(crate) recovered: Recovered,
+    /// By worker.
+    pub(crate) logs: Vec<OpenLog<RealDisk>>,
 }
 
 /// Checks what can be checked of a start without writing, binding or asking anybody: certificates, and whether the data
@@ -378,40 +267,68 @@ fn check_identity(found: &Identity, config: &ServerConfig) -> Result<(), RunErro
     Ok(())
 }
 
-/// Opens the log and the engine side by side.
-pub(crate) fn open(dir: &DataDir, identity: Identity, config: &ServerConfig) -> Result<Opened, RunError> {
+/// Opens the logs of so many workers and the engine, all side by side.
+pub(crate) fn open(
+    dir: &DataDir,
+    identity: Identity,
+    config: &ServerConfig,
+    workers: usize,
+) -> Result<Opened, RunError> {
+    if workers > 1 {
+        dir.upgrade_for_workers(&identity)?;
+    }
     std::thread::scope(|scope| {
-        let log = std::thread::Builder::new()
-            .name("log".into())
-            .spawn_scoped(scope, || open_log(dir, identity, config))
+        let logs = log_thread()
+            .spawn_scoped(scope, || open_logs(dir, identity, config, workers))
             .map_err(RunError::os("starting the log thread"))?;
         let engine = open_engine(dir, config);
-        let (log, recovered) = log
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        let logs = joined(logs)?;
         Ok(Opened {
             identity,
             engine: engine?,
-            log,
-            recovered,
+            logs,
         })
     })
 }
 
-fn open_log(
+fn log_thread() -> std::thread::Builder {
+    std::thread::Builder::new().name("log".into())
+}
+
+fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn open_logs(
     dir: &DataDir,
     identity: Identity,
     config: &ServerConfig,
-) -> Result<(RaftLog<RealDisk>, Recovered), RunError> {
+    workers: usize,
+) -> Result<Vec<OpenLog<RealDisk>>, RunError> {
     let disk = RealDisk::open(dir.log()).map_err(RunError::os("opening the Raft log's directory"))?;
     let options = LogOptions {
         segment_bytes: config.log_segment_bytes,
         ..LogOptions::default()
     };
-    RaftLog::open(disk, identity, options).map_err(|source| RunError::Log {
-        dir: dir.log(),
-        source,
-    })
+    let open_each = |set: &LogSet<RealDisk>| {
+        std::thread::scope(|scope| {
+            let begin = |worker| (worker, log_thread().spawn_scoped(scope, move || set.open(worker)));
+            let others: Vec<_> = (1..set.count()).map(begin).collect();
+            // Without a thread it only takes longer.
+            let others = others
+                .into_iter()
+                .map(|(worker, thread)| thread.map_or_else(|_| set.open(worker), joined));
+            std::iter::once(set.open(0)).chain(others).collect()
+        })
+    };
+    LogSet::find(disk, identity, options)
+        .and_then(|set| set.open_for(workers, |shard| worker_of(shard, workers), open_each))
+        .map_err(|source| RunError::Log {
+            dir: dir.log(),
+            source,
+        })
 }
 
 fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunError> {
@@ -450,10 +367,6 @@ fn restore_engine(opened: &mut Opened, dir: &DataDir, config: &ServerConfig) -> 
     opened.engine.durability().make_durable().map_err(engine_failed)?;
     tracing::warn!(dir = %dir.engine().display(), "state engine lost: rebuilt from the log and from the peers");
     Ok(())
-}
-
-fn random_u64() -> Result<u64, RunError> {
-    Ok(random_u128()? as u64)
 }
 
 pub(crate) fn random_u128() -> Result<u128, RunError> {

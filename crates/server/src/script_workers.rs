@@ -19,7 +19,7 @@ use quorate_store::{Round, Rounded};
 use crate::client::Caller;
 use crate::config::ServerConfig;
 
-/// So many shards can run scripts at once. A thread is started when all others are busy.
+/// So many shards of a node can run scripts at once. A thread is started when all others are busy.
 const THREADS_MAX: usize = 16;
 
 /// Scripts nest calls, and so do the libraries that they use.
@@ -39,6 +39,7 @@ struct Limits {
 
 pub(crate) struct ScriptWorkers {
     limits: Limits,
+    threads_max: usize,
     threads: Vec<(Sender<Job>, JoinHandle<()>)>,
     /// The last one has worked last, so it has most scripts compiled.
     idle: Vec<usize>,
@@ -49,14 +50,19 @@ pub(crate) struct ScriptWorkers {
 }
 
 impl ScriptWorkers {
-    /// `wake` is called after each round.
-    pub(crate) fn new(config: &ServerConfig, wake: impl Fn() + Send + Sync + 'static) -> Self {
+    /// For one of so many workers. `wake` is called after each round.
+    pub(crate) fn new(
+        config: &ServerConfig,
+        workers: usize,
+        wake: impl Fn() + Send + Sync + 'static,
+    ) -> Self {
         let (outbox, done) = channel();
         Self {
             limits: Limits {
                 time: Duration::from_millis(config.script_timeout_ms.into()),
                 memory_bytes: config.script_memory_bytes,
             },
+            threads_max: THREADS_MAX.div_ceil(workers),
             threads: Vec::new(),
             idle: Vec::new(),
             waiting: VecDeque::new(),
@@ -70,7 +76,7 @@ impl ScriptWorkers {
     pub(crate) fn begin(&mut self, round: Round, users: Arc<Table>) -> std::io::Result<()> {
         self.waiting.push_back((round, users));
         if self.idle.is_empty()
-            && self.threads.len() < THREADS_MAX
+            && self.threads.len() < self.threads_max
             && let Err(error) = self.spawn()
             && self.threads.is_empty()
         {

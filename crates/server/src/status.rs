@@ -17,7 +17,7 @@ pub use crate::latency::Latencies;
 use crate::rates::History;
 
 /// A reactor that has published nothing for this long is stuck: the node is not ready, whatever it said last.
-const STALE_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const STALE_AFTER: Duration = Duration::from_secs(5);
 
 /// What a replica is in its group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -101,6 +101,7 @@ counters! {
         }
         "quorate_reactor_" {
             turns: "Turns of the reactor.",
+            workers as "quorate_workers": "Workers: threads with clients, shards and a log of their own.",
         }
         /// What the store counts.
         pub store: quorate_store::Counters,

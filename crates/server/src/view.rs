@@ -13,9 +13,8 @@ use quorate_store::{RouteMode, SLOTS, Store};
 
 use crate::client::{Access, ClientLimits, NodeStats, NodeView, Numbering, ScriptTexts, StoreInfo};
 use crate::config::{HostPort, RedisMode, ServerConfig};
-use crate::connections::Connections;
+use crate::post::Tally;
 use crate::resp::Limits;
-use crate::status::Counters;
 
 /// No further command of a connection runs while more bytes of its replies wait to be sent.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
@@ -26,13 +25,15 @@ const REFRESHES_PER_MEMORY: u32 = 20;
 const RATE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Counters at an earlier moment.
+#[derive(Clone)]
 struct Past {
     at: Instant,
     commands: u64,
     bytes: (u64, u64),
 }
 
-/// Owns the [`NodeView`].
+/// Owns the [`NodeView`] of a worker.
+#[derive(Clone)]
 pub(crate) struct ViewKeeper {
     view: NodeView,
     /// Version of the routes in the view.
@@ -44,12 +45,11 @@ pub(crate) struct ViewKeeper {
 }
 
 impl ViewKeeper {
-    /// `addresses` are the known peer addresses. How clients reach a peer is known once it connects.
+    /// What [`ViewKeeper::for_worker`] begins with. `addresses` are the known peer addresses. How clients reach a peer is known once it connects.
     pub(crate) fn new<E: Engine>(
         config: &ServerConfig,
         addresses: &BTreeMap<StoreId, String>,
         store: &Store<E>,
-        secret: u128,
     ) -> Self {
         let routes = store.routes();
         let ids: BTreeSet<StoreId> = routes
@@ -104,7 +104,7 @@ impl ViewKeeper {
                 request_timeout_ms: config.request_timeout_ms,
                 connections_max: config.connections_max as u64,
             },
-            secret,
+            secret: 0,
             access: Access {
                 needs_token: config.security.locks_peers(),
                 ..Access::default()
@@ -132,6 +132,19 @@ impl ViewKeeper {
 
     pub(crate) fn view(&self) -> &NodeView {
         &self.view
+    }
+
+    /// Each worker has a secret of its own. They share the texts of scripts.
+    pub(crate) fn for_worker<E: Engine>(&self, store: &Store<E>, secret: u128) -> Self {
+        let mut keeper = self.clone();
+        keeper.view.secret = secret;
+        (keeper.routes_version, keeper.view.routes) = (store.routes_version(), store.routes());
+        keeper
+    }
+
+    /// Takes over what the first worker knows of the stores.
+    pub(crate) fn set_stores(&mut self, stores: Vec<StoreInfo>) {
+        self.view.stores = stores;
     }
 
     pub(crate) fn access(&mut self) -> &mut Access {
@@ -232,33 +245,38 @@ impl ViewKeeper {
         u32::from(SLOTS).saturating_sub(led)
     }
 
-    pub(crate) fn count_connections(&mut self, connections: &Connections, counters: &Counters) {
+    pub(crate) fn count_connections(&mut self, tally: Tally) {
         let stats = &mut self.view.stats;
-        stats.connections = connections.open() as u64;
-        stats.blocked_clients = connections.blocked_clients as u64;
-        stats.connections_total = counters.connections_accepted;
-        stats.connections_rejected = counters.connections_refused;
+        stats.connections = tally.open;
+        stats.blocked_clients = tally.blocked;
+        stats.connections_total = tally.accepted;
+        stats.connections_rejected = tally.refused;
     }
 
     /// Takes over the counters. Called every tick.
-    pub(crate) fn refresh(&mut self, connections: &Connections, counters: &Counters) {
-        self.count_connections(connections, counters);
-        let (bytes_in, bytes_out) = connections.bytes();
+    pub(crate) fn refresh(&mut self, tally: Tally) {
+        self.count_connections(tally);
+        let Tally {
+            commands,
+            bytes_in,
+            bytes_out,
+            ..
+        } = tally;
         let stats = &mut self.view.stats;
         stats.uptime_s = self.started.elapsed().as_secs();
-        stats.commands_total = counters.commands;
+        stats.commands_total = commands;
         stats.client_bytes_in = bytes_in;
         stats.client_bytes_out = bytes_out;
         let elapsed = self.past.at.elapsed();
         if elapsed >= RATE_PERIOD {
             let per_s =
                 |count: u64, past: u64| ((count - past) as f64 / elapsed.as_secs_f64()).round() as u64;
-            stats.commands_per_s = per_s(counters.commands, self.past.commands);
+            stats.commands_per_s = per_s(commands, self.past.commands);
             stats.client_bytes_in_per_s = per_s(bytes_in, self.past.bytes.0);
             stats.client_bytes_out_per_s = per_s(bytes_out, self.past.bytes.1);
             self.past = Past {
                 at: Instant::now(),
-                commands: counters.commands,
+                commands,
                 bytes: (bytes_in, bytes_out),
             };
         }

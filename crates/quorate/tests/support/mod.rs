@@ -95,6 +95,14 @@ impl Node {
     /// The same node on other ports.
     pub fn command_on(&self, [client, peer, http]: [u16; 3]) -> Command {
         let mut command = quorate();
+        // So every cluster has nodes of both kinds, on any machine.
+        let workers = if self.id == 2 { "3" } else { "1" };
+        command.env(
+            "QUORATE_WORKERS",
+            std::env::var("QUORATE_TEST_WORKERS")
+                .as_deref()
+                .unwrap_or(workers),
+        );
         command
             .arg("serve")
             .args(&self.args)

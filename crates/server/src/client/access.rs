@@ -74,7 +74,7 @@ pub enum Errand {
 }
 
 /// An entry of `ACL LOG`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Refusal {
     pub(crate) reason: &'static str,
     pub(crate) context: &'static str,

@@ -4,6 +4,8 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use quorate_store::WORKERS_MAX;
+
 use super::declare::settings;
 use super::security::{Nodes, Secret};
 use super::values::{
@@ -28,6 +30,11 @@ type Share = f64;
 type Size = ByteSize;
 type Text = String;
 type Ticks = u32;
+
+/// The other cores are for the logs, the engine's merges, scripts, and the kernel's work on the network.
+fn default_workers() -> u32 {
+    std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 4).clamp(1, 8) as u32)
+}
 
 settings! {
     "Identity" {
@@ -221,6 +228,14 @@ settings! {
         ///
         /// If clocks drift more, reads under a lease may be stale.
         clock_drift_max: Share as f64 = 0.01, in 0.0..=0.5;
+    }
+
+    "Workers" {
+        /// Threads that serve clients and shards. Each has a share of both, and a log of its own.
+        ///
+        /// The number may differ between nodes, and may change at a restart: see
+        /// [operations.md](operations.md#workers). More workers than shards are of little use.
+        workers: Count as usize = default_workers() => "a quarter of the cores, from 1 to 8", in 1..=WORKERS_MAX as u32;
     }
 
     "Storage" {

@@ -75,7 +75,7 @@ impl Connections {
         if !connection.blocked {
             return 0;
         }
-        if self.held >= self.held_max / 4 * 3 || !connection.session.is_logged_in() {
+        if self.held + self.held_by_others >= self.held_max / 4 * 3 || !connection.session.is_logged_in() {
             return AHEAD_BYTES_MIN;
         }
         let all = connection.session.limits().pipeline_bytes_max;
@@ -100,7 +100,7 @@ impl Connections {
     pub(crate) fn tick(&mut self, now_us: u64, registry: &Registry) {
         self.look_at_newcomers(now_us, registry);
         for at in std::mem::take(&mut self.watched) {
-            let (ahead_max, all_held_bytes) = (self.ahead_max(at), self.held);
+            let (ahead_max, all_held_bytes) = (self.ahead_max(at), self.held + self.held_by_others);
             let Some(connection) = self.get(at) else { continue };
             connection.stall.listed = false;
             let Some(since_us) = connection.stall.since_us else {
@@ -134,9 +134,11 @@ impl Connections {
         }
     }
 
-    /// Closes the connections that hold the most, as long as all together hold too much.
+    /// Closes the connections that hold the most, as long as all together hold too much. That is left to the workers
+    /// that have more than their share.
     pub(super) fn close_largest(&mut self, registry: &Registry) {
-        while self.held > self.held_max {
+        while self.held + self.held_by_others > self.held_max && self.held > self.held_max / self.worker.count
+        {
             let connections = self.places.iter().enumerate();
             let held = connections.filter_map(|(at, place)| Some((place.as_ref()?.held, at)));
             let Some((held_bytes, at)) = held.max() else {
@@ -148,7 +150,7 @@ impl Connections {
             tracing::warn!(
                 client,
                 held_bytes,
-                all_held_bytes = self.held,
+                all_held_bytes = self.held + self.held_by_others,
                 "client connection closed: clients' commands and replies take more memory than they may \
                  (clients_bytes_max), and it holds the most"
             );

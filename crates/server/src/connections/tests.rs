@@ -29,7 +29,7 @@ impl Node {
             poll: Poll::new().unwrap(),
             addr: listener.local_addr().unwrap(),
             listener,
-            connections: Connections::new(10, usize::MAX),
+            connections: Connections::new(10, usize::MAX, Worker::ONLY),
             view: NodeView {
                 store: StoreId(1),
                 cluster: ClusterId(1),
@@ -76,7 +76,7 @@ impl Node {
             .add(
                 Stream::accepted(socket, None),
                 registry,
-                from.to_string(),
+                (from.port().into(), from.to_string()),
                 (RouteMode::Proxy, Numbering::CLUSTER),
                 0,
             )
@@ -377,7 +377,10 @@ fn a_refused_client_gets_the_reason_although_it_sends_first() {
     let mut node = Node::new(ClientLimits::default());
     let mut client = node.connect();
     node.connections.refuse(0, "ERR no room");
-    assert_eq!(node.connections.served_and_refused(), (0, 1));
+    assert_eq!(
+        (node.connections.tally().served, node.connections.refused()),
+        (0, 1)
+    );
     let talking = std::thread::spawn(move || {
         (0..200).for_each(|_| client.write_all(&[b'x'; 100_000]).unwrap());
         read_to_end(&mut client)
@@ -385,7 +388,10 @@ fn a_refused_client_gets_the_reason_although_it_sends_first() {
     node.turns_until(|_| talking.is_finished());
     assert_eq!(talking.join().unwrap(), "-ERR no room\r\n");
     node.turns_until(|node| node.connections.open() == 0);
-    assert_eq!(node.connections.served_and_refused(), (0, 0));
+    assert_eq!(
+        (node.connections.tally().served, node.connections.refused()),
+        (0, 0)
+    );
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn formatted() -> TempDir {
 
 #[test]
 fn p8_identity_survives_and_damage_is_named() {
-    let bytes = encode(&identity());
+    let bytes = encode(&identity(), VERSION);
     assert_eq!(decode(&bytes), Ok(identity()));
     for at in 0..bytes.len() {
         let mut damaged = bytes.clone();
@@ -33,7 +33,7 @@ fn p8_identity_survives_and_damage_is_named() {
         assert!(decode(&bytes[..at]).is_err(), "cutting at {at} goes unnoticed");
     }
     let mut newer = bytes;
-    newer[8] += 1;
+    newer[8] = VERSION_OF_WORKERS as u8 + 1;
     assert!(decode(&newer).is_err_and(|reason| reason.contains("newer")));
 }
 
@@ -174,7 +174,7 @@ fn p7_a_joining_store_keeps_its_incarnation_until_it_is_formatted() {
 fn a_store_of_version_1_is_read_and_gets_a_version_that_its_program_refuses() {
     let dir = formatted();
     let file = dir.path().join("STORE");
-    let mut old = encode(&identity())[..BYTES - 4].to_vec();
+    let mut old = encode(&identity(), VERSION)[..BYTES - 4].to_vec();
     old[8] = 1;
     old.extend(crc32c::crc32c(&old).to_le_bytes());
     fs::write(&file, &old).unwrap();
@@ -187,5 +187,15 @@ fn a_store_of_version_1_is_read_and_gets_a_version_that_its_program_refuses() {
     );
     data.upgrade(&identity()).unwrap();
     assert_eq!(fs::read(&file).unwrap()[8], 2);
+    assert_eq!(data.identity().unwrap(), Some(identity()));
+}
+
+#[test]
+fn a_store_that_has_had_workers_keeps_its_version() {
+    let dir = formatted();
+    let data = open(&dir);
+    data.upgrade_for_workers(&identity()).unwrap();
+    data.upgrade(&identity()).unwrap();
+    assert_eq!(fs::read(dir.path().join("STORE")).unwrap()[8], 3);
     assert_eq!(data.identity().unwrap(), Some(identity()));
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 
 use quorate_storage::ShardId;
-use quorate_storage::disk::RealDisk;
+use quorate_storage::disk::{PrefixedDisk, RealDisk};
 use quorate_storage::log::{LogBatch, LogError, LogOp, RaftLog};
 use quorate_store::LogToken;
 
@@ -78,7 +78,7 @@ impl Queue {
     fn take(
         &mut self,
         shared: &Shared,
-        log: &mut RaftLog<RealDisk>,
+        log: &mut RaftLog<PrefixedDisk<RealDisk>>,
         token: LogToken,
         batch: LogBatch,
     ) -> Result<bool, LogError> {

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};
-use quorate_storage::log::{LogOptions, Recovered};
+use quorate_storage::log::{LogOptions, LogSet, Recovered};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 use tempfile::TempDir;
 
@@ -11,7 +11,7 @@ use super::*;
 
 const SHARD: ShardId = ShardId(1);
 
-fn open(dir: &TempDir) -> (RaftLog<RealDisk>, Recovered) {
+fn open(dir: &TempDir) -> (RaftLog<PrefixedDisk<RealDisk>>, Recovered) {
     let identity = Identity {
         cluster: ClusterId(1),
         store: StoreId(1),
@@ -21,7 +21,8 @@ fn open(dir: &TempDir) -> (RaftLog<RealDisk>, Recovered) {
         segment_bytes: 1 << 20,
         ..LogOptions::default()
     };
-    RaftLog::open(RealDisk::open(dir.path()).unwrap(), identity, options).unwrap()
+    let set = LogSet::find(RealDisk::open(dir.path()).unwrap(), identity, options);
+    set.unwrap().open(0).unwrap()
 }
 
 /// A writer, and a receiver that gets a message whenever its thread wakes the reactor.

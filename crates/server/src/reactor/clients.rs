@@ -3,14 +3,17 @@
 use std::io::{ErrorKind, Write as _};
 
 use mio::net::TcpStream;
-use quorate_store::{ClientOutcome, Input, RequestId};
+use quorate_store::{ClientOutcome, Input, ReplicaStatus, RequestId, worker_of};
 use quorate_tls::{Acceptor, Stream};
 
 use super::Reactor;
 use super::slice::Slice;
-use crate::client::{ClientContext, ClientSession};
-use crate::connections::{CONNECTIONS_MAX, tune};
+use crate::client::{ClientContext, ClientSession, NodeCommand};
+use crate::connections::tune;
 use crate::node_command;
+use crate::node_command::Question;
+use crate::post::Assigned;
+use crate::resp::{RespValue, Writer};
 use crate::run::RunError;
 use crate::users::changes::UNDER_WAY;
 
@@ -28,7 +31,7 @@ impl Reactor {
     }
 
     pub(super) fn accept_from_http(&mut self) {
-        while let Ok((socket, address)) = self.from_http.try_recv() {
+        while let Some((socket, address)) = self.from_http.as_ref().and_then(|from| from.try_recv().ok()) {
             self.add_client(Stream::accepted(socket, None), address.to_string());
         }
     }
@@ -64,15 +67,31 @@ impl Reactor {
         self.accept_more = true;
     }
 
-    fn add_client(&mut self, mut socket: Stream<TcpStream>, address: String) {
-        let (served, refused) = self.connections.served_and_refused();
-        let has_room = served < self.config.connections_max.min(CONNECTIONS_MAX - REFUSED_MAX)
-            || self.connections.close_a_stranger(self.poll.registry());
+    /// Gives a new connection to one of the workers.
+    fn add_client(&mut self, socket: Stream<TcpStream>, address: String) {
+        self.arrivals += 1;
+        let client = (self.arrivals, address);
+        let most = self
+            .config
+            .connections_max
+            .min(self.connections.most(REFUSED_MAX));
+        let Assigned { worker, has_room } = self.company.post.assign(self.own_tally(), most as u64);
+        if worker == self.worker.number {
+            return self.serve(socket, client, has_room);
+        }
+        self.ask(worker, move |other| {
+            other.serve(socket, client, has_room);
+            Ok(())
+        });
+    }
+
+    fn serve(&mut self, mut socket: Stream<TcpStream>, client: (u64, String), has_room: bool) {
+        let has_room = has_room || self.connections.close_a_stranger(self.poll.registry());
         if has_room {
             self.counters.connections_accepted += 1;
         } else {
             self.counters.connections_refused += 1;
-            if refused >= REFUSED_MAX {
+            if self.connections.refused() >= REFUSED_MAX {
                 // Best effort: if the client has sent something already, closing resets the connection, and the reason
                 // may be lost.
                 let _ = socket.write(format!("-{FULL}\r\n").as_bytes());
@@ -82,7 +101,7 @@ impl Reactor {
         let view = self.view.view();
         let (mode, wall_ms) = ((view.mode_default, view.numbering), self.times.wall_ms);
         let registry = self.poll.registry();
-        match self.connections.add(socket, registry, address, mode, wall_ms) {
+        match self.connections.add(socket, registry, client, mode, wall_ms) {
             Ok(at) if has_room => {
                 self.with_session(at, |session, context| session.greet(&context.node.access))
             }
@@ -90,7 +109,7 @@ impl Reactor {
             Ok(at) => self.connections.refuse(at, FULL),
             Err(error) => self.accept_failed(&error),
         }
-        self.view.count_connections(&self.connections, &self.counters);
+        self.view.count_connections(self.tally());
     }
 
     fn accept_failed(&mut self, error: &std::io::Error) {
@@ -171,13 +190,54 @@ impl Reactor {
                 self.run_errand(errand)?;
             }
             for command in std::mem::take(&mut self.node_commands) {
-                let reply = node_command::run(&self.store, self.times, &command)?;
-                self.complete(command.id, |session, context| {
-                    session.complete_node_command(command.id, reply);
-                    session.process(context);
-                });
+                self.run_node_command(&command)?;
             }
         }
+    }
+
+    fn run_node_command(&mut self, command: &NodeCommand) -> Result<(), RunError> {
+        let id = command.id;
+        match node_command::parse(command) {
+            Ok(Question::Digest(shard)) => {
+                self.on_worker(worker_of(shard, self.worker.count), move |worker| {
+                    let reply = node_command::digest(&worker.store, shard)?;
+                    worker.end_errand(id, move |writer| reply.write(writer))
+                })
+            }
+            Ok(Question::Status) => self.on_worker(0, move |first| first.gather_status(id, Vec::new())),
+            Err(text) => self.end_errand(id, |writer| RespValue::Error(text).write(writer)),
+        }
+    }
+
+    /// Adds this worker's replicas, and passes them to the next. The last one replies.
+    fn gather_status(&mut self, id: RequestId, mut replicas: Vec<ReplicaStatus>) -> Result<(), RunError> {
+        replicas.extend(self.store.status(self.times));
+        let next = self.worker.number + 1;
+        if next < self.worker.count {
+            return self.on_worker(next, move |next| next.gather_status(id, replicas));
+        }
+        replicas.sort_by_key(|replica| replica.shard);
+        self.end_errand(id, move |writer| node_command::status(&replicas).write(writer))
+    }
+
+    /// Replies to a command that the session has left to the node, on whichever worker the session is.
+    pub(super) fn end_errand(
+        &mut self,
+        id: RequestId,
+        write: impl FnOnce(&mut Writer<'_>) + Send + 'static,
+    ) -> Result<(), RunError> {
+        self.on_worker(self.worker_of(id), move |worker| {
+            worker.complete(id, |session, context| {
+                session.complete_errand(id, write);
+                session.process(context);
+            });
+            Ok(())
+        })
+    }
+
+    /// The worker whose client has made a request.
+    pub(super) fn worker_of(&self, id: RequestId) -> usize {
+        self.connections.worker_of(ClientSession::connection_of(id))
     }
 
     /// Hands the replies that had to wait for another turn back to [`Reactor::reply`].

@@ -26,13 +26,25 @@ impl Reactor {
         Ok(true)
     }
 
-    /// Tells the store how much space is left, on the log's disk or the engine's, whichever has less (H1).
+    /// Looks after the disks, if it is time.
     pub(super) fn check_disk_space(&mut self) -> Result<(), RunError> {
         if self.times.mono_us < self.next_disk_check_us {
             return Ok(());
         }
         self.next_disk_check_us = self.times.mono_us + DISK_CHECK_US;
         self.engine.log_stall(self.store.engine_stalled_us());
+        if self.worker.is_first() {
+            self.measure_disks()?;
+        }
+        if self.store.health().is_full {
+            // Housekeeping frees segments that log GC has emptied, and tries again to create one that found no space.
+            self.log.maintain_now();
+        }
+        Ok(())
+    }
+
+    /// Tells the store how much space is left, on the log's disk or the engine's, whichever has less (H1).
+    fn measure_disks(&mut self) -> Result<(), RunError> {
         let Some(available_bytes) = self.log.available_bytes() else {
             return Ok(());
         };
@@ -56,10 +68,6 @@ impl Reactor {
             ),
             (true, false) => tracing::info!(available_bytes, "disk has space again"),
             _ => {}
-        }
-        if is_full {
-            // Housekeeping frees segments that log GC has emptied, and tries again to create one that found no space.
-            self.log.maintain_now();
         }
         Ok(())
     }

@@ -1,13 +1,16 @@
 //! The other nodes: handles their messages, sends to them, and follows their addresses.
 
+use mio::event::Event;
 use quorate_proto::{Answer, Outcome, PeerMessage, Response};
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 use quorate_store::{Input, StoreError};
-use quorate_transport::{Channel, PeerEvent};
+use quorate_transport::{Channel, PeerEvent, Peers};
 
 use super::Reactor;
+use crate::address_book::AddressBook;
 use crate::run::RunError;
+use crate::view::ViewKeeper;
 
 /// Responses with a value from this size on use the connection for bulk data.
 const BULK_BYTES_MIN: usize = 256 << 10;
@@ -15,9 +18,23 @@ const BULK_BYTES_MIN: usize = 256 << 10;
 /// waiting is closed, and many clients would lose their answers with it.
 const BULK_BYTES_WAITING_MAX: usize = 64 << 20;
 
+/// The connections to the other nodes. The first worker has them.
+pub(crate) struct Links {
+    pub(crate) peers: Peers,
+    book: AddressBook,
+    events: Vec<PeerEvent>,
+    /// Responses with large values that wait until their peer has taken earlier ones, each with the time when its
+    /// request expires.
+    bulk_responses: Vec<(u64, StoreId, PeerMessage)>,
+}
+
 impl Reactor {
     pub(super) fn take_peer_events(&mut self) -> Result<(), RunError> {
-        let mut events = std::mem::take(&mut self.peer_events);
+        let Some(links) = &mut self.links else {
+            return Ok(());
+        };
+        let mut has_changed = false;
+        let mut events = std::mem::take(&mut links.events);
         for event in events.drain(..) {
             match event {
                 PeerEvent::Message { from, message } => {
@@ -30,11 +47,13 @@ impl Reactor {
                     version,
                     ..
                 } => {
+                    has_changed = true;
                     self.view.peer_up(store, &client_address, &http_address);
-                    self.learn_address(store)?;
+                    links.learn_address(store, &mut self.view)?;
                     self.store.handle(self.times, Input::PeerUp { store, version })?;
                 }
                 PeerEvent::Down { store } => {
+                    has_changed = true;
                     self.view.peer_down(store);
                     self.store.handle(self.times, Input::PeerDown { store })?;
                 }
@@ -54,16 +73,89 @@ impl Reactor {
                 PeerEvent::Refused { fatal: false, .. } => {}
             }
         }
-        self.peer_events = events;
+        links.events = events;
+        if has_changed {
+            self.share_stores();
+        }
         Ok(())
     }
 
+    /// Takes over the stores and addresses that the controller reports.
+    pub(super) fn update_addresses(&mut self) -> Result<(), RunError> {
+        let (Some(stores), Some(links)) = (self.store.effects().stores.take(), &mut self.links) else {
+            return Ok(());
+        };
+        for record in &stores {
+            self.view.update_store(record);
+        }
+        for (store, address) in links.book.update(&stores)? {
+            match &address {
+                Some(address) => tracing::info!(%store, address, "peer address"),
+                None => tracing::info!(%store, "store removed"),
+            }
+            links.peers.set_address(store, address.as_deref());
+        }
+        self.share_stores();
+        Ok(())
+    }
+
+    /// Tells the other workers how the stores are reached, and which are connected.
+    fn share_stores(&mut self) {
+        for worker in self.worker.others() {
+            let stores = self.view.view().stores.clone();
+            self.ask(worker, |other| {
+                other.view.set_stores(stores);
+                Ok(())
+            });
+        }
+    }
+
+    /// Sends what the store has for other workers and other nodes.
+    pub(super) fn send(&mut self) {
+        self.post();
+        if let Some(links) = &mut self.links {
+            links.send(
+                &mut self.store.effects().sends,
+                self.times.mono_us,
+                self.config.request_timeout_ms,
+            );
+        }
+    }
+}
+
+impl Links {
+    pub(crate) fn new(peers: Peers, book: AddressBook) -> Self {
+        Self {
+            peers,
+            book,
+            events: Vec::new(),
+            bulk_responses: Vec::new(),
+        }
+    }
+
+    pub(super) fn on_event(&mut self, event: &Event, now_us: u64) {
+        self.peers.on_event(event, now_us, &mut self.events);
+    }
+
+    pub(super) fn on_timer(&mut self, now_us: u64) {
+        self.peers.on_timer(now_us, &mut self.events);
+    }
+
+    pub(super) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    pub(super) fn free_buffers(&mut self) {
+        self.peers.free_buffers();
+        self.events.shrink_to_fit();
+    }
+
     /// Takes over the address that a connected store reports. The store may have moved.
-    fn learn_address(&mut self, store: StoreId) -> Result<(), RunError> {
+    fn learn_address(&mut self, store: StoreId, view: &mut ViewKeeper) -> Result<(), RunError> {
         let Some(address) = self.peers.said_address(store).map(str::to_owned) else {
             return Ok(());
         };
-        self.view.peer_moved(store, &address);
+        view.peer_moved(store, &address);
         if self.book.learn(store, &address)? {
             tracing::info!(%store, address, "peer address");
             self.peers.set_address(store, Some(&address));
@@ -71,30 +163,11 @@ impl Reactor {
         Ok(())
     }
 
-    /// Takes over the stores and addresses that the controller reports.
-    pub(super) fn update_addresses(&mut self) -> Result<(), RunError> {
-        let Some(stores) = self.store.effects().stores.take() else {
-            return Ok(());
-        };
-        for record in &stores {
-            self.view.update_store(record);
-        }
-        for (store, address) in self.book.update(&stores)? {
-            match &address {
-                Some(address) => tracing::info!(%store, address, "peer address"),
-                None => tracing::info!(%store, "store removed"),
-            }
-            self.peers.set_address(store, address.as_deref());
-        }
-        Ok(())
-    }
-
-    pub(super) fn send(&mut self) {
-        std::mem::swap(&mut self.sends, &mut self.store.effects().sends);
-        if self.sends.is_empty() && self.bulk_responses.is_empty() {
+    fn send(&mut self, sends: &mut Vec<(StoreId, PeerMessage)>, now_us: u64, request_timeout_ms: u32) {
+        if sends.is_empty() && self.bulk_responses.is_empty() {
             return;
         }
-        for (to, message) in self.sends.drain(..) {
+        for (to, message) in sends.drain(..) {
             // A message that cannot be sent counts as lost: Raft repeats its messages, and requests have deadlines.
             let _ = match message {
                 // If the bulk connection is down, a snapshot uses the other one. A heartbeat that waits for a chunk
@@ -108,7 +181,7 @@ impl Reactor {
                     outcome: Outcome::Done(Answer::Bulk(ref value)),
                     ..
                 }) if value.len() >= BULK_BYTES_MIN => {
-                    let until_us = self.times.mono_us + u64::from(self.config.request_timeout_ms) * 1000;
+                    let until_us = now_us + u64::from(request_timeout_ms) * 1000;
                     self.bulk_responses.push((until_us, to, message));
                     continue;
                 }
@@ -130,13 +203,12 @@ impl Reactor {
                 | PeerMessage::Recover(_) => self.peers.send(to, Channel::Raft, &message),
             };
         }
-        self.send_bulk_responses();
-        self.peers.flush(&mut self.peer_events);
+        self.send_bulk_responses(now_us);
+        self.peers.flush(&mut self.events);
     }
 
     /// Sends the responses with large values for which their peers have room, oldest first.
-    fn send_bulk_responses(&mut self) {
-        let now_us = self.times.mono_us;
+    fn send_bulk_responses(&mut self, now_us: u64) {
         let peers = &mut self.peers;
         self.bulk_responses.retain(|(until_us, to, message)| {
             let waiting = [Channel::Bulk, Channel::Raft].map(|channel| peers.pending_bytes(*to, channel));

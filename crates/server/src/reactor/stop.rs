@@ -6,6 +6,7 @@
 //! 3. From connections that always have a command under way it reads no more. It answers what it has read, and closes
 //!    them.
 //!
+//! Each worker takes these steps, but none closes connections while another leads, and none ends while another has clients.
 //! Each step has a time limit, so neither a client that does not read nor a shard without a majority delays the end.
 
 use std::sync::atomic::Ordering;
@@ -26,12 +27,25 @@ const LAST_ANSWERS_US: u64 = 4_000_000;
 /// and how long clients may take to read the answers.
 const LAST_READS_US: u64 = 500_000;
 
+/// How far a worker has stopped.
+#[derive(Default)]
+pub(super) struct Stop {
+    since_us: Option<u64>,
+    pub(super) has_transferred: bool,
+    port_closed_us: Option<u64>,
+    /// It waits only for the other workers, whose clients may need its shards.
+    pub(super) is_done: bool,
+    pub(super) has_ended: bool,
+}
+
 impl Reactor {
     /// Begins to stop if that was requested.
     pub(super) fn begin_shutdown(&mut self) -> Result<(), RunError> {
-        if self.shutdown.load(Ordering::Relaxed) && self.stopping_us.is_none() {
-            tracing::info!("shutting down");
-            self.stopping_us = Some(self.times.mono_us);
+        if self.shutdown.load(Ordering::Relaxed) && self.stop.since_us.is_none() {
+            if self.worker.is_first() {
+                tracing::info!("shutting down");
+            }
+            self.stop.since_us = Some(self.times.mono_us);
             self.shared.set_stopping();
             self.store.handle(self.times, Input::Shutdown)?;
         }
@@ -40,28 +54,38 @@ impl Reactor {
 
     /// Continues to stop. Returns whether only [`Reactor::end`] is left to do.
     pub(super) fn has_stopped(&mut self) -> bool {
-        let Some(since_us) = self.stopping_us else {
+        let Some(since_us) = self.stop.since_us else {
             return false;
         };
-        let now_us = self.times.mono_us;
-        let has_transferred = !self.store.leads() || now_us >= since_us + TRANSFER_US;
-        let Some(port_closed_us) = self.port_closed_us else {
-            if has_transferred {
+        let (now_us, others) = (self.times.mono_us, self.company.others);
+        let is_late = now_us >= since_us + TRANSFER_US;
+        self.stop.has_transferred = !self.store.leads();
+        let Some(port_closed_us) = self.stop.port_closed_us else {
+            if self.stop.has_transferred && others.leading == 0 || is_late {
                 self.close_port();
+                self.post();
                 self.connections.drain();
                 self.connections.flush(self.poll.registry());
-                self.port_closed_us = Some(now_us);
+                self.stop.port_closed_us = Some(now_us);
             }
             return false;
         };
         let under_way = self.store.under_way();
         let (drained, open) = (self.store.is_drained(), self.connections.open());
         let last_us = port_closed_us + DRAIN_US;
-        let is_done = under_way == 0
-            && (open == 0 || now_us >= last_us + LAST_READS_US)
-            && (drained || now_us >= since_us + TRANSFER_US);
-        if is_done || now_us >= last_us + LAST_ANSWERS_US {
-            tracing::info!(drained, under_way, clients = open, "node stopped");
+        let is_done =
+            under_way == 0 && (open == 0 || now_us >= last_us + LAST_READS_US) && (drained || is_late);
+        self.stop.is_done = is_done || now_us >= last_us + LAST_ANSWERS_US;
+        // The first worker ends last, because it sends what the others have to say at their end.
+        let awaited = if self.worker.is_first() {
+            others.ended
+        } else {
+            others.done
+        };
+        if self.stop.is_done && awaited + 1 == self.worker.count as u64 {
+            if self.worker.is_first() {
+                tracing::info!(drained, under_way, clients = self.tally().open, "node stopped");
+            }
             return true;
         }
         if now_us >= last_us {
@@ -90,6 +114,11 @@ impl Reactor {
         self.resume_replies();
         self.reply(&mut Slice::default())?;
         self.connections.flush_all(self.poll.registry());
+        self.stop.has_ended = true;
+        self.look_for_letters(false);
+        if !self.worker.is_first() {
+            return Ok(());
+        }
         // The next start then has nothing to replay, and tools that read the directory see everything that was applied.
         self.store
             .engine()

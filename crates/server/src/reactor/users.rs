@@ -8,7 +8,6 @@ use quorate_store::{Input, RequestId, Standing};
 
 use super::Reactor;
 use crate::client::{ClientSession, Errand, Refusal, describe_audience};
-use crate::resp::Writer;
 use crate::run::RunError;
 use crate::users::changes::Wish;
 use crate::users::hasher::{Hashed, Job};
@@ -42,13 +41,16 @@ impl Reactor {
         access.users = self.changes.adopt(copy.get()).ok_or(RunError::Users)?;
         let before = std::mem::replace(&mut access.standing, copy.standing(self.times.mono_us));
         match (before == Standing::CutOff, access.standing == Standing::CutOff) {
+            _ if !self.worker.is_first() => {}
             (false, true) => tracing::warn!(
                 "neither the controller nor half of the stores confirm the users: clients are refused"
             ),
             (true, false) => tracing::info!("the users are confirmed: clients are served again"),
             _ => {}
         }
-        *self.shared.users() = Some(access.users.clone());
+        if self.worker.is_first() {
+            *self.shared.users() = Some(access.users.clone());
+        }
         self.connections.users_changed(access);
         self.run_changes()
     }
@@ -57,13 +59,19 @@ impl Reactor {
     pub(super) fn run_errand(&mut self, errand: Errand) -> Result<(), RunError> {
         let (now_us, wall_ms) = (self.times.mono_us, self.times.wall_ms);
         match errand {
+            // The limits of logins, and the list of refusals, are the whole node's.
+            Errand::Login { .. } | Errand::Refused { .. } | Errand::ResetLog | Errand::Log { .. }
+                if !self.worker.is_first() =>
+            {
+                self.ask(0, |first| first.run_errand(errand))
+            }
             Errand::Login {
                 id,
                 host,
                 user,
                 password,
             } => match self.logins.arrive(&host, (user, password), id, now_us) {
-                Arrival::Known(hash) => self.end_login(id, Some(hash)),
+                Arrival::Known(hash) => self.end_login(id, Some(hash))?,
                 Arrival::Waits => self.begin_login(),
                 Arrival::TooMany => {
                     self.counters.logins_throttled += 1;
@@ -71,7 +79,7 @@ impl Reactor {
                     if is_told(times) {
                         tracing::warn!(target: AUDIT, host, times, "too many logins wait; further ones are refused");
                     }
-                    self.end_login(id, None);
+                    self.end_login(id, None)?;
                 }
             },
             Errand::Change { id, change, by } => {
@@ -86,23 +94,14 @@ impl Reactor {
             Errand::Refused { refusal, peer } => self.note_refusal(refusal, &peer),
             Errand::ResetLog => self.refusals = Refusals::default(),
             Errand::Log { id, most } => {
-                let refusals = std::mem::take(&mut self.refusals);
-                self.end_errand(id, |writer| refusals.write(most, wall_ms, writer));
-                self.refusals = refusals;
+                let refusals = self.refusals.clone();
+                self.end_errand(id, move |writer| refusals.write(most, wall_ms, writer))?;
             }
             Errand::Unblock {
                 id,
                 client,
                 with_error,
-            } => {
-                let mut was_blocked = false;
-                if let Some(at) = self.connections.place_of_number(client) {
-                    self.with_session(at, |session, context| {
-                        was_blocked = session.unblock(with_error, context)
-                    });
-                }
-                self.end_errand(id, |writer| writer.int(was_blocked.into()));
-            }
+            } => self.on_worker(0, move |first| first.unblock(id, client, with_error))?,
             Errand::Subscription {
                 connection,
                 topic,
@@ -110,22 +109,29 @@ impl Reactor {
             } => self.subscribe(connection, topic, is_on)?,
             Errand::Audience { id, args } => {
                 let audience = Arc::clone(self.store.audience());
-                self.end_errand(id, |writer| describe_audience(&audience, &args, writer));
+                self.end_errand(id, move |writer| describe_audience(&audience, &args, writer))?;
             }
             Errand::KeyEvents { id, events } => {
                 self.store.handle(self.times, Input::KeyEvents(events))?;
                 self.view.update_routes(&self.store);
-                self.end_errand(id, |writer| writer.ok());
+                self.end_errand(id, |writer| writer.ok())?;
             }
         }
         Ok(())
     }
 
-    fn end_errand(&mut self, id: RequestId, write: impl FnOnce(&mut Writer<'_>)) {
-        self.complete(id, |session, context| {
-            session.complete_errand(id, write);
-            session.process(context);
-        });
+    /// CLIENT UNBLOCK, at one worker after the other until the client is found.
+    fn unblock(&mut self, id: RequestId, client: u64, with_error: bool) -> Result<(), RunError> {
+        let mut was_blocked = false;
+        let next = self.worker.number + 1;
+        if let Some(at) = self.connections.place_of_number(client) {
+            self.with_session(at, |session, context| {
+                was_blocked = session.unblock(with_error, context)
+            });
+        } else if next < self.worker.count {
+            return self.on_worker(next, move |next| next.unblock(id, client, with_error));
+        }
+        self.end_errand(id, move |writer| writer.int(was_blocked.into()))
     }
 
     fn note_refusal(&mut self, refusal: Refusal, client: &str) {
@@ -147,8 +153,11 @@ impl Reactor {
         }
     }
 
-    fn end_login(&mut self, id: RequestId, hash: Option<SlowHash>) {
-        self.complete(id, |session, context| session.complete_login(id, hash, context));
+    fn end_login(&mut self, id: RequestId, hash: Option<SlowHash>) -> Result<(), RunError> {
+        self.on_worker(self.worker_of(id), move |worker| {
+            worker.complete(id, |session, context| session.complete_login(id, hash, context));
+            Ok(())
+        })
     }
 
     /// Takes what the thread for passwords has finished.
@@ -156,14 +165,14 @@ impl Reactor {
         while let Some(hashed) = self.hasher.completed() {
             match hashed {
                 Hashed::Change(wish) => self.changes.push(wish),
-                Hashed::Login(hash) => self.take_login_hash(hash),
+                Hashed::Login(hash) => self.take_login_hash(hash)?,
             }
             self.run_changes()?;
         }
         Ok(())
     }
 
-    fn take_login_hash(&mut self, hash: SlowHash) {
+    fn take_login_hash(&mut self, hash: SlowHash) -> Result<(), RunError> {
         let users = &self.view.view().access.users;
         let accepts = |name: &[u8]| {
             users
@@ -171,26 +180,24 @@ impl Reactor {
                 .is_some_and(|user| user.accepts(hash, self.times.wall_ms))
         };
         let Some(checked) = self.logins.hashed(hash, accepts, self.times.mono_us) else {
-            return;
+            return Ok(());
         };
         for id in checked.ids {
-            // A session reports its failure itself, but this one has not waited for it.
-            if !checked.is_right
-                && self
-                    .connections
-                    .place_of(ClientSession::connection_of(id))
-                    .is_none()
-            {
-                let refusal = Refusal::new(
-                    "auth",
-                    "toplevel",
-                    [b"auth", &checked.user, checked.host.as_bytes()],
-                );
-                self.note_refusal(refusal, &checked.host);
+            if !checked.is_right {
+                let peer = checked.host.clone();
+                let refusal = Refusal::new("auth", "toplevel", [b"auth", &checked.user, peer.as_bytes()]);
+                // A session reports its failure itself, unless it has not waited for it.
+                self.on_worker(self.worker_of(id), move |worker| {
+                    match worker.connections.place_of(ClientSession::connection_of(id)) {
+                        Some(_) => Ok(()),
+                        None => worker.run_errand(Errand::Refused { refusal, peer }),
+                    }
+                })?;
             }
-            self.end_login(id, Some(hash));
+            self.end_login(id, Some(hash))?;
         }
         self.begin_login();
+        Ok(())
     }
 
     /// Hands the next change to the store, and answers those that have ended.
@@ -225,8 +232,10 @@ impl Reactor {
     /// Takes over certificates that have changed, and logs each warning once.
     pub(super) fn look_at_locks(&mut self) {
         let tls = self.certificates.get();
-        self.peers.set_tls(tls.peers);
-        self.counters.certificate_expires_us = tls.expires_s.unwrap_or(0) * 1_000_000;
+        if let Some(links) = &mut self.links {
+            links.peers.set_tls(tls.peers);
+            self.counters.certificate_expires_us = tls.expires_s.unwrap_or(0) * 1_000_000;
+        }
         let left_s = tls
             .expires_s
             .map(|end_s| end_s.saturating_sub(self.times.wall_ms / 1000));
@@ -234,7 +243,7 @@ impl Reactor {
         let warnings = exposure::warnings(&self.config, access.users.default_user().is_open(), left_s);
         for warning in warnings
             .iter()
-            .filter(|warning| !access.warnings.contains(warning))
+            .filter(|warning| self.worker.is_first() && !access.warnings.contains(warning))
         {
             tracing::warn!("{warning} (docs/security.md)");
         }

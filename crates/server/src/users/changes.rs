@@ -33,6 +33,7 @@ pub(crate) struct Wish {
 /// How many of the users that a change names were there before, or the error reply.
 pub(crate) type Changed = Result<usize, String>;
 
+#[derive(Default)]
 pub(crate) struct Changes {
     /// The store's users, and on top of them the node's password until the cluster has taken it.
     table: Arc<Table>,
@@ -76,13 +77,17 @@ impl Changes {
             setting = Some((change, hash));
         }
         Self {
-            table: Arc::default(),
-            number: 0,
             setting,
             waiting,
-            under_way: None,
-            taken: 0,
-            replies: Vec::new(),
+            ..Self::default()
+        }
+    }
+
+    /// The same for another worker, which leaves it to this one to bring the node's settings to the cluster.
+    pub(crate) fn for_another_worker(&self) -> Self {
+        Self {
+            setting: self.setting.clone(),
+            ..Self::default()
         }
     }
 

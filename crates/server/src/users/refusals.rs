@@ -10,7 +10,7 @@ const KEPT: usize = 128;
 const COMPARED: usize = 10;
 const ALIKE_MS: u64 = 60_000;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Refusals {
     /// The newest first, each with its count and its last time.
     entries: VecDeque<(Refusal, u64, u64)>,

@@ -1,0 +1,206 @@
+//! The other workers of the node: letters to and from them, and their threads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_store::WorkerMessage;
+
+use super::{Parts, Reactor};
+use crate::clock;
+use crate::post::{Look, Post, Tally};
+use crate::run::RunError;
+
+/// That of the main thread, on which the first worker runs.
+const STACK_BYTES: usize = 8 << 20;
+
+/// How often the first worker looks whether a stuck one goes on.
+const STUCK_PAUSE: Duration = Duration::from_millis(5);
+
+/// Something that a worker is asked to do.
+type Task = Box<dyn FnOnce(&mut Reactor) -> Result<(), RunError> + Send>;
+
+#[allow(
+    clippy::large_enum_variant,
+    reason = "nearly all are of the store, and a box would cost each an allocation"
+)]
+pub(crate) enum Letter {
+    Store(WorkerMessage),
+    Task(Task),
+}
+
+/// A worker's end of the queues.
+pub(super) struct Company {
+    pub(super) post: Arc<Post<Letter>>,
+    /// What the others have counted.
+    pub(super) others: Tally,
+    asked: Vec<(usize, Letter)>,
+    letters: Vec<Letter>,
+    tasks: Vec<Task>,
+}
+
+impl Company {
+    pub(super) fn new(post: Arc<Post<Letter>>) -> Self {
+        Self {
+            post,
+            others: Tally::default(),
+            asked: Vec::new(),
+            letters: Vec::new(),
+            tasks: Vec::new(),
+        }
+    }
+
+    pub(super) fn free_buffers(&mut self) {
+        self.asked.shrink_to_fit();
+        self.letters.shrink_to_fit();
+        self.tasks.shrink_to_fit();
+    }
+}
+
+/// Closes the post when a worker ends by an error or a panic, so that all end with it (P2).
+struct Alarm(Option<Arc<Post<Letter>>>);
+
+impl Drop for Alarm {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|post| post.close());
+    }
+}
+
+/// Runs the first worker on this thread, and each other on one of its own, until all have ended.
+pub(crate) fn run_all(mut workers: Vec<Parts>, started: impl FnOnce()) -> Result<(), RunError> {
+    let first = workers.remove(0);
+    std::thread::scope(|scope| {
+        // For a start that fails, so that the threads end.
+        let _alarm = Alarm(Some(Arc::clone(&first.post)));
+        let mut threads = Vec::new();
+        for parts in workers {
+            let name = format!("worker-{}", parts.store.worker().number);
+            let builder = std::thread::Builder::new().name(name).stack_size(STACK_BYTES);
+            let thread = builder.spawn_scoped(scope, move || Reactor::new(parts)?.run_or_end_all());
+            threads.push(thread.map_err(RunError::os("starting a worker"))?);
+        }
+        let reactor = Reactor::new(first)?;
+        started();
+        let mut ended = reactor.run_or_end_all();
+        for thread in threads {
+            ended = ended.and(
+                thread
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            );
+        }
+        ended
+    })
+}
+
+impl Reactor {
+    /// The others hear of a failure before this one waits for its log's and engine's threads.
+    fn run_or_end_all(mut self) -> Result<(), RunError> {
+        let mut alarm = Alarm(Some(Arc::clone(&self.company.post)));
+        self.run()?;
+        alarm.0 = None;
+        Ok(())
+    }
+
+    /// Has another worker do something.
+    pub(crate) fn ask(
+        &mut self,
+        worker: usize,
+        task: impl FnOnce(&mut Self) -> Result<(), RunError> + Send + 'static,
+    ) {
+        self.company.asked.push((worker, Letter::Task(Box::new(task))));
+    }
+
+    /// Has any worker do something; this one does it at once.
+    pub(super) fn on_worker(
+        &mut self,
+        worker: usize,
+        task: impl FnOnce(&mut Self) -> Result<(), RunError> + Send + 'static,
+    ) -> Result<(), RunError> {
+        if worker == self.worker.number {
+            return task(self);
+        }
+        self.ask(worker, task);
+        Ok(())
+    }
+
+    /// K4: comes before anything is written to a socket.
+    #[inline]
+    pub(super) fn post(&mut self) {
+        if !self.worker.has_company() {
+            return;
+        }
+        let (mail, company) = (self.store.mail(), &mut self.company);
+        if !mail.is_empty() || !company.asked.is_empty() {
+            let mail = mail.drain(..).map(|(to, message)| (to, Letter::Store(message)));
+            company
+                .post
+                .send(mail.chain(company.asked.drain(..)), self.times.mono_us);
+        }
+    }
+
+    /// Posts what is left, and looks for letters. If it `sleeps`, the next one ends the poll.
+    #[inline]
+    pub(super) fn look_for_letters(&mut self, sleeps: bool) -> Look {
+        if !self.worker.has_company() {
+            return Look::Nothing;
+        }
+        self.post();
+        // Letters for a stuck worker would fill the memory. Without the first one, the node is stuck as a whole, and the
+        // other nodes go on without it.
+        while self.worker.is_first() && self.company.post.is_any_stuck(self.worker, self.times.mono_us) {
+            std::thread::sleep(STUCK_PAUSE);
+        }
+        self.company.post.look(self.worker, self.own_tally(), sleeps)
+    }
+
+    /// Reads the clock, and hands the store the letters that were posted before (L1, L2). K4: comes between reading the
+    /// sockets and running the commands.
+    #[inline]
+    pub(super) fn take_letters(&mut self) -> Result<(), RunError> {
+        if !self.worker.has_company() {
+            self.times = clock::now();
+            return Ok(());
+        }
+        let company = &mut self.company;
+        company.others = company.post.take(self.worker, &mut company.letters);
+        self.connections.held_by_others = company.others.held as usize;
+        self.times = clock::now();
+        for letter in company.letters.drain(..) {
+            match letter {
+                Letter::Store(message) => self.store.receive(self.times, message)?,
+                Letter::Task(task) => company.tasks.push(task),
+            }
+        }
+        self.update_view();
+        Ok(())
+    }
+
+    /// Does what the letters have asked for.
+    #[inline]
+    pub(super) fn run_tasks(&mut self) -> Result<(), RunError> {
+        if self.company.tasks.is_empty() {
+            return Ok(());
+        }
+        for task in std::mem::take(&mut self.company.tasks) {
+            task(self)?;
+        }
+        self.submit_requests()
+    }
+
+    pub(super) fn own_tally(&self) -> Tally {
+        Tally {
+            accepted: self.counters.connections_accepted,
+            refused: self.counters.connections_refused,
+            commands: self.counters.commands,
+            leading: u64::from(!self.stop.has_transferred),
+            done: u64::from(self.stop.is_done),
+            ended: u64::from(self.stop.has_ended),
+            ..self.connections.tally()
+        }
+    }
+
+    /// What all workers have counted.
+    pub(super) fn tally(&self) -> Tally {
+        self.own_tally().plus(&self.company.others)
+    }
+}

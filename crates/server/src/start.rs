@@ -1,0 +1,183 @@
+//! Makes the workers of a node whose directory is open, binds its ports, and starts the threads beside them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use mio::net::TcpListener;
+use mio::{Poll, Waker};
+use quorate_controller::Controller;
+use quorate_storage::Identity;
+use quorate_storage::engine::{Engine, LsmEngine};
+use quorate_store::Store;
+use quorate_store::rsm::StateMachine;
+use quorate_transport::{PeerConfig, Peers};
+
+use crate::address_book::AddressBook;
+use crate::certificates::Certificates;
+use crate::config::{LogSync, ServerConfig};
+use crate::engine_worker::EngineWorker;
+use crate::log_writer::LogWriter;
+use crate::post::Post;
+use crate::reactor::{self, FIRST_PEER_TOKEN, Links, Parts, WAKE};
+use crate::run::{Opened, RunError, random_u128};
+use crate::script_workers::ScriptWorkers;
+use crate::status::Shared;
+use crate::users::changes::Changes;
+use crate::users::hasher::Hasher;
+use crate::view::ViewKeeper;
+use crate::{clock, descriptors, http};
+
+/// What a node has before its workers.
+pub(crate) struct Node {
+    pub(crate) config: ServerConfig,
+    pub(crate) certificates: Arc<Certificates>,
+    pub(crate) shutdown: Arc<AtomicBool>,
+    pub(crate) book: AddressBook,
+    /// When it has locked its directory.
+    pub(crate) locked_us: u64,
+    /// Whether this process has formatted the store.
+    pub(crate) is_new: bool,
+}
+
+impl Node {
+    /// Runs a worker for each log. See [`crate::run_and_tell`].
+    pub(crate) fn run(self, opened: Opened, started: impl FnOnce()) -> Result<(), RunError> {
+        let Opened {
+            identity,
+            engine,
+            logs,
+        } = opened;
+        let (logs, recovered): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
+        let parts = recovered.into_iter().map(move |recovered| {
+            let machine: Box<dyn StateMachine> = Box::new(Controller::default());
+            (engine.clone(), recovered, machine)
+        });
+        let (config, process) = (&self.config, random_u128()? as u64);
+        let options = config.store_options(random_u128()? as u64);
+        let stores = Store::open_workers(identity, process, options, parts.collect(), clock::now())?;
+
+        let polls = stores
+            .iter()
+            .map(|_| Poll::new())
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(RunError::os("epoll"))?;
+        let wakers = polls
+            .iter()
+            .map(|poll| Waker::new(poll.registry(), WAKE).map(Arc::new));
+        let wakers = wakers
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(RunError::os("eventfd"))?;
+        let peers = self.bind_peers(identity, process, &stores[0], &polls[0])?;
+        let tls_listen = config
+            .security
+            .tls_listen
+            .filter(|address| *address != config.listen);
+        let listeners = [config.listen]
+            .into_iter()
+            .chain(tls_listen)
+            .map(listen_for_clients)
+            .collect::<Result<_, _>>()?;
+        let shared = Shared::new();
+        let (to_reactor, from_http) = std::sync::mpsc::channel();
+        let node = http::Node::new(config.listen, config.request_timeout_ms).behind(http::Door {
+            certificates: Arc::clone(&self.certificates),
+            serves_plain: config.security.serves_plain(),
+            open_metrics: config.open_metrics,
+            to_reactor,
+            waker: Arc::clone(&wakers[0]),
+        });
+        let http = http::spawn(config.http, Arc::clone(&shared), node).map_err(|source| RunError::Bind {
+            addr: config.http,
+            what: "HTTP",
+            source,
+        })?;
+
+        let view = ViewKeeper::new(config, self.book.peers(), &stores[0]);
+        let changes = Changes::new(config, identity.cluster.0);
+        let post = Arc::new(Post::new(wakers.clone()));
+        let mut workers = Vec::new();
+        for (((mut store, log), poll), waker) in stores.into_iter().zip(logs).zip(polls).zip(wakers) {
+            store.set_alone_since(self.locked_us);
+            let worker = store.worker();
+            let wake = move || drop(waker.wake());
+            let log_sync = match config.log_sync {
+                // What the others exchange with peers would wait for its syncs.
+                LogSync::Auto if worker.is_first() && worker.has_company() => LogSync::Thread,
+                log_sync => log_sync,
+            };
+            workers.push(Parts {
+                config: config.clone(),
+                poll,
+                post: Arc::clone(&post),
+                listeners: Vec::new(),
+                from_http: None,
+                links: None,
+                certificates: Arc::clone(&self.certificates),
+                hasher: Hasher::spawn(identity.cluster.0, wake.clone())
+                    .map_err(RunError::os("starting the thread for passwords"))?,
+                changes: changes.for_another_worker(),
+                log: LogWriter::spawn(log, log_sync, wake.clone())
+                    .map_err(RunError::os("starting the log thread"))?,
+                scripts: ScriptWorkers::new(config, worker.count, wake.clone()),
+                engine: EngineWorker::spawn(store.engine().durability(), wake)
+                    .map_err(RunError::os("starting the engine thread"))?,
+                view: view.for_worker(&store, random_u128()?),
+                store,
+                shared: Arc::clone(&shared),
+                shutdown: Arc::clone(&self.shutdown),
+                is_new: self.is_new,
+            });
+        }
+        tracing::info!(
+            store = identity.store.0,
+            cluster = %identity.cluster,
+            clients = %config.listen,
+            peers = %config.peer,
+            http = %http.addr(),
+            workers = workers.len(),
+            "node started"
+        );
+        let first = &mut workers[0];
+        (first.listeners, first.from_http, first.changes) = (listeners, Some(from_http), changes);
+        first.links = Some(Links::new(peers, self.book));
+        reactor::run_all(workers, started)
+    }
+
+    fn bind_peers(
+        &self,
+        identity: Identity,
+        process: u64,
+        store: &Store<LsmEngine>,
+        poll: &Poll,
+    ) -> Result<Peers, RunError> {
+        let config = &self.config;
+        let mut addresses = self.book.peers().clone();
+        addresses.insert(identity.store, config.advertise_peer.to_string());
+        let peers = PeerConfig {
+            identity,
+            process,
+            listen: config.peer,
+            addresses,
+            client_address: config.advertise_listen.to_string(),
+            http_address: config.advertise_http.to_string(),
+            frame_bytes_max: config.frame_bytes_max + (64 << 20),
+            first_token: FIRST_PEER_TOKEN,
+        };
+        let registry = poll.registry().try_clone().map_err(RunError::os("epoll"))?;
+        Peers::bind(peers, store.bindings()?, registry).map_err(|source| RunError::Bind {
+            addr: config.peer,
+            what: "peers",
+            source,
+        })
+    }
+}
+
+fn listen_for_clients(addr: SocketAddr) -> Result<TcpListener, RunError> {
+    let listener = descriptors::listen(addr).map_err(|source| RunError::Bind {
+        addr,
+        what: "clients",
+        source,
+    })?;
+    Ok(TcpListener::from_std(listener))
+}
