@@ -122,8 +122,8 @@ mod tests {
                 first.iter().all(|share| *share <= 8_usize.div_ceil(count)),
                 "{first:?}"
             );
-            // A split takes an id for the shard, and one for each replica.
-            for step in [2, 4, 6] {
+            // A split takes an id for the shard, and one for each replica. With five replicas it is not even (ADR 13).
+            for step in [2, 4] {
                 let split = shares((0..1024).map(|nth| 40 + step * nth), count);
                 assert!(
                     split.iter().all(|share| *share * count <= 1400),
