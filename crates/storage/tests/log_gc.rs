@@ -162,6 +162,22 @@ fn a_straggler_does_not_pin_segments() {
     assert_eq!(found[&ShardId(3)].hard_state.term, Term(7));
 }
 
+/// Reading it would find the damage, and would keep writes waiting for the disk.
+#[test]
+fn a_segment_in_which_only_states_are_live_is_freed_without_being_read() {
+    const FIRST: &str = "raft-0000000000000001.log";
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, SEGMENT);
+    commit(&mut log, [append(2, 1, 6, 1)]);
+    commit(&mut log, [hard_state(2, 8, 1, 6), compact(2, 6, 1)]);
+    disk.flip_bit(FIRST, 8 * 1100);
+    churn(&mut log, &mut Vec::new(), 100);
+    assert!(!disk.visible().contains_key(FIRST));
+    let found = &open(&disk, SEGMENT).1.shards[&ShardId(2)];
+    assert_eq!((found.base.0.0, found.hard_state.commit.0), (6, 6));
+    assert!(!found.quarantined);
+}
+
 #[test]
 fn moved_entries_can_be_moved_again_overwritten_and_compacted() {
     let disk = SimDisk::new(1);

@@ -149,7 +149,8 @@ impl<D: Disk> RaftLog<D> {
                 (self.current().sequence, FRAMES_AT)
             }
         };
-        if cursor < end {
+        // Often only the states of idle shards are left. They are in memory, so the segment need not be read.
+        if cursor < end && self.index.has_entries_in(sequence) {
             self.move_entries(&mut cursor)?;
         } else {
             let mut states = self.index.states_in(sequence);

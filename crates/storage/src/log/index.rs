@@ -315,6 +315,12 @@ impl LogIndex {
             .collect()
     }
 
+    /// Whether any live entry lies in `segment`.
+    pub(super) fn has_entries_in(&self, segment: u64) -> bool {
+        let mut extents = self.shards.values().flat_map(|shard| &shard.extents);
+        extents.any(|extent| extent.segment == segment)
+    }
+
     /// Whether the entry that was read at `place` is the live one.
     pub(super) fn is_live(&self, shard: ShardId, index: Index, place: Place) -> bool {
         let Some(shard) = self.shards.get(&shard) else {
