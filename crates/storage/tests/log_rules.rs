@@ -418,6 +418,22 @@ fn p8_every_file_begins_with_magic_version_and_identity() {
     }
 }
 
+/// Otherwise the system reads each block before the log can write to it, if it has dropped the segment from memory.
+#[test]
+fn a_block_is_written_whole_when_the_log_comes_to_it() {
+    const BLOCK: usize = 4096;
+    let disk = SimDisk::new(1);
+    let (mut log, _) = open(&disk, 4 * BLOCK as u64);
+    let name = newest_segment(&disk);
+    let ends = [2 * BLOCK - 1, 2 * BLOCK];
+    for at in ends {
+        disk.flip_bit(&name, 8 * at as u64);
+    }
+    // It ends in the second block.
+    commit(&mut log, [append(1, 1, 50, 1)]);
+    assert_eq!(ends.map(|at| disk.visible()[&name][at]), [0, 1]);
+}
+
 #[test]
 fn a_batch_is_atomic_and_may_be_larger_than_a_segment() {
     let disk = SimDisk::new(1);

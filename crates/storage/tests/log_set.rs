@@ -4,8 +4,10 @@
 
 mod log_common;
 
-use log_common::{Model, append, commit, compact, hard_state, identity, model_of, options, reset, tombstone};
-use quorate_storage::disk::{Disk, SimDisk};
+use log_common::{
+    Model, append, batch, commit, compact, hard_state, identity, model_of, options, reset, tombstone,
+};
+use quorate_storage::disk::{Disk, Fault, SimDisk};
 use quorate_storage::log::{LogSet, OpenError, OpenLog, Recovered, vouched};
 use quorate_storage::{ShardId, StoreId};
 
@@ -187,4 +189,16 @@ fn a_stray_file_of_a_later_set_is_named_and_nothing_is_removed() {
         "{error}"
     );
     assert!(before.keys().all(|name| disk.visible().contains_key(name)));
+}
+
+#[test]
+fn a_write_that_fails_names_the_file_as_it_lies_in_the_directory() {
+    let (disk, _) = filled(2, 1);
+    let (mut log, _) = open(&disk, 2).unwrap().remove(1);
+    disk.fail_write(1, Fault::Device);
+    for _ in 0..2 {
+        let error = log.write(&batch([hard_state(1, 11, 4, 5)])).unwrap_err();
+        assert!(error.file.starts_with("set1.1of2.raft-"), "{error}");
+        assert!(disk.visible().contains_key(&error.file), "{error}");
+    }
 }

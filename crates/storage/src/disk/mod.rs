@@ -52,6 +52,10 @@ pub trait Disk {
     fn available(&self) -> io::Result<u64>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
+    /// The name under which an operator finds a file in the directory.
+    fn whole_name(&self, name: &str) -> String {
+        name.to_owned()
+    }
 }
 
 /// For a disk that a log shares with other files in the same directory.
@@ -92,5 +96,8 @@ impl<D: Disk> Disk for Arc<D> {
     }
     fn remove(&self, name: &str) -> io::Result<()> {
         (**self).remove(name)
+    }
+    fn whole_name(&self, name: &str) -> String {
+        (**self).whole_name(name)
     }
 }

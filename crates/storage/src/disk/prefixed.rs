@@ -20,11 +20,6 @@ impl<D> PrefixedDisk<D> {
             prefix: prefix.to_owned(),
         }
     }
-
-    /// The name of one of its files in the directory.
-    fn whole_name(&self, name: &str) -> String {
-        format!("{}{name}", self.prefix)
-    }
 }
 
 impl<D: Disk> Disk for PrefixedDisk<D> {
@@ -78,5 +73,9 @@ impl<D: Disk> Disk for PrefixedDisk<D> {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.disk.remove(&self.whole_name(name))
+    }
+
+    fn whole_name(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
     }
 }

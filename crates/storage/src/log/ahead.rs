@@ -187,7 +187,7 @@ impl<D: Disk> RaftLog<D> {
         let end = self.current().end;
         if end < place.offset {
             self.encoder.filler(ahead.shards[0], place.offset - end);
-            self.write_frame(Place { offset: end, ..place })?;
+            self.write_frame_and_zeros(Place { offset: end, ..place }, 0)?;
             debug_assert_eq!(self.current().end, place.offset, "the gap is filled");
         }
         self.index_batch(batch, &ahead.encoder, place)?;

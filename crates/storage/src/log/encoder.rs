@@ -110,6 +110,11 @@ impl Encoder {
         Ok(&self.buf[BEGIN_LEN..])
     }
 
+    /// Puts zeros behind the completed frame, to be written with it.
+    pub(super) fn add_zeros(&mut self, count: u64) {
+        self.buf.resize(self.buf.len() + count as usize, 0);
+    }
+
     /// The frame, once it is completed.
     pub(super) fn frame(&self) -> &[u8] {
         &self.buf[BEGIN_LEN..]

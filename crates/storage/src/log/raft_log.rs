@@ -13,6 +13,9 @@ use super::{LogBatch, LogError, LogOp, LogOptions, OpenError, Recovered, recover
 use crate::Identity;
 use crate::disk::Disk;
 
+/// The unit in which file systems write.
+const BLOCK_BYTES: u64 = 4096;
+
 /// The log.
 ///
 /// Invariants that recovery relies on:
@@ -216,19 +219,31 @@ impl<D: Disk> RaftLog<D> {
     }
 
     /// Writes the encoded frame to the place that was reserved for it.
+    ///
+    /// A frame that begins a block fills the rest of it with zeros. To write only a part of a block that is not in memory,
+    /// the system would read it first, and the sync would take twice as long.
     pub(super) fn write_frame(&mut self, place: Place) -> Result<(), LogError> {
+        let end = place.offset + self.encoder.len();
+        let block_end = end.next_multiple_of(BLOCK_BYTES).min(self.current().len);
+        let begins_block = place.offset.next_multiple_of(BLOCK_BYTES) < end;
+        // Behind the end of the log there may be a large batch.
+        let is_filled = begins_block && self.ahead.is_none();
+        self.write_frame_and_zeros(place, if is_filled { block_end - end } else { 0 })
+    }
+
+    pub(super) fn write_frame_and_zeros(&mut self, place: Place, zeros: u64) -> Result<(), LogError> {
         let len = self.encoder.len();
         let begin = self.begins_at(place).then(|| self.begin_record());
         // Not empty, see `current`; spelled out because the encoder is borrowed beside it.
         let last = self.segments.len() - 1;
         let current = &mut self.segments[last];
         let encoded = self.encoder.finish(place.segment, place.offset, self.synced);
-        let mut bytes = encoded.map_err(failing(place.segment, "encoding a batch"))?;
-        let mut offset = place.offset;
-        if let Some(begin) = &begin {
-            bytes = self.encoder.with_begin(begin);
-            offset = BEGIN_AT;
-        }
+        encoded.map_err(failing(place.segment, "encoding a batch"))?;
+        self.encoder.add_zeros(zeros);
+        let (offset, bytes) = match &begin {
+            Some(begin) => (BEGIN_AT, self.encoder.with_begin(begin)),
+            None => (place.offset, self.encoder.frame()),
+        };
         let written = self.pool.disk.write_at(&current.file, offset, bytes);
         written.map_err(failing(place.segment, "writing"))?;
         current.end = place.offset + len;
@@ -281,8 +296,9 @@ impl<D: Disk> RaftLog<D> {
         })
     }
 
-    pub(super) fn poisoned_by<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
-        if let Err(error) = &result {
+    pub(super) fn poisoned_by<T>(&mut self, mut result: Result<T, LogError>) -> Result<T, LogError> {
+        if let Err(error) = &mut result {
+            error.file = self.pool.disk.whole_name(&error.file);
             self.failed = Some((error.file.clone(), error.action));
         }
         result
