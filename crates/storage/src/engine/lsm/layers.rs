@@ -253,6 +253,7 @@ impl Shared {
     ) -> Result<MutexGuard<'_, Layers>, EngineError> {
         let mut layers = self.layers();
         let delay = layers.delay(bytes, self.options.memtable_bytes);
+        self.room.set_writes_slowed(!delay.is_zero());
         if !delay.is_zero() {
             (layers, _) = self
                 .flushed

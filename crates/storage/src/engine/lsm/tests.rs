@@ -413,6 +413,7 @@ fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {
         put(&mut engine, 0, Some(value(n))).unwrap();
         engine.durability().make_durable().unwrap();
         delays.push(delay_ms(MIB));
+        assert_eq!(shared.room.is_merging_urgent(), n > 20, "write {n}");
     }
     assert_eq!(delays[18..23], [0, 0, 4, 8, 12]);
     assert_eq!(delay_ms(64 * MIB), 40);

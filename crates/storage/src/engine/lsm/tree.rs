@@ -37,6 +37,9 @@ use crate::engine::{Bounds, EngineError, Pairs};
 const TABLES: &str = "tables";
 /// Bytes between two looks at the disk.
 const LOOKED_AFTER_BYTES: usize = 256 << 10;
+/// Bytes after which a merge offers its core to others. Its low priority is not enough: a thread that wakes up still waits
+/// until the merge has had its slice, up to 4 ms, and a write wakes about ten threads in a row.
+const YIELDED_AFTER_BYTES: usize = 32 << 10;
 
 type Get = dyn Fn(&[u8]) -> Result<Option<Bytes>, EngineError> + Send + Sync;
 type Scan = dyn Fn(Bounds<'_>, bool) -> Pairs<'static> + Send + Sync;
@@ -431,7 +434,11 @@ impl Factory for Guard {
 
 impl CompactionFilter for Merging {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
+        let before = self.bytes;
         self.bytes += item.key().len() + item.value()?.len();
+        if before / YIELDED_AFTER_BYTES < self.bytes / YIELDED_AFTER_BYTES && !self.room.is_merging_urgent() {
+            std::thread::yield_now();
+        }
         if self.bytes >= LOOKED_AFTER_BYTES {
             self.bytes = 0;
             if let Some(growing) = &mut self.growing {
