@@ -29,7 +29,7 @@ impl Node {
             poll: Poll::new().unwrap(),
             addr: listener.local_addr().unwrap(),
             listener,
-            connections: Connections::new(10, usize::MAX, Worker::ONLY),
+            connections: Connections::new(10, usize::MAX, Worker { number: 0, count: 1 }),
             view: NodeView {
                 store: StoreId(1),
                 cluster: ClusterId(1),

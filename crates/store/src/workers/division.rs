@@ -36,12 +36,6 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// The worker of a store that has no others.
-    pub const ONLY: Self = Self {
-        number: FIRST_WORKER,
-        count: 1,
-    };
-
     /// Whether it has the connections to other stores.
     #[must_use]
     pub fn is_first(self) -> bool {
