@@ -35,6 +35,7 @@ class Child:
 
     def start(self):
         with open(self.log, "a") as log:
+            self.log_start = log.tell()
             streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **self.pipes}
             self.process = subprocess.Popen(self.command, cwd=HERE, env=self.environment, start_new_session=True, **streams)
 
@@ -47,6 +48,10 @@ class Child:
     def has_ended(self):
         """Without reaping it, so that its group's id is still ours when that is killed."""
         return self.process.returncode is not None or bool(os.waitid(os.P_PID, self.process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT))
+
+    def has_said(self, words):
+        """Since its last start."""
+        return words in self.log.read_bytes()[self.log_start:]
 
     def count_of(self, sockets):
         count = 0
@@ -108,10 +113,13 @@ class App:
             environment = {**self.environment, "URL": url(port), "WORKER": str(number)}
             self.workers.append(self.adopt(Child(command, self.directory / f"{self.name}-worker-{number}.log", environment)))
 
+    def has_quit(self, worker):
+        return worker.has_ended()
+
     def supervise(self):
-        """As an init system would: RQ's workers quit when they lose the connection at the wrong moment."""
+        """As an init system would: RQ's and Celery's workers quit when they lose the connection at the wrong moment."""
         for worker in self.workers:
-            if worker.has_ended():
+            if self.has_quit(worker):
                 worker.kill()
                 worker.start()
                 self.restarts += 1

@@ -121,6 +121,10 @@ class Celery(Queue):
     worker = [PYTHON, "-m", "celery", "-A", "celery_app", "worker", "-c", "2", "-n", "worker{number}@localhost", "--without-mingle"]
     producer = [PYTHON, "celery_app.py"]
 
+    def has_quit(self, worker):
+        # Celery 5.7 may hang while it quits for this fault of its own, with Redis too: it waits for a child whose pipe it no longer reads.
+        return worker.has_ended() or worker.has_said(b"Unrecoverable error: AttributeError")
+
     def waiting(self, client):
         return [int(json.loads(message)["headers"]["id"]) for message in client.lrange("celery", 0, -1)]
 
