@@ -253,7 +253,8 @@ impl Shared {
     ) -> Result<MutexGuard<'_, Layers>, EngineError> {
         let mut layers = self.layers();
         let delay = layers.delay(bytes, self.options.memtable_bytes);
-        self.room.set_writes_slowed(!delay.is_zero());
+        let runs = layers.tables.levels[0].runs;
+        self.tree.pace.written(runs, !delay.is_zero());
         if !delay.is_zero() {
             (layers, _) = self
                 .flushed

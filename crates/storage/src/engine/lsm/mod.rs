@@ -15,7 +15,7 @@
 //! | --- | --- |
 //! | `memtable`, `arena`, `index`, `merge` | changes in memory; ordered reads over all layers |
 //! | `layers` | what the threads share |
-//! | `flush`, `compact`, `dropping` | what they do |
+//! | `flush`, `compact`, `dropping`, `pace` | what they do, and how fast |
 //! | `tree`, `room`, `growing` | the disk: all calls of `lsm-tree`, free space, writing early |
 //! | `apart` | where large values lie in the tables |
 //! | `open`, `take_over` | the directory, and what can be relied on in it; one of the engine before this |
@@ -31,6 +31,7 @@ mod layers;
 mod memtable;
 mod merge;
 mod open;
+mod pace;
 mod room;
 mod take_over;
 #[cfg(test)]

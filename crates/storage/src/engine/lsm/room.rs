@@ -1,4 +1,4 @@
-//! How much room the disk has, who may take it, and how urgent merges are.
+//! How much room the disk has, and who may take it.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,8 +20,6 @@ pub(super) struct Room {
     is_used_up: AtomicBool,
     /// The store takes only what frees space.
     is_short: AtomicBool,
-    /// The last write had to wait for flushes or merges.
-    are_writes_slowed: AtomicBool,
     is_merging: AtomicBool,
     is_closing: AtomicBool,
     /// All that the directory may take, for tests; 0 for no limit.
@@ -36,7 +34,6 @@ impl Room {
             reserved: AtomicU64::new(0),
             is_used_up: AtomicBool::new(false),
             is_short: AtomicBool::new(false),
-            are_writes_slowed: AtomicBool::new(false),
             is_merging: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
             #[cfg(test)]
@@ -93,15 +90,6 @@ impl Room {
 
     pub(super) fn is_short(&self) -> bool {
         self.is_short.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn set_writes_slowed(&self, are_slowed: bool) {
-        self.are_writes_slowed.store(are_slowed, Ordering::Relaxed);
-    }
-
-    /// Whether writes wait for merges, or for the space that they free.
-    pub(super) fn is_merging_urgent(&self) -> bool {
-        self.is_short() || self.are_writes_slowed.load(Ordering::Relaxed)
     }
 
     /// To be held by the thread that merges while it does.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use super::pace::{Break, STRETCH_BYTES};
 use super::tree::Step;
 use super::*;
 
@@ -413,10 +414,50 @@ fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {
         put(&mut engine, 0, Some(value(n))).unwrap();
         engine.durability().make_durable().unwrap();
         delays.push(delay_ms(MIB));
-        assert_eq!(shared.room.is_merging_urgent(), n > 20, "write {n}");
     }
     assert_eq!(delays[18..23], [0, 0, 4, 8, 12]);
     assert_eq!(delay_ms(64 * MIB), 40);
+}
+
+#[test]
+fn merges_rest_after_a_write_and_the_less_the_more_runs_wait() {
+    let scratch = Scratch::new("paced");
+    let mut engine = scratch.open_without_merges(options());
+    let pace = Arc::clone(&engine.shared.tree.pace);
+    let mut breaks = Vec::new();
+    for n in 0..22 {
+        put(&mut engine, 0, Some(value(n))).unwrap();
+        engine.durability().make_durable().unwrap();
+        breaks.push(pace.next_break(false));
+        let without_write = if n > 20 { Break::None } else { Break::Yield };
+        assert_eq!(pace.next_break(false), without_write, "write {n}");
+        assert_eq!(pace.next_break(true), Break::None, "write {n}");
+    }
+    let rest = |us| Break::Rest(Duration::from_micros(us));
+    assert_eq!(
+        [0, 4, 11, 12, 20, 21].map(|runs| breaks[runs]),
+        [
+            rest(720),
+            rest(480),
+            rest(60),
+            Break::Yield,
+            Break::Yield,
+            Break::None
+        ]
+    );
+}
+
+#[test]
+fn a_merge_takes_the_rest_that_a_write_gives_it() {
+    let scratch = Scratch::new("rested");
+    let mut engine = scratch.open_without_merges(options());
+    for n in 0..2 {
+        put(&mut engine, n, Some(vec![7; STRETCH_BYTES].into())).unwrap();
+        engine.durability().make_durable().unwrap();
+    }
+    let tree = &engine.shared.tree;
+    assert_eq!(tree.merge_all(MIB).unwrap(), Step::Done);
+    assert_eq!(tree.pace.next_break(false), Break::Yield);
 }
 
 #[test]

@@ -29,6 +29,7 @@ use lsm_tree::{
 
 use super::LsmOptions;
 use super::growing::Growing;
+use super::pace::{Pace, STRETCH_BYTES};
 use super::room::Room;
 use crate::disk;
 use crate::engine::{Bounds, EngineError, Pairs};
@@ -37,9 +38,6 @@ use crate::engine::{Bounds, EngineError, Pairs};
 const TABLES: &str = "tables";
 /// Bytes between two looks at the disk.
 const LOOKED_AFTER_BYTES: usize = 256 << 10;
-/// Bytes after which a merge offers its core to others. Its low priority is not enough: a thread that wakes up still waits
-/// until the merge has had its slice, up to 4 ms, and a write wakes about ten threads in a row.
-const YIELDED_AFTER_BYTES: usize = 32 << 10;
 
 type Get = dyn Fn(&[u8]) -> Result<Option<Bytes>, EngineError> + Send + Sync;
 type Scan = dyn Fn(Bounds<'_>, bool) -> Pairs<'static> + Send + Sync;
@@ -113,6 +111,7 @@ pub(super) struct Tree {
     tree: LsmTree,
     path: PathBuf,
     room: Arc<Room>,
+    pub(super) pace: Arc<Pace>,
     seqno: SequenceNumberCounter,
     visible: SequenceNumberCounter,
     /// Held while a run is written, so that runs are numbered in the order in which they are added.
@@ -135,6 +134,7 @@ impl Tree {
         let filter = |policy| FilterPolicyEntry::Bloom(policy);
         let guard = Arc::new(Guard {
             room: Arc::clone(room),
+            pace: Arc::default(),
             growing: Mutex::default(),
         });
         let config = Config::new(path, seqno.clone(), visible.clone())
@@ -160,6 +160,7 @@ impl Tree {
             tree,
             path: path.to_path_buf(),
             room: Arc::clone(room),
+            pace: Arc::clone(&guard.pace),
             seqno,
             visible,
             writing: Mutex::default(),
@@ -404,15 +405,17 @@ pub(super) fn failed(action: &'static str, path: &Path, error: impl std::fmt::Di
     EngineError::new(action, format!("{}: {error}", path.display()))
 }
 
-/// Ends a merge that would take the room that others need, or that nobody waits for any more. Keeps everything.
+/// Paces a merge, and ends one that would take the room that others need, or that nobody waits for any more. Keeps everything.
 struct Guard {
     room: Arc<Room>,
+    pace: Arc<Pace>,
     /// The folder of the tables, and what gives them their numbers. Known when the tree is open.
     growing: Mutex<Option<(PathBuf, SequenceNumberCounter)>>,
 }
 
 struct Merging {
     room: Arc<Room>,
+    pace: Arc<Pace>,
     growing: Option<Growing>,
     bytes: usize,
 }
@@ -426,6 +429,7 @@ impl Factory for Guard {
         let growing = locked(&self.growing).clone();
         Box::new(Merging {
             room: Arc::clone(&self.room),
+            pace: Arc::clone(&self.pace),
             growing: growing.map(|(folder, ids)| Growing::new(folder, ids)),
             bytes: 0,
         })
@@ -436,8 +440,8 @@ impl CompactionFilter for Merging {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         let before = self.bytes;
         self.bytes += item.key().len() + item.value()?.len();
-        if before / YIELDED_AFTER_BYTES < self.bytes / YIELDED_AFTER_BYTES && !self.room.is_merging_urgent() {
-            std::thread::yield_now();
+        if before / STRETCH_BYTES < self.bytes / STRETCH_BYTES {
+            self.pace.next_break(self.room.is_short()).take();
         }
         if self.bytes >= LOOKED_AFTER_BYTES {
             self.bytes = 0;
