@@ -15,8 +15,9 @@ use crate::workers::roster::Shared;
 
 /// Keys removed per tick.
 const SLICE: usize = 4096;
-/// Ranges that share a tick's slice. Most are small or empty, and one at a time would not keep up with a test suite's FLUSHALLs.
-const RANGES: usize = 64;
+/// Ranges that share a tick's slice. Most are small or empty, but the engine finishes them only between two merges, and each of
+/// a test suite's FLUSHALLs leaves four for each shard.
+const RANGES: usize = 512;
 
 /// Keys that nothing refers to.
 #[derive(Clone, Debug)]
