@@ -166,6 +166,14 @@ fn a_worker_is_asked_in_its_own_epoch() {
     simulate(Profile::Splits, 30..31, &with_workers(3, Options::short()));
 }
 
+/// A store joined after the faults had ended, and the simulator dropped the reports of leaders that came before the store
+/// knew of its connection. So it held a `BLPOP` until the next report, and a later waiter got the element.
+#[test]
+fn a_new_connection_loses_nothing_once_faults_have_ended() {
+    const SEED: u64 = 1_798_355_886_391_655;
+    simulate(Profile::Everything, SEED..SEED + 1, &Options::short());
+}
+
 /// Whole seeds of a profile: minutes in release.
 macro_rules! whole_seeds {
     ($($name:ident $profile:ident)*) => {

@@ -303,8 +303,9 @@ impl Cluster {
 
     /// Whether a message that arrives counts: its connection is still open.
     pub(crate) fn arrives(&mut self, from: usize, to: usize, number: u64, message: &PeerMessage) -> bool {
-        // Nothing sends these again. A real connection holds them until their receiver knows of it.
-        if matches!(message, PeerMessage::PubSub(_)) {
+        // A real connection holds messages until their receiver knows of it. To lose them is one more fault, but not for
+        // those that nothing sends again, and not once faults have ended.
+        if self.sim.is_healing || matches!(message, PeerMessage::PubSub(_)) {
             self.opened(to, from, number);
         }
         let arrives = self.nodes[to].is_up() && self.network.open_number(to, from) == Some(number);
