@@ -254,7 +254,9 @@ impl Shared {
         let mut layers = self.layers();
         let delay = layers.delay(bytes, self.options.memtable_bytes);
         let runs = layers.tables.levels[0].runs;
-        self.tree.pace.written(runs, !delay.is_zero());
+        let memtables = layers.unflushed_bytes() / self.options.memtable_bytes;
+        self.tree.merges.written(runs, !delay.is_zero());
+        self.tree.flushes.written(memtables, !delay.is_zero());
         if !delay.is_zero() {
             (layers, _) = self
                 .flushed

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::pace::{Break, STRETCH_BYTES};
+use super::pace::{Break, Pace, RESTS_AFTER_WRITE, STRETCH_BYTES};
 use super::tree::Step;
 use super::*;
 
@@ -423,14 +423,12 @@ fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {
 fn merges_rest_after_a_write_and_the_less_the_more_runs_wait() {
     let scratch = Scratch::new("paced");
     let mut engine = scratch.open_without_merges(options());
-    let pace = Arc::clone(&engine.shared.tree.pace);
+    let pace = Arc::clone(&engine.shared.tree.merges);
     let mut breaks = Vec::new();
     for n in 0..22 {
         put(&mut engine, 0, Some(value(n))).unwrap();
         engine.durability().make_durable().unwrap();
         breaks.push(pace.next_break(false));
-        let without_write = if n > 20 { Break::None } else { Break::Yield };
-        assert_eq!(pace.next_break(false), without_write, "write {n}");
         assert_eq!(pace.next_break(true), Break::None, "write {n}");
     }
     let rest = |us| Break::Rest(Duration::from_micros(us));
@@ -448,7 +446,7 @@ fn merges_rest_after_a_write_and_the_less_the_more_runs_wait() {
 }
 
 #[test]
-fn a_merge_takes_the_rest_that_a_write_gives_it() {
+fn flushes_and_merges_take_the_rests_that_a_write_gives_them_and_no_more() {
     let scratch = Scratch::new("rested");
     let mut engine = scratch.open_without_merges(options());
     for n in 0..2 {
@@ -457,7 +455,12 @@ fn a_merge_takes_the_rest_that_a_write_gives_it() {
     }
     let tree = &engine.shared.tree;
     assert_eq!(tree.merge_all(MIB).unwrap(), Step::Done);
-    assert_eq!(tree.pace.next_break(false), Break::Yield);
+    let rests_left = |pace: &Pace| {
+        let breaks = (0..2 * RESTS_AFTER_WRITE).map(|_| pace.next_break(false));
+        breaks.take_while(|next| matches!(next, Break::Rest(_))).count() as u64
+    };
+    assert_eq!(rests_left(&tree.flushes), RESTS_AFTER_WRITE - 1);
+    assert_eq!(rests_left(&tree.merges), RESTS_AFTER_WRITE - 2);
 }
 
 #[test]

@@ -29,7 +29,7 @@ use lsm_tree::{
 
 use super::LsmOptions;
 use super::growing::Growing;
-use super::pace::{Pace, STRETCH_BYTES};
+use super::pace::Pace;
 use super::room::Room;
 use crate::disk;
 use crate::engine::{Bounds, EngineError, Pairs};
@@ -111,7 +111,8 @@ pub(super) struct Tree {
     tree: LsmTree,
     path: PathBuf,
     room: Arc<Room>,
-    pub(super) pace: Arc<Pace>,
+    pub(super) merges: Arc<Pace>,
+    pub(super) flushes: Pace,
     seqno: SequenceNumberCounter,
     visible: SequenceNumberCounter,
     /// Held while a run is written, so that runs are numbered in the order in which they are added.
@@ -134,7 +135,7 @@ impl Tree {
         let filter = |policy| FilterPolicyEntry::Bloom(policy);
         let guard = Arc::new(Guard {
             room: Arc::clone(room),
-            pace: Arc::default(),
+            pace: Arc::new(Pace::of_merges()),
             growing: Mutex::default(),
         });
         let config = Config::new(path, seqno.clone(), visible.clone())
@@ -160,7 +161,8 @@ impl Tree {
             tree,
             path: path.to_path_buf(),
             room: Arc::clone(room),
-            pace: Arc::clone(&guard.pace),
+            merges: Arc::clone(&guard.pace),
+            flushes: Pace::of_flushes(),
             seqno,
             visible,
             writing: Mutex::default(),
@@ -254,7 +256,9 @@ impl Tree {
         let mut growing = Growing::new(self.path.join(TABLES), self.tree.table_id_counter.clone());
         let mut bytes = 0;
         let items = changes.map(|Item(mut item)| {
+            let before = bytes;
             bytes += item.key.user_key.len() + item.value.len();
+            self.flushes.give_way(before..bytes, &self.room);
             if bytes >= LOOKED_AFTER_BYTES {
                 bytes = 0;
                 growing.look();
@@ -440,9 +444,7 @@ impl CompactionFilter for Merging {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         let before = self.bytes;
         self.bytes += item.key().len() + item.value()?.len();
-        if before / STRETCH_BYTES < self.bytes / STRETCH_BYTES {
-            self.pace.next_break(self.room.is_short()).take();
-        }
+        self.pace.give_way(before..self.bytes, &self.room);
         if self.bytes >= LOOKED_AFTER_BYTES {
             self.bytes = 0;
             if let Some(growing) = &mut self.growing {
