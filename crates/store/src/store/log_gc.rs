@@ -18,6 +18,9 @@ use crate::snapshots::log_bounds;
 /// A shard that was idle for so many ticks, 20 seconds at default settings, keeps so many bytes of its log.
 const IDLE_TICKS: u64 = 400;
 const IDLE_BYTES: u64 = 64 << 10;
+/// A log of many entries stays at three quarters of its bounds, and is cut by so many at a time. The logs of a store fill
+/// up together, and to free half of each at once holds up all commands for 25 ms.
+const STEP_ENTRIES: u64 = 2_048;
 
 impl<E: Engine> Store<E> {
     /// Has the driver make the engine durable, if anything waits for that.
@@ -66,30 +69,26 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    /// Cuts a log that exceeds the bounds, as far as the engine is durable. Returns false if more durability would
-    /// help.
+    /// Cuts a log if that is due, as far as the engine is durable. Returns false if it exceeds the bounds, and more
+    /// durability would help.
     fn cut_log(&mut self, at: usize) -> bool {
         let (mut bytes, count) = log_bounds(&self.host.options, self.shards.len());
         if self.shards[at].idle_ticks() >= IDLE_TICKS {
             bytes = bytes.min(IDLE_BYTES);
         }
-        let exceeds = |replica: &Replica| {
-            let log = replica.raft.log();
-            log.bytes() > bytes || log.len() > count
-        };
-        if !exceeds(&self.shards[at]) {
+        let log = self.shards[at].raft.log();
+        let Some((kept_bytes, kept_count)) = kept((log.bytes(), log.len()), (bytes, count)) else {
             return true;
-        }
+        };
         let needed = self.snapshots.log_needed_from(&self.host, &self.shards, at);
         let replica = &mut self.shards[at];
-        // It is cut to half of the bounds, so that this does not run for each entry.
-        let excess = replica.raft.log().excess(bytes / 2, count / 2);
-        let target = excess.min(needed.unwrap_or(excess)).min(replica.durable_index());
-        if target <= replica.raft.log().base().0 {
-            return needed.is_some();
+        let limit = replica.durable_index().min(needed.unwrap_or(Index(u64::MAX)));
+        if limit > replica.raft.log().base().0 {
+            let target = replica.raft.log().excess(kept_bytes, kept_count).min(limit);
+            self.host.log_ops.extend(replica.raft.compact(target));
         }
-        self.host.log_ops.extend(replica.raft.compact(target));
-        needed.is_some() || !exceeds(&self.shards[at])
+        let log = replica.raft.log();
+        needed.is_some() || log.bytes() <= bytes && log.len() <= count
     }
 
     /// The position before the first entry that a shard's log keeps, and the last one, for tests and status.
@@ -100,5 +99,41 @@ impl<E: Engine> Store<E> {
             self.shards[at].raft.log().base().0,
             self.shards[at].raft.last_index(),
         ))
+    }
+}
+
+/// The bytes and entries to which a log with so many is cut, if it is due under these bounds.
+fn kept((bytes, count): (u64, u64), (bytes_max, count_max): (u64, u64)) -> Option<(u64, u64)> {
+    if bytes > bytes_max || count > count_max {
+        // To half, so that this does not run for each entry.
+        return Some((bytes_max / 2, count_max / 2));
+    }
+    let usual = (bytes_max / 4 * 3, count_max / 4 * 3);
+    let left = count.checked_sub(STEP_ENTRIES)?;
+    (bytes / count * left > usual.0 || left > usual.1).then_some(usual)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The most entries that are freed at once, and the fewest that are left, while a log grows by entries of a size.
+    fn cuts(entry_bytes: u64, bounds: (u64, u64)) -> (u64, u64) {
+        let (mut count, mut most, mut fewest) = (0, 0, u64::MAX);
+        for _ in 0..300_000 {
+            count += 1;
+            if let Some((bytes, entries)) = kept((count * entry_bytes, count), bounds) {
+                let left = entries.min(bytes / entry_bytes);
+                (most, fewest, count) = (most.max(count - left), fewest.min(left), left);
+            }
+        }
+        (most, fewest)
+    }
+
+    #[test]
+    fn a_log_of_many_entries_is_cut_in_small_steps_and_one_of_few_to_half() {
+        assert_eq!(cuts(256, (16 << 20, 1_000_000)), (STEP_ENTRIES + 1, 49_152));
+        assert_eq!(cuts(256, (u64::MAX, 40_000)), (STEP_ENTRIES + 1, 30_000));
+        assert_eq!(cuts(1 << 20, (16 << 20, 1_000_000)), (9, 8));
     }
 }
