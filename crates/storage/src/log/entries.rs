@@ -35,21 +35,28 @@ impl Entries {
         }
     }
 
-    /// Puts contiguous entries in their place; what is in front of them or behind stays.
+    /// Puts contiguous entries in their place; what is in front of them or behind stays. Thousands of insertions follow
+    /// each other in front of a long run, so only the first of them may copy it.
     pub(super) fn insert(&mut self, entries: impl Iterator<Item = Entry>) {
-        let inserted: VecDeque<Entry> = entries.collect();
-        let (start, stop) = (first(&inserted), end(&inserted));
-        let mut behind = Vec::new();
-        for run in &mut self.runs {
-            let kept = stop.saturating_sub(first(run)).min(run.len() as u64);
-            if end(run) > stop {
-                behind.push(run.split_off(kept as usize));
-            }
+        let mut entries = entries.peekable();
+        let Some(start) = entries.peek().map(|entry| entry.index.0) else {
+            return;
+        };
+        let mut behind = self.split_off(start);
+        self.append(entries);
+        behind.drop_through(self.runs.last().map_or(start, end) - 1);
+        self.runs.append(&mut behind.runs);
+    }
+
+    /// Takes the entries at `index` and behind.
+    fn split_off(&mut self, index: u64) -> Self {
+        let mut runs = self
+            .runs
+            .split_off(self.runs.partition_point(|run| first(run) < index));
+        if let Some(last) = self.runs.last_mut().filter(|last| end(last) > index) {
+            runs.insert(0, last.split_off((index - first(last)) as usize));
         }
-        self.cut_from(start);
-        self.runs.retain(|run| !run.is_empty());
-        self.runs.extend((!inserted.is_empty()).then_some(inserted));
-        self.runs.append(&mut behind);
+        Self { runs }
     }
 
     /// Removes the entries at `index` and behind.
@@ -137,6 +144,28 @@ mod tests {
             shown(entries).iter().map(|entry| entry.0).collect::<Vec<_>>(),
             [2, 3, 4, 5, 6, 7]
         );
+    }
+
+    /// Each insertion copied all entries behind it, and became a run of its own. A start took 9 s instead of 1 s.
+    #[test]
+    fn insertions_in_a_row_make_one_run_and_leave_the_entries_behind_them_where_they_are() {
+        // The originals of the entries that moved may be gone, or not.
+        for kept_from in [1, 101] {
+            let mut entries = Entries::default();
+            entries.append(range(kept_from, 200, 1));
+            let newest = |entries: &Entries| entries.runs.last().unwrap().back().map(std::ptr::from_ref);
+            entries.insert(range(11, 12, 2));
+            let before = newest(&entries);
+            for at in (13..100).step_by(2) {
+                entries.insert(range(at, at + 1, 2));
+                assert_eq!((entries.runs.len(), newest(&entries)), (2, before), "at {at}");
+            }
+            let term = |index| if (11..=100).contains(&index) { 2 } else { 1 };
+            let all: Vec<_> = (kept_from.min(11)..=200)
+                .map(|index| (index, term(index)))
+                .collect();
+            assert_eq!(shown(entries), all);
+        }
     }
 
     #[test]
