@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use support::{Cluster, SHARDS, bulk, bytes_under, metric, quorate};
+use support::{Cluster, SHARDS, bulk, bytes_under, metric, quorate, until};
 
 const MIB: u64 = 1 << 20;
 /// A snapshot of 2 GB takes three minutes at the default rate.
@@ -138,6 +138,16 @@ fn run(written: u64, value_bytes: usize, retention: u64, segment: u64) {
             node.memory("VmRSS") / MIB,
             node.memory("VmHWM") / MIB
         );
+    }
+
+    // A log is cut only as far as the engine is durable, which can be after the last write. Until then it has all that
+    // the node missed, and no snapshot is needed. Each shard has got more than all of them together keep.
+    assert!(written / u64::from(SHARDS) > retention);
+    for node in &cluster.nodes[..AWAY] {
+        let bytes = |shard| metric(node, &format!("shard_log_bytes{{shard=\"{shard}\"}}")) as u64;
+        until("the logs are cut", || {
+            (1..=SHARDS).all(|shard| bytes(shard) <= retention)
+        });
     }
 
     let began = Instant::now();
