@@ -119,6 +119,7 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Listing { .. }
         | Query::Rest(_)
         | Query::Backup(_)
+        | Query::Ordered(_)
         | Query::Control(_)
         | Query::Timestamps { .. }
         | Query::Leave { .. }

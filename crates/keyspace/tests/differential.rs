@@ -175,6 +175,7 @@ impl Model {
             | Op::FlushDatabases
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
+            | Op::Ordered(_)
             | Op::Ran(_)
             | Op::SweepDatabases { .. } => unreachable!("not generated"),
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::codec::wire;
+use crate::ordered::OrderedAnswer;
 use crate::{Reply, Rest, ScanPosition};
 
 wire! {
@@ -39,6 +40,8 @@ wire! {
         } = 9,
         /// Kept in place of an answer: the write was settled before it ran, so it never will.
         NeverRuns = 7,
+        /// What a call on ordered keys answers.
+        Ordered(Box<OrderedAnswer>) = 48,
     }
 }
 
@@ -51,6 +54,7 @@ impl Answer {
             Answer::Bulk(bytes) => bytes.len(),
             Answer::Page { keys, .. } => keys.iter().map(Bytes::len).sum(),
             Answer::Reply(tokens) | Answer::Part { tokens, .. } => tokens.as_bytes().len(),
+            Answer::Ordered(answer) => answer.bytes(),
             Answer::Ok | Answer::Nil | Answer::Int(_) | Answer::Error(_) | Answer::NeverRuns => 0,
         }
     }

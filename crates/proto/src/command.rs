@@ -198,6 +198,7 @@ fn op_len_hint(op: &Op) -> usize {
         Op::CompareAndSet { expected, value, .. } => expected.len() + value.len(),
         Op::SetAllIfAbsent { pairs } => pairs.iter().map(|(_, value)| value.len() + 4).sum(),
         Op::Load { records, .. } => records.len(),
+        Op::Ordered(write) => write.bytes(),
         Op::Run(run) => arguments_len(run),
         Op::RunIn(run_in) => arguments_len(&run_in.run),
         _ => 0,

@@ -27,6 +27,8 @@ pub enum Feature {
     Watches,
     /// A session belongs to the user who opened it.
     SessionOwners,
+    /// The ordered key spaces, `raw` and `txn`.
+    OrderedKeys,
     /// Fields of hashes have deadlines.
     FieldDeadlines,
     /// Some commands run in a corrected form.
@@ -58,6 +60,7 @@ impl Feature {
             Feature::Queues => 7,
             Feature::Watches
             | Feature::SessionOwners
+            | Feature::OrderedKeys
             | Feature::FieldDeadlines
             | Feature::Corrections
             | Feature::RestoredUsers

@@ -22,6 +22,7 @@ mod membership;
 mod messages;
 mod node;
 mod op;
+pub mod ordered;
 mod peer;
 mod placement;
 mod probes;

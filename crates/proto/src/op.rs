@@ -5,6 +5,7 @@ use quorate_raft::ReplicaId;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
+use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
 use crate::{
     ControlCommand, Epoch, Expiry, Feature, ForwardBody, Publication, Query, Reply, SetCondition, SetExpiry,
@@ -137,6 +138,8 @@ wire! {
         } = 15,
         /// A command of the controller, for shard 0 only.
         Control(Box<ControlCommand>) = 32,
+        /// A write on ordered keys.
+        Ordered(Box<OrderedWrite>) = 48,
         /// Runs commands on keys. Answers with their replies.
         Run(Box<Run>) = TAG_RUN,
         /// Removes some elements of a large collection that is gone. Answers how many.
@@ -284,6 +287,7 @@ impl Op {
     #[inline]
     pub fn feature(&self) -> Option<Feature> {
         match self {
+            Op::Ordered(_) => Some(Feature::OrderedKeys),
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
@@ -296,7 +300,7 @@ impl Op {
         }
     }
 
-    /// The keys that it names, in order. A command on the whole shard names none.
+    /// The keys of Redis that it names, in order. A command on the whole shard names none.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let keys: &[Bytes] = match self {
             Op::Run(run) => &run.keys,
@@ -322,6 +326,7 @@ impl Op {
             | Op::Noop
             | Op::ExpireSessions { .. }
             | Op::Control(_)
+            | Op::Ordered(_)
             | Op::Run(_)
             | Op::RunIn(_)
             | Op::FlushDatabases

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::codec::{Fixed, wire};
+use crate::ordered::OrderedRead;
 use crate::{BackupQuery, ControlQuery, Feature, Run, RunIn, Session};
 
 wire! {
@@ -60,6 +61,8 @@ wire! {
             /// How many, 1 to [`TIMESTAMPS_MAX`](crate::TIMESTAMPS_MAX).
             count: u32,
         } = 33,
+        /// A read of ordered keys.
+        Ordered(Box<OrderedRead>) = 48,
         /// Runs commands that only read. Answers with their replies.
         Run(Run) = 8,
         /// Runs commands that only read, on keys of a database from 1 on. Answers with their replies.
@@ -164,6 +167,7 @@ impl Query {
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
         match self {
+            Query::Ordered(_) => Some(Feature::OrderedKeys),
             Query::Run(_) => Some(Feature::DataTypes),
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),
             Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),

@@ -369,6 +369,12 @@ fn op(of: &Op) -> String {
             ran.changes.len(),
             ran.publications.len()
         ),
+        Op::Ordered(write) => format!(
+            "(ordered keys: {}, {} keys, {} bytes)",
+            write.name(),
+            write.keys().count(),
+            write.bytes()
+        ),
         Op::ForgetSessions { .. } => "(restore: all sessions until now are forgotten)".to_owned(),
         Op::SweepElements { slot, generation } => {
             format!("(elements of collection {generation} of slot {slot} are removed)")

@@ -104,6 +104,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
         | Op::ForgetSessions { .. }
+        | Op::Ordered(_)
         // No simulated client restores a backup.
         | Op::Load { .. }
         // No client sends it, and its keys are judged in `queues`.
@@ -145,7 +146,12 @@ pub(crate) fn told(body: &ForwardBody, answer: &Answer) -> linearizability::Answ
         (_, Answer::Int(n)) => Told::Int(*n),
         (
             _,
-            Answer::Ok | Answer::Page { .. } | Answer::Reply(_) | Answer::Part { .. } | Answer::NeverRuns,
+            Answer::Ok
+            | Answer::Page { .. }
+            | Answer::Reply(_)
+            | Answer::Part { .. }
+            | Answer::NeverRuns
+            | Answer::Ordered(_),
         ) => Told::Done,
     }
 }

@@ -100,6 +100,7 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         | Op::Settle { .. }
         // These are small, and something that frees space may wait for them.
         | Op::Control(_) => true,
+        Op::Ordered(write) => write.frees_space(),
         Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),
         Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands, wall_ms),
         Op::Expire { expiry, .. } | Op::GetExpire { expiry: Some(expiry), .. } => match *expiry {

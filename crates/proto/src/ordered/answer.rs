@@ -1,0 +1,267 @@
+//! What calls on ordered keys answer.
+
+use bytes::Bytes;
+
+use super::{KeyRange, Limit};
+use crate::Answer;
+use crate::codec::{Fixed, wire};
+
+wire! {
+    /// What a call on ordered keys answers.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum OrderedAnswer {
+        /// Done.
+        Done = 1,
+        /// Nothing was changed. A prewrite or a pessimistic lock has an error for each key that failed, as far as they
+        /// fit an answer. Other calls have one.
+        Refused(Vec<OrderedError>) = 2,
+        /// One for each key of the call, in its order.
+        Values(Vec<Found>) = 3,
+        /// A page of a scan.
+        Page(ScanPage) = 4,
+        /// A part of a range is done.
+        Step {
+            /// What is left, in this shard or the following ones.
+            rest: Option<KeyRange>,
+        } = 5,
+        /// How a compare-and-swap went.
+        Swapped {
+            /// Whether it has written.
+            succeeded: bool,
+            /// What the key held before.
+            previous: Option<Bytes>,
+        } = 6,
+        /// How a transaction stands.
+        Status(TxnStatus) = 7,
+        /// The locks in a part of a range.
+        Locks {
+            /// In the order of their keys. There may be none although the rest has some.
+            locks: Vec<LockInfo>,
+            /// What is left, in this shard or the following ones.
+            rest: Option<KeyRange>,
+        } = 8,
+    }
+
+    /// What a read finds at a key.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum Found {
+        /// No value.
+        Nothing = 0,
+        /// A value.
+        Value(Bytes) = 1,
+        /// The value depends on how this lock's transaction ends.
+        Locked(Box<LockInfo>) = 2,
+    }
+
+    /// Pairs of one shard at one moment.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct ScanPage {
+        /// In the order of the scan; never with [`Found::Nothing`]. There may be none although the rest has some.
+        pub pairs: Vec<(Bytes, Found)>,
+        /// What is left of the range.
+        pub rest: Option<KeyRange>,
+        /// Why the page ends.
+        pub stop: Stop,
+    }
+
+    /// Why a page ends.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Stop {
+        /// The shard has no more in the range. Any rest lies in other shards.
+        End = 0,
+        /// It has as many pairs as were wanted.
+        Limit = 1,
+        /// It has taken as many bytes, or as much work, as a page may.
+        Budget = 2,
+    }
+
+    /// A lock on a key.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct LockInfo {
+        /// The key.
+        pub key: Bytes,
+        /// The key to ask about the transaction.
+        pub primary: Bytes,
+        /// The transaction.
+        pub start_ts: u64 as Fixed,
+        /// How long the lock lives after the start; never 0.
+        pub ttl_ms: u64,
+        /// 0 in an optimistic transaction.
+        pub for_update_ts: u64,
+        /// What it is for.
+        pub kind: LockKind,
+    }
+
+    /// What a lock is for. Only the first two stop readers.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum LockKind {
+        /// A new value.
+        Put = 0,
+        /// A delete.
+        Delete = 1,
+        /// The key is to stay as it is.
+        Lock = 2,
+        /// A prewrite is to follow.
+        Pessimistic = 3,
+    }
+
+    /// How a transaction stands, by its primary key.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum TxnStatus {
+        /// It is alive.
+        Locked(LockInfo) = 1,
+        /// It has committed, with this timestamp.
+        Committed(u64 as Fixed) = 2,
+        /// It was rolled back before.
+        RolledBack = 3,
+        /// Its lock had expired, and this call has rolled it back.
+        RolledBackExpired = 4,
+        /// It had left no trace, and this call has rolled it back.
+        RolledBackMissing = 5,
+        /// It is older than the safe point and has left no trace. Locks that it still has are to be rolled back. If it has
+        /// none, it may have committed long ago.
+        Forgotten = 6,
+        /// Its pessimistic lock had expired, and this call has removed it. Only pessimistic locks may be removed for that.
+        PessimisticExpired = 7,
+        /// It has left no trace, and nothing was written. Only pessimistic locks may be removed for that.
+        PessimisticMissing = 8,
+    }
+
+    /// Why a call on ordered keys was refused. The texts name no keys, so that they can be logged.
+    #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+    pub enum OrderedError {
+        /// Another transaction's lock is in the way.
+        #[error("the key is locked by another transaction")]
+        Locked(LockInfo) = 1,
+        /// The key was written, or a write of it was rolled back, too recently.
+        #[error("write conflict with transaction {start_ts}, which ended at {commit_ts}")]
+        Conflict {
+            /// The key.
+            key: Bytes,
+            /// The transaction that did it. It may be the caller's own.
+            start_ts: u64 as Fixed,
+            /// Its commit, or its start if it was rolled back.
+            commit_ts: u64 as Fixed,
+        } = 2,
+        /// The key must have no value, and has one.
+        #[error("the key exists already")]
+        AlreadyExists {
+            /// The key.
+            key: Bytes,
+        } = 3,
+        /// The transaction was rolled back, or has never locked the key.
+        #[error("the transaction has no lock on the key: it was rolled back, or never had one")]
+        LockNotFound {
+            /// The key.
+            key: Bytes,
+        } = 4,
+        /// The transaction cannot be rolled back.
+        #[error("the transaction has committed already, at {commit_ts}")]
+        Committed {
+            /// Its commit.
+            commit_ts: u64 as Fixed,
+        } = 5,
+        /// The primary key has no lock to prolong, or no trace of the transaction.
+        #[error("the transaction was not found at its primary key")]
+        TxnNotFound = 6,
+        /// The key that was asked about a transaction has this lock of it, which names another primary key.
+        #[error("the key is not the primary key of the transaction")]
+        PrimaryMismatch(LockInfo) = 7,
+        /// The call needs versions that may be gone. After a commit or a rollback this leaves open how an earlier attempt
+        /// has ended.
+        #[error("the timestamp is older than the safe point {safe_point}, below which versions are not kept")]
+        TooOld {
+            /// The shard's safe point.
+            safe_point: u64 as Fixed,
+        } = 8,
+        /// The timestamps of the call cannot be right.
+        #[error("timestamps must be below 2^64-1, and a commit's later than its start and the key's last version")]
+        BadTimestamp = 9,
+        /// A key lies in another shard, perhaps since a split.
+        #[error("the keys of the call lie in more than one shard")]
+        OutsideShard {
+            /// The first such key.
+            key: Bytes,
+            /// The keys of the shard that was asked.
+            shard: KeyRange,
+        } = 10,
+        /// The call, or its answer, exceeds a limit.
+        #[error("{0}")]
+        TooLarge(Limit) = 11,
+    }
+}
+
+impl OrderedAnswer {
+    /// The bytes of its keys and values.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Refused(errors) => errors.iter().map(OrderedError::bytes).sum(),
+            Self::Values(values) => values.iter().map(Found::bytes).sum(),
+            Self::Page(page) => page
+                .pairs
+                .iter()
+                .map(|(key, found)| key.len() + found.bytes())
+                .sum(),
+            Self::Swapped { previous, .. } => previous.as_ref().map_or(0, Bytes::len),
+            Self::Status(TxnStatus::Locked(lock)) => lock.bytes(),
+            Self::Locks { locks, .. } => locks.iter().map(LockInfo::bytes).sum(),
+            Self::Done | Self::Step { .. } | Self::Status(_) => 0,
+        }
+    }
+}
+
+impl From<OrderedAnswer> for Answer {
+    fn from(answer: OrderedAnswer) -> Self {
+        Self::Ordered(Box::new(answer))
+    }
+}
+
+impl From<OrderedError> for OrderedAnswer {
+    fn from(error: OrderedError) -> Self {
+        Self::Refused(vec![error])
+    }
+}
+
+impl Found {
+    /// The bytes of its keys and values.
+    #[must_use]
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Nothing => 0,
+            Self::Value(value) => value.len(),
+            Self::Locked(lock) => lock.bytes(),
+        }
+    }
+}
+
+impl LockInfo {
+    /// The bytes of its keys.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.primary.len()
+    }
+
+    /// Whether its time is over. Only the milliseconds of the timestamps count, and `u64::MAX` ends any lock.
+    #[must_use]
+    pub fn has_expired(&self, current_ts: u64) -> bool {
+        let ms = |ts: u64| ts >> crate::TIMESTAMP_COUNT_BITS;
+        current_ts == u64::MAX || ms(self.start_ts).saturating_add(self.ttl_ms) <= ms(current_ts)
+    }
+}
+
+impl OrderedError {
+    /// The bytes of its keys.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Locked(lock) | Self::PrimaryMismatch(lock) => lock.bytes(),
+            Self::Conflict { key, .. }
+            | Self::AlreadyExists { key }
+            | Self::LockNotFound { key }
+            | Self::OutsideShard { key, .. } => key.len(),
+            _ => 0,
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Calls on the two ordered key spaces, `raw` and `txn`. The kind of a call tells its key space.
+//!
+//! A call goes to one shard. If it names keys, all must lie there. If it names a range, the shard does a bounded part of
+//! it and answers with the rest, for which the caller repeats the call.
+
+mod answer;
+mod limits;
+mod range;
+mod read;
+mod write;
+
+pub use answer::{Found, LockInfo, LockKind, OrderedAnswer, OrderedError, ScanPage, Stop, TxnStatus};
+pub use limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_KEYS_MAX, KEY_BYTES_MAX, Limit, VALUE_BYTES_MAX};
+pub use range::KeyRange;
+pub use read::{Column, OrderedRead, ReadAt, Scan};
+pub use write::{Change, CheckStatus, Guard, Mutation, OrderedWrite, PessimisticLock, Prewrite};
+
+use bytes::Bytes;
+
+use crate::codec::{DecodeError, Reader, Wire, only};
+
+macro_rules! encoded_alone {
+    ($($type:ident),+) => {$(
+        impl $type {
+            /// Appends its bytes.
+            pub fn encode(&self, out: &mut Vec<u8>) {
+                self.put(out);
+            }
+
+            /// Reads what `encode` writes. Keys and values are slices of `source`.
+            ///
+            /// # Errors
+            /// Anything but exactly one value.
+            pub fn decode(source: &Bytes) -> Result<Self, DecodeError> {
+                only(Reader::new(source), stringify!($type))
+            }
+        }
+    )+};
+}
+
+encoded_alone!(OrderedWrite, OrderedRead, OrderedAnswer);

@@ -1,0 +1,74 @@
+//! Ranges of ordered keys.
+
+use bytes::Bytes;
+
+use super::KEY_BYTES_MAX;
+use crate::codec::wire;
+
+wire! {
+    /// The keys `[start, end)`. The default has all keys.
+    #[derive(Clone, PartialEq, Eq, Debug, Default)]
+    pub struct KeyRange {
+        /// Inclusive.
+        pub start: Bytes,
+        /// Exclusive. Empty: there is no end.
+        pub end: Bytes,
+    }
+}
+
+impl KeyRange {
+    /// The keys from `start` on and below `end`, unless that is empty.
+    pub fn new(start: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
+        Self {
+            start: start.into(),
+            end: end.into(),
+        }
+    }
+
+    /// Whether the key lies in it.
+    #[must_use]
+    #[inline]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        *self.start <= *key && (self.end.is_empty() || *key < *self.end)
+    }
+
+    /// Whether no key lies in it.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        !self.contains(&self.start)
+    }
+
+    /// Its part from `key` on, if it has one.
+    #[must_use]
+    pub fn starting_at(&self, key: &[u8]) -> Option<Self> {
+        let part = Self::new(key.max(&self.start).to_vec(), self.end.clone());
+        (!part.is_empty()).then_some(part)
+    }
+
+    /// Its part behind `key`, if it has one.
+    #[must_use]
+    pub fn above(&self, key: &[u8]) -> Option<Self> {
+        self.starting_at(&[key, &[0]].concat())
+    }
+
+    /// Its part before `key`, if it has one.
+    #[must_use]
+    pub fn below(&self, key: &[u8]) -> Option<Self> {
+        let end = if self.contains(key) { key } else { &self.end };
+        (*self.start < *key && !self.is_empty()).then(|| Self::new(self.start.clone(), end.to_vec()))
+    }
+
+    /// A key below its end, with no border of a shard between the two. There is one because borders are keys, whose
+    /// length is limited.
+    #[must_use]
+    pub fn last_key(&self) -> Bytes {
+        let mut key = self.end.to_vec();
+        match key.pop() {
+            Some(0) => return key.into(),
+            Some(last) => key.push(last - 1),
+            None => {}
+        }
+        key.resize(KEY_BYTES_MAX, u8::MAX);
+        key.into()
+    }
+}

@@ -1,0 +1,182 @@
+//! Reads of ordered keys.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::KeyRange;
+use crate::codec::{Fixed, wire};
+use crate::{ForwardBody, Query};
+
+wire! {
+    /// A read of ordered keys. Each names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it is refused.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum OrderedRead {
+        /// Answers `Values`.
+        RawGet {
+            /// The column family.
+            column: Column,
+            /// The keys.
+            keys: Vec<Bytes>,
+        } = 1,
+        /// Answers `Page`.
+        RawScan {
+            /// The column family.
+            column: Column,
+            /// What is wanted.
+            scan: Scan,
+        } = 2,
+        /// Answers `Values`.
+        Get {
+            /// The snapshot.
+            at: ReadAt,
+            /// The keys.
+            keys: Vec<Bytes>,
+        } = 3,
+        /// Answers `Page`. A locked key counts as a pair.
+        Scan {
+            /// The snapshot.
+            at: ReadAt,
+            /// What is wanted.
+            scan: Scan,
+        } = 4,
+        /// Answers `Locks`.
+        ScanLocks {
+            /// Where.
+            range: KeyRange,
+            /// Only locks of transactions that started at or before it.
+            max_ts: u64 as Fixed,
+            /// The most locks wanted; 0 for as many as one step finds.
+            limit: u32,
+        } = 5,
+    }
+
+    /// A column family of the raw key space. Each has pairs of its own.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+    pub enum Column {
+        /// `default`.
+        #[default]
+        Default = 0,
+        /// `write`.
+        Write = 1,
+        /// `lock`.
+        Lock = 2,
+    }
+
+    /// The snapshot that a transaction reads.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct ReadAt {
+        /// Commits at or before it are seen; `u64::MAX` for the newest.
+        pub ts: u64 as Fixed,
+        /// Transactions that are known not to commit by then. Their locks are passed over.
+        pub ignored: BTreeSet<u64>,
+        /// Transactions that are known to have committed by then. Their locks are read as versions.
+        pub committed: BTreeSet<u64>,
+    }
+
+    /// A page of pairs that is asked for.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Scan {
+        /// Where, in either direction.
+        pub range: KeyRange,
+        /// From the greatest key down.
+        pub is_reverse: bool,
+        /// Values are answered as empty.
+        pub keys_only: bool,
+        /// The most pairs wanted; 0 gives none.
+        pub limit: u32,
+        /// The most bytes wanted, up to [`ANSWER_BYTES_MAX`](super::ANSWER_BYTES_MAX). The first pair may have more.
+        pub bytes_max: u32,
+    }
+}
+
+impl OrderedRead {
+    /// Whether it is for the key space `raw`, and not for `txn`.
+    #[must_use]
+    pub fn is_raw(&self) -> bool {
+        matches!(self, Self::RawGet { .. } | Self::RawScan { .. })
+    }
+
+    /// The keys that it names.
+    #[must_use]
+    pub fn keys(&self) -> &[Bytes] {
+        match self {
+            Self::RawGet { keys, .. } | Self::Get { keys, .. } => keys,
+            Self::RawScan { .. } | Self::Scan { .. } | Self::ScanLocks { .. } => &[],
+        }
+    }
+
+    /// The range that it names.
+    #[must_use]
+    pub fn range(&self) -> Option<&KeyRange> {
+        match self {
+            Self::RawScan { scan, .. } | Self::Scan { scan, .. } => Some(&scan.range),
+            Self::ScanLocks { range, .. } => Some(range),
+            Self::RawGet { .. } | Self::Get { .. } => None,
+        }
+    }
+
+    /// The key to whose shard it goes.
+    #[must_use]
+    pub fn routing_key(&self) -> Bytes {
+        match self {
+            Self::RawScan { scan, .. } | Self::Scan { scan, .. } if scan.is_reverse => scan.range.last_key(),
+            _ => {
+                let start = self.range().map(|range| &range.start);
+                start.or(self.keys().first()).cloned().unwrap_or_default()
+            }
+        }
+    }
+}
+
+impl From<OrderedRead> for ForwardBody {
+    fn from(read: OrderedRead) -> Self {
+        Self::Read(Query::Ordered(Box::new(read)))
+    }
+}
+
+impl Column {
+    /// Every column family.
+    pub const ALL: [Self; 3] = [Self::Default, Self::Write, Self::Lock];
+
+    /// What clients call it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Write => "write",
+            Self::Lock => "lock",
+        }
+    }
+
+    /// The column family of this name. No name stands for `default`.
+    #[must_use]
+    pub fn named(name: &[u8]) -> Option<Self> {
+        let is_meant = |column: &Self| name.is_empty() || column.name().as_bytes() == name;
+        Self::ALL.into_iter().find(is_meant)
+    }
+}
+
+impl From<u64> for ReadAt {
+    fn from(ts: u64) -> Self {
+        Self {
+            ts,
+            ignored: BTreeSet::new(),
+            committed: BTreeSet::new(),
+        }
+    }
+}
+
+impl Scan {
+    /// An ascending scan of keys and values, in pages of 1 MiB.
+    #[must_use]
+    pub fn new(range: KeyRange, limit: u32) -> Self {
+        Self {
+            range,
+            is_reverse: false,
+            keys_only: false,
+            limit,
+            bytes_max: 1 << 20,
+        }
+    }
+}
