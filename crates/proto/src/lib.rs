@@ -29,6 +29,7 @@ mod probes;
 mod pubsub;
 mod query;
 mod recovery;
+mod region;
 mod registration;
 mod reply;
 mod roles;
@@ -74,7 +75,9 @@ pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCom
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};
 pub use pubsub::{KeyEventsSetting, PubSubMessage, Publication, Published, Topic, TopicKind};
 pub use query::{Query, Rest, ScanIn, ScanPosition, Tally, Wait};
+pub use quorate_request::KeySpace;
 pub use recovery::{Left, LossRow, RECOVERY_STRIDE, RUNS_MAX, Recovery, SURVIVORS_MAX, Survivor};
+pub use region::{FirstRegion, Region, RegionId};
 pub use registration::{
     ADDRESS_BYTES_MAX, Admission, LABEL_BYTES_MAX, LABELS_MAX, Labels, Registered, Service, StoreRecord,
     ZONE, are_labels,

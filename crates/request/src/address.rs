@@ -1,17 +1,43 @@
 //! Where a request goes.
 
 use std::fmt;
+use std::sync::Arc;
 
+use bytes::Bytes;
+
+use crate::key_space::KeySpace;
 use crate::slots::slot_of;
 
 /// A position in a key space: where a key lies, or where a [`Span`](crate::Span) begins or ends.
 ///
-/// There is one key space, whose positions are the slots. Code that routes, splits and places shards only compares
-/// addresses, so it does not depend on that. For the same reason the type is not `Copy`: among ordered keys, a position
-/// is a key.
+/// It is one of Redis's slots, or lies in an ordered [`KeySpace`]. All addresses are in one order: the slots, then each
+/// ordered key space. Code that routes, splits and places shards only compares them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     slot: u16,
+    ordered: Option<Arc<Ordered>>,
+}
+
+/// The slot of every address in an ordered key space. So a span there has no slots.
+const NO_SLOT: u16 = u16::MAX;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Ordered {
+    space: KeySpace,
+    point: Point,
+    side: Side,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Point {
+    Key(Bytes),
+    End,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Side {
+    Below,
+    At,
 }
 
 impl Address {
@@ -19,7 +45,7 @@ impl Address {
     #[inline]
     #[must_use]
     pub const fn from_slot(slot: u16) -> Self {
-        Self { slot }
+        Self { slot, ordered: None }
     }
 
     /// The address of a key's slot.
@@ -29,7 +55,7 @@ impl Address {
         Self::from_slot(slot_of(key))
     }
 
-    /// The slot, for formats and replies that name one.
+    /// The slot, for formats and replies that name one. In an ordered key space it is above all slots.
     #[inline]
     #[must_use]
     pub const fn slot(&self) -> u16 {
@@ -37,9 +63,62 @@ impl Address {
     }
 }
 
+/// Ordered key spaces.
+impl Address {
+    fn ordered(space: KeySpace, point: Point, side: Side) -> Self {
+        Self {
+            slot: NO_SLOT,
+            ordered: Some(Arc::new(Ordered { space, point, side })),
+        }
+    }
+
+    /// The address of a key. The key is copied, because a border outlives the message that it came in.
+    #[must_use]
+    pub fn from_key(space: KeySpace, key: &[u8]) -> Self {
+        Self::ordered(space, Point::Key(Bytes::copy_from_slice(key)), Side::At)
+    }
+
+    /// The address behind all keys.
+    #[must_use]
+    pub fn end_of(space: KeySpace) -> Self {
+        Self::ordered(space, Point::End, Side::At)
+    }
+
+    /// The address below `bound` and above all lesser keys, where a reverse scan begins. An empty bound stands for the end
+    /// of the key space. It is never a border.
+    #[must_use]
+    pub fn below(space: KeySpace, bound: &[u8]) -> Self {
+        let point = match bound {
+            [] => Point::End,
+            key => Point::Key(Bytes::copy_from_slice(key)),
+        };
+        Self::ordered(space, point, Side::Below)
+    }
+
+    /// Its ordered key space; `None` for a slot.
+    #[inline]
+    #[must_use]
+    pub fn key_space(&self) -> Option<KeySpace> {
+        self.ordered.as_ref().map(|ordered| ordered.space)
+    }
+
+    /// Its key; `None` for a slot, and for the end of a key space.
+    #[must_use]
+    pub fn key(&self) -> Option<&Bytes> {
+        match &self.ordered.as_ref()?.point {
+            Point::Key(key) => Some(key),
+            Point::End => None,
+        }
+    }
+}
+
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "slot {}", self.slot)
+        match (self.key_space(), self.key()) {
+            (None, _) => write!(f, "slot {}", self.slot),
+            (Some(space), Some(key)) => write!(f, "{space} key \"{}\"", key.escape_ascii()),
+            (Some(space), None) => write!(f, "the end of {space}"),
+        }
     }
 }
 

@@ -15,12 +15,14 @@
 //! ```
 
 mod address;
+mod key_space;
 mod numbers;
 mod sessions;
 mod slots;
 mod span;
 
 pub use address::Address;
+pub use key_space::KeySpace;
 pub use numbers::Numbers;
 pub use sessions::{Identity, Sessions, opened_ms, session_id};
 pub use slots::{DATABASES_SLOT, SLOTS, slot_of};

@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use crate::address::Address;
+use crate::key_space::KeySpace;
 use crate::slots::SLOTS;
 
 /// The addresses `[start, end)` of one key space. Spans are ordered by their start, then by their end.
@@ -55,20 +56,23 @@ impl Span {
     #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.end.slot() <= self.start.slot()
+        self.end <= self.start
     }
 
     /// Whether its borders are in order and within the key space.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        self.start <= self.end && Self::ALL_SLOTS.covers(self)
+        self.start <= self.end && self.key_space().map_or(Self::ALL_SLOTS, Self::whole).covers(self)
     }
 
     /// Whether the address lies in it.
     #[inline]
     #[must_use]
     pub fn contains(&self, address: &Address) -> bool {
-        self.slots().contains(&address.slot())
+        match address.key_space() {
+            None => self.slots().contains(&address.slot()),
+            Some(_) => self.start <= *address && *address < self.end,
+        }
     }
 
     /// Whether `other` begins no sooner and ends no later.
@@ -93,13 +97,19 @@ impl Span {
     /// Whether there is an address at which it can be split.
     #[must_use]
     pub fn can_split(&self) -> bool {
-        self.slot_count() > 1
+        match self.key_space() {
+            None => self.slot_count() > 1,
+            Some(_) => self.split_at(&self.middle()).is_some(),
+        }
     }
 
-    /// The address halfway between its borders. If it can be split at all, it can be split there.
+    /// An address about halfway between its borders. If it can be split at all, it can be split there.
     #[must_use]
     pub fn middle(&self) -> Address {
-        Address::from_slot(self.start.slot().midpoint(self.end.slot()))
+        match self.key_space() {
+            None => Address::from_slot(self.start.slot().midpoint(self.end.slot())),
+            Some(space) => Address::from_key(space, &key_between(self.start_key(), self.end_key())),
+        }
     }
 
     /// The span with another start.
@@ -131,6 +141,67 @@ impl Span {
             gaps.push(self.starting_at(next));
         }
         gaps
+    }
+}
+
+/// A short key above `start`, which is below `end` if any is. An empty `end` is open.
+fn key_between(start: &[u8], end: &[u8]) -> Vec<u8> {
+    let mut at = start
+        .iter()
+        .zip(end)
+        .take_while(|(low, high)| low == high)
+        .count();
+    let mut high = end.get(at).map_or(256, |byte| u16::from(*byte));
+    while start.get(at).is_some_and(|low| u16::from(*low) + 1 >= high) {
+        (at, high) = (at + 1, 256);
+    }
+    let low = start.get(at).map_or(0, |byte| u16::from(*byte));
+    [&start[..at], &[low.midpoint(high) as u8]].concat()
+}
+
+/// Ordered key spaces.
+impl Span {
+    /// All keys of a key space.
+    #[must_use]
+    pub fn whole(space: KeySpace) -> Self {
+        Self::from_keys(space, b"", b"")
+    }
+
+    /// The keys `[start, end)`. An empty `end` is open.
+    #[must_use]
+    pub fn from_keys(space: KeySpace, start: &[u8], end: &[u8]) -> Self {
+        Self {
+            start: Address::from_key(space, start),
+            end: match end {
+                [] => Address::end_of(space),
+                end => Address::from_key(space, end),
+            },
+        }
+    }
+
+    /// Its ordered key space; `None` for slots.
+    #[inline]
+    #[must_use]
+    pub fn key_space(&self) -> Option<KeySpace> {
+        self.start.key_space()
+    }
+
+    /// Its least key.
+    #[must_use]
+    pub fn start_key(&self) -> &[u8] {
+        self.start.key().map_or(&[], |key| key)
+    }
+
+    /// The least key behind it; empty at the end of the key space.
+    #[must_use]
+    pub fn end_key(&self) -> &[u8] {
+        self.end.key().map_or(&[], |key| key)
+    }
+
+    /// Whether this key of its ordered key space lies in it.
+    #[must_use]
+    pub fn contains_key(&self, key: &[u8]) -> bool {
+        self.start.key().is_some_and(|start| **start <= *key) && self.end.key().is_none_or(|end| *key < **end)
     }
 }
 
@@ -180,7 +251,13 @@ impl Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "slots {:?}", self.slots())
+        let Some(space) = self.key_space() else {
+            return write!(f, "slots {:?}", self.slots());
+        };
+        write!(f, "{space} \"{}\"..", self.start_key().escape_ascii())?;
+        self.end
+            .key()
+            .map_or(Ok(()), |end| write!(f, "\"{}\"", end.escape_ascii()))
     }
 }
 
@@ -310,6 +387,34 @@ mod tests {
             }
             let lost = spans.swap_remove(rng.below(spans.len() as u64) as usize);
             assert_eq!(Span::ALL_SLOTS.gaps(&spans), [lost], "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn ranges_of_keys_agree_with_the_order_of_bytes() {
+        let bytes = [0u8, 1, 2, 254, 255];
+        let pairs = bytes
+            .iter()
+            .flat_map(|first| bytes.map(|second| vec![*first, second]));
+        let keys: Vec<Vec<u8>> = pairs
+            .chain(bytes.map(|byte| vec![byte]))
+            .chain([Vec::new()])
+            .collect();
+        for start in &keys {
+            for end in keys.iter().filter(|end| end.is_empty() || start < *end) {
+                let span = Span::from_keys(KeySpace::Raw, start, end);
+                assert!(span.is_valid() && span.slots().is_empty(), "{span}");
+                assert!(!span.overlaps(&Span::ALL_SLOTS) && !span.overlaps(&Span::whole(KeySpace::Txn)));
+                assert_eq!(span.can_split(), *end != [&start[..], &[0]].concat(), "{span}");
+                assert!(span.contains(&Address::below(KeySpace::Raw, end)), "{span}");
+                assert!(start.is_empty() || !span.contains(&Address::below(KeySpace::Raw, start)));
+                for key in &keys {
+                    let is_inside = start <= key && (end.is_empty() || key < end);
+                    assert_eq!(span.contains_key(key), is_inside, "{span} {key:?}");
+                    assert_eq!(span.contains(&Address::from_key(KeySpace::Raw, key)), is_inside);
+                    assert!(!span.contains(&Address::from_key(KeySpace::Txn, key)));
+                }
+            }
         }
     }
 }

@@ -1,0 +1,44 @@
+//! The key spaces whose keys are in order.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// An ordered key space. Its shards are ranges of keys, and it shares no key with the other one or with Redis's slots.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum KeySpace {
+    /// Pairs without versions.
+    Raw,
+    /// Versions and locks of transactions.
+    Txn,
+}
+
+impl KeySpace {
+    /// Both, in order.
+    pub const ALL: [Self; 2] = [Self::Raw, Self::Txn];
+
+    /// What operators and clients call it.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Raw => "raw",
+            Self::Txn => "txn",
+        }
+    }
+}
+
+impl FromStr for KeySpace {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        let named = Self::ALL
+            .into_iter()
+            .find(|space| space.name().eq_ignore_ascii_case(name));
+        named.ok_or("the key space is neither raw nor txn")
+    }
+}
+
+impl fmt::Display for KeySpace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
