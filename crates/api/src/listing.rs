@@ -39,6 +39,7 @@ impl Listing {
             ControlQuery::Plan(_) => Listing::Plan,
             ControlQuery::Users { .. } => unreachable!("only stores ask for the users"),
             ControlQuery::Moves => Listing::Moves,
+            ControlQuery::SafePoint => unreachable!("it is a number"),
             ControlQuery::Losses { .. } => Listing::Losses,
         }
     }

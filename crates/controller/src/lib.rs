@@ -15,7 +15,7 @@
 //!
 //! | to change | look at |
 //! | --- | --- |
-//! | what a command does to the replicated state | `state`, `placement` (groups), `stores`, `recovery`, `users`, `versions` |
+//! | what a command does to the replicated state | `state`, `placement` (groups), `stores`, `recovery`, `safe_point`, `users`, `versions` |
 //! | how shards are shared out over groups | `balance` |
 //! | when a replica is added, moved or replaced | `schedule` |
 //! | what a heartbeat does | `overview`, `shard_map`, `liveness` |
@@ -30,6 +30,7 @@ mod placement;
 mod plan;
 mod recovery;
 mod rows;
+mod safe_point;
 mod schedule;
 mod shard_map;
 mod state;

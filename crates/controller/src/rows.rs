@@ -5,6 +5,7 @@
 //! 'c' num:u64 BE  ->  what the config of that number changed: version:u8, Delta. Configs 0 and 1 have no row, since they
 //!         follow from what the cluster began with
 //! 'd' store:u64 BE  ->  what the store is used for: version:u8, Service; no row for an active store
+//! 'g'  ->  the safe point and its holds: version:u8, SafePoint; no row before their first change
 //! 'i'  ->  the next id: version:u8 next_id:u64 LE
 //! 'r' shard:u64 BE  ->  how the shard went on after it lost its majority: version:u8, Recovery
 //! 's' store:u64 BE  ->  the store's newest registration: version:u8, StoreRecord
@@ -18,9 +19,10 @@ use std::fmt::Display;
 
 use bytes::{Buf, Bytes};
 use quorate_proto::{
-    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Delta, FirstState, Recovery, Service, StoreRecord, Users,
-    decode_delta, decode_first_state, decode_recovery, decode_service, decode_store_record, decode_users,
-    encode_delta, encode_first_state, encode_recovery, encode_service, encode_store_record, encode_users,
+    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Delta, FirstState, Recovery, SafePoint, Service, StoreRecord,
+    Users, decode_delta, decode_first_state, decode_recovery, decode_safe_point, decode_service,
+    decode_store_record, decode_users, encode_delta, encode_first_state, encode_recovery, encode_safe_point,
+    encode_service, encode_store_record, encode_users,
 };
 use quorate_raft::Term;
 use quorate_storage::StoreId;
@@ -31,6 +33,8 @@ use crate::timestamps::Window;
 pub(crate) const FIRST: &[u8] = b"b";
 /// The row of the next id.
 pub(crate) const NEXT_ID: &[u8] = b"i";
+/// The row of the safe point.
+pub(crate) const SAFE_POINT: &[u8] = b"g";
 /// The row of the newest window of timestamps.
 pub(crate) const TIMESTAMPS: &[u8] = b"t";
 /// The row of the cluster's version. An older program stops at a row that it does not know and prints its name, so the
@@ -162,6 +166,16 @@ pub(crate) fn read_timestamps(value: &Bytes) -> Result<Window, String> {
         start,
         end,
     })
+}
+
+pub(crate) fn safe_point_row(point: &SafePoint) -> (Bytes, Option<Bytes>) {
+    let mut value = Vec::new();
+    encode_safe_point(&mut value, point);
+    (Bytes::from_static(SAFE_POINT), Some(value.into()))
+}
+
+pub(crate) fn read_safe_point(value: &Bytes) -> Result<SafePoint, String> {
+    decode_safe_point(value).map_err(|error| format!("the safe point: {error}"))
 }
 
 pub(crate) fn users_value(users: &Users) -> Bytes {

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Delta, Epoch, FirstState,
-    Heartbeat, IDS_MAX, Order, PlacementCommand, Recovery, Service, StoreRecord, Survivor, Users,
-    encode_config, encode_losses, encode_moves, encode_plan, encode_shards, encode_store_rows,
+    Heartbeat, IDS_MAX, Order, PlacementCommand, Recovery, SafePoint, SafePointCommand, Service, StoreRecord,
+    Survivor, TIMESTAMP_COUNT_BITS, Users, encode_config, encode_losses, encode_moves, encode_plan,
+    encode_shards, encode_store_rows,
 };
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
@@ -18,7 +19,7 @@ use crate::overview::Overview;
 use crate::schedule::{Cluster, Kept};
 use crate::stores::detached;
 use crate::timestamps::Timestamps;
-use crate::{placement, rows};
+use crate::{placement, rows, safe_point};
 
 /// The controller's replicated state.
 ///
@@ -42,6 +43,7 @@ pub struct Controller {
     pub(crate) users: Users,
     /// The timestamp oracle.
     timestamps: Timestamps,
+    safe_point: SafePoint,
     /// What heartbeats said in the term in which this replica leads, or led last.
     pub(crate) overview: Option<Overview>,
 }
@@ -163,6 +165,19 @@ impl Controller {
         Ok(())
     }
 
+    fn change_safe_point(
+        &mut self,
+        stamp_ms: u64,
+        command: &SafePointCommand,
+        rows: &mut RowChanges,
+    ) -> Result<Answer, CommandError> {
+        let present = self.timestamps.end().max(stamp_ms << TIMESTAMP_COUNT_BITS);
+        let (point, answer) = safe_point::apply(self.safe_point.clone(), command, stamp_ms, present)?;
+        rows.push(rows::safe_point_row(&point));
+        self.safe_point = point;
+        Ok(Answer::Int(i64::try_from(answer).unwrap_or(i64::MAX)))
+    }
+
     fn set_next_id(&mut self, next_id: u64, rows: &mut RowChanges) {
         assert!(
             next_id > self.next_id,
@@ -190,6 +205,7 @@ impl StateMachine for Controller {
                     self.history.push(delta);
                 }
                 rows::NEXT_ID => self.next_id = rows::read_next_id(value)?,
+                rows::SAFE_POINT => self.safe_point = rows::read_safe_point(value)?,
                 rows::CLUSTER => self.switched_to = rows::read_cluster(value)?,
                 rows::USERS => self.users = rows::read_users(value)?,
                 rows::TIMESTAMPS => self.timestamps = Timestamps::loaded(rows::read_timestamps(value)?),
@@ -225,6 +241,7 @@ impl StateMachine for Controller {
                 self.allocate_ids(*count, rows)
             }
             ControlCommand::Register(record) => self.register(record, rows),
+            ControlCommand::SafePoint(command) => self.change_safe_point(stamp_ms, command, rows),
             ControlCommand::Admit(record) => self.admit(record, rows),
             ControlCommand::SetStore { store, service } => self.set_service(*store, *service, rows),
             ControlCommand::Switch { version } => self.switch_to(*version, rows),
@@ -252,6 +269,7 @@ impl StateMachine for Controller {
             ControlCommand::Bootstrap(_)
             | ControlCommand::AllocateIds { .. }
             | ControlCommand::Register(_)
+            | ControlCommand::SafePoint(_)
             | ControlCommand::SetStore { .. }
             | ControlCommand::Switch { .. }
             | ControlCommand::SetUsers { .. }
@@ -372,6 +390,7 @@ impl StateMachine for Controller {
             },
             ControlQuery::Users { has } if *has < self.users.edition => rows::users_value(&self.users),
             ControlQuery::Users { .. } => return Answer::Ok,
+            ControlQuery::SafePoint => return Answer::Int(self.safe_point.at as i64),
             ControlQuery::Moves => encode_moves(&self.moves(&overview)),
         })
     }

@@ -61,7 +61,7 @@ impl Timestamps {
         }
     }
 
-    fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.window.map_or(0, |window| window.end)
     }
 

@@ -7,7 +7,7 @@ use quorate_raft::Term;
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::wire;
-use crate::{Edition, Epoch, PlacementCommand, Recovery, Service, StoreRecord};
+use crate::{Edition, Epoch, PlacementCommand, Recovery, SafePointCommand, Service, StoreRecord};
 
 wire! {
     /// A write on the controller's state, as shard 0's log carries it.
@@ -78,6 +78,8 @@ wire! {
         /// Changes which group holds which shard. Answers the number of the newest config
         /// ([`Answer::Int`](crate::Answer::Int)).
         Place(PlacementCommand) = 16,
+        /// Raises or holds the safe point.
+        SafePoint(SafePointCommand) = 64,
         /// Replaces the users. Answers them, a [`Bulk`](crate::Answer::Bulk) for [`decode_users`](crate::decode_users), or
         /// Nil if another change has this number.
         SetUsers {
@@ -121,6 +123,8 @@ wire! {
         /// Shards that are not where the config wants them, or whose membership is changing: a
         /// [`Bulk`](crate::Answer::Bulk) for [`decode_moves`](crate::decode_moves).
         Moves = 5,
+        /// The safe point, as an integer.
+        SafePoint = 64,
         /// The users if they are newer, a [`Bulk`](crate::Answer::Bulk) for [`decode_users`](crate::decode_users); else Ok.
         Users {
             /// What the asking store has.

@@ -33,6 +33,7 @@ mod region;
 mod registration;
 mod reply;
 mod roles;
+mod safe_point;
 mod session;
 mod set;
 mod stored;
@@ -84,15 +85,16 @@ pub use registration::{
 };
 pub use reply::{OpenArray, Reply, ReplyWriter, Resp, Token, double};
 pub use roles::Roles;
+pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};
 pub use set::{Expiry, SetCondition, SetExpiry};
 pub use stored::{
     META_VERSION, decode_admission, decode_conf_change, decode_conf_state, decode_config, decode_delta,
     decode_entry, decode_epoch, decode_first_state, decode_membership, decode_moment, decode_payload,
-    decode_recovery, decode_service, decode_shard_info, decode_snapshot_meta, decode_store_record,
-    decode_users, encode_admission, encode_conf_change, encode_conf_state, encode_config, encode_delta,
-    encode_entry, encode_epoch, encode_first_state, encode_membership, encode_moment, encode_payload,
-    encode_recovery, encode_service, encode_shard_info, encode_snapshot_meta, encode_store_record,
-    encode_users,
+    decode_recovery, decode_safe_point, decode_service, decode_shard_info, decode_snapshot_meta,
+    decode_store_record, decode_users, encode_admission, encode_conf_change, encode_conf_state,
+    encode_config, encode_delta, encode_entry, encode_epoch, encode_first_state, encode_membership,
+    encode_moment, encode_payload, encode_recovery, encode_safe_point, encode_service, encode_shard_info,
+    encode_snapshot_meta, encode_store_record, encode_users,
 };
 pub use users::{Asked, Edition, Users, UsersMessage};

@@ -292,6 +292,9 @@ impl Op {
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
             Op::ForgetSessions { .. } => Some(Feature::Backups),
+            Op::Control(command) if matches!(**command, ControlCommand::SafePoint(_)) => {
+                Some(Feature::OrderedKeys)
+            }
             Op::Ran(_) => Some(Feature::Queues),
             Op::Control(command) if matches!(**command, ControlCommand::SetUsers { .. }) => {
                 Some(Feature::Users)

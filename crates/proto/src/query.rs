@@ -171,6 +171,7 @@ impl Query {
             Query::Run(_) => Some(Feature::DataTypes),
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),
             Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),
+            Query::Control(ControlQuery::SafePoint) => Some(Feature::OrderedKeys),
             Query::Listing { .. } => Some(Feature::Corrections),
             Query::Backup(_) => Some(Feature::Backups),
             Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {

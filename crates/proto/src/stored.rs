@@ -5,7 +5,7 @@ use quorate_raft::{ConfChange, ConfState, Entry, Payload, SnapshotMeta};
 
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
-    Admission, Config, Delta, Epoch, FirstState, Membership, Moment, Recovery, Service, ShardInfo,
+    Admission, Config, Delta, Epoch, FirstState, Membership, Moment, Recovery, SafePoint, Service, ShardInfo,
     StoreRecord, Users,
 };
 
@@ -46,6 +46,7 @@ stored! {
     StoreRecord: "store record", encode_store_record, decode_store_record;
     Service: "store's service", encode_service, decode_service;
     Users: "table of users", encode_users, decode_users;
+    SafePoint: "safe point", encode_safe_point, decode_safe_point;
     Recovery: "recovery", encode_recovery, decode_recovery;
     Membership: "membership", encode_membership, decode_membership;
     Moment: "moment of a backup", encode_moment, decode_moment;

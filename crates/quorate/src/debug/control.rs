@@ -58,6 +58,7 @@ pub(super) fn command(of: &ControlCommand) -> String {
         }
         ControlCommand::Switch { version } => format!("the cluster switches to version {version}"),
         ControlCommand::Place(command) => placement(command),
+        ControlCommand::SafePoint(command) => format!("safe point: {command:?}"),
         ControlCommand::SetUsers { change, .. } => format!("change {change} of the users"),
     }
 }

@@ -37,6 +37,7 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
         ControlCommand::Bootstrap(_)
         | ControlCommand::AllocateIds { .. }
         | ControlCommand::Register(_)
+        | ControlCommand::SafePoint(_)
         | ControlCommand::Admit(_)
         | ControlCommand::NameSplit { .. }
         | ControlCommand::Switch { .. }
