@@ -164,6 +164,22 @@ impl Selector {
         self.keys.as_ref().is_none_or(|keys| keys.iter().any(has_all))
     }
 
+    /// Whether one pattern of the form `prefix*` has all keys in `[start, end)`.
+    pub(crate) fn covers(&self, start: &[u8], end: &[u8], needed: Rights) -> bool {
+        let has_all = |(pattern, rights): &(Vec<u8>, Rights)| {
+            let Some(prefix) = pattern.strip_suffix(b"*") else {
+                return false;
+            };
+            let ends_within = match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+                Some(last) => !end.is_empty() && *end <= *[&prefix[..last], &[prefix[last] + 1]].concat(),
+                None => true,
+            };
+            let is_literal = !prefix.iter().any(|byte| br"*?[\".contains(byte));
+            rights.cover(needed) && is_literal && start.starts_with(prefix) && ends_within
+        };
+        self.keys.as_ref().is_none_or(|keys| keys.iter().any(has_all))
+    }
+
     pub(crate) fn judge(&self, request: &Request<'_>) -> Result<(), Denial> {
         if !self.commands.allow(request.command, request.first_argument) {
             return Err(Denial::Command);

@@ -2,7 +2,7 @@
 
 use crate::password::{SlowHash, from_hex, hex};
 use crate::rule::{Problem, Rule};
-use crate::selector::{Denial, Request, Selector};
+use crate::selector::{Denial, Request, Rights, Selector};
 
 /// Stands where Redis shows the SHA-256 of a password.
 pub const PLACEHOLDER: &str = "<hidden>";
@@ -95,6 +95,12 @@ impl User {
             && self.passwords.as_ref().is_none_or(|all| all.contains(&password))
     }
 
+    /// Whether a login with a certificate in its name succeeds. A join token takes none.
+    #[must_use]
+    pub fn accepts_certificate(&self) -> bool {
+        self.is_on && self.expires_ms.is_none()
+    }
+
     /// How many passwords it has; `None` if any will do.
     #[must_use]
     pub fn passwords(&self) -> Option<usize> {
@@ -144,6 +150,13 @@ impl User {
     pub fn may_write_any_key(&self, request: &Request<'_>) -> bool {
         let mut selectors = self.selectors.iter();
         selectors.any(|selector| selector.writes_all_keys() && selector.judge(request).is_ok())
+    }
+
+    /// Whether it may run a command on all keys in `[start, end)`. An empty end is open.
+    #[must_use]
+    pub fn may_use_range(&self, request: &Request<'_>, start: &[u8], end: &[u8], needed: Rights) -> bool {
+        let mut selectors = self.selectors.iter();
+        selectors.any(|selector| selector.covers(start, end, needed) && selector.judge(request).is_ok())
     }
 
     pub(crate) fn apply(&mut self, rule: &Rule) -> Result<(), Problem> {

@@ -7,11 +7,13 @@
 //! | `audit` | the lines that say who has changed what |
 //! | `request` | typed requests: the right that each needs, and what it asks of the store |
 //! | [`arguments`] | ids, slots and tokens as clients write them |
+//! | [`ordered`] | calls on ordered keys, and the rights that they need |
 //! | `outcome` | typed answers and failures |
 //! | `listing` | what the controller lists, as rows with named fields |
 //! | `survey` | hot keys and slow commands of all nodes |
 
 pub mod arguments;
+pub mod ordered;
 
 mod audit;
 mod gate;
