@@ -38,6 +38,18 @@ pub enum RouteMode {
     Redirect,
 }
 
+/// Which replica may answer a read. What the one on this node cannot answer goes to the leader, as all writes do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ReadFrom {
+    /// Only the leader.
+    #[default]
+    Leader,
+    /// The replica on this node, once it has applied an index that the leader names. The read is linearizable.
+    Follower,
+    /// The replica on this node, at once. The answer may be of any age.
+    Stale,
+}
+
 /// A request of a client of this node.
 #[derive(Clone, Debug)]
 pub struct ClientRequest {
@@ -54,6 +66,8 @@ pub struct ClientRequest {
     pub session: Option<Session>,
     /// What to do if another store leads.
     pub mode: RouteMode,
+    /// Which replica may answer, if it is a read.
+    pub read_from: ReadFrom,
     /// Milliseconds until the client must have its answer.
     pub timeout_ms: u32,
 }

@@ -14,7 +14,7 @@ use quorate_proto::{
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, View};
 
-use crate::api::{ClientOutcome, ClientRequest, RequestId, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::model::rsm::CONTROLLER;
@@ -414,6 +414,7 @@ impl UserCopy {
             })),
             session: None,
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms: (LEASE_US / 2000) as u32,
         }))
     }

@@ -2,7 +2,7 @@
 
 use quorate_proto::{ForwardBody, Op, Query, Session};
 use quorate_store::kv::slot_of;
-use quorate_store::{ClientRequest, RequestId, RouteMode, Target};
+use quorate_store::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 
 use super::add_replicas::{self, AddReplicas};
 use super::gather::{Gather, Group, MakePart, Part, Unsent};
@@ -65,6 +65,7 @@ impl ClientSession {
             body: request.body,
             session,
             mode,
+            read_from: ReadFrom::Leader,
             timeout_ms: ctx.node.config.request_timeout_ms,
         });
     }

@@ -10,7 +10,7 @@ use quorate_api::{
     Access, Admission, Attempt, Audit, Denied, Done, Expected, Outcome, Refusal, Request, judge, who,
 };
 use quorate_proto::Subject;
-use quorate_store::{ClientOutcome, ClientRequest, RequestId, RouteMode, ShardRoute};
+use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, ShardRoute};
 
 use super::{Call, Inlet};
 use crate::users::logins::Guess;
@@ -163,6 +163,7 @@ impl Calls {
             body: prepared.body,
             session: None,
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms: scene.timeout_ms,
         })))
     }

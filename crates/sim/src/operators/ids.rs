@@ -11,7 +11,7 @@ use quorate_proto::{
 };
 use quorate_storage::{Identity, Incarnation, StoreId};
 use quorate_store::rsm::CONTROLLER;
-use quorate_store::{ClientOutcome, ClientRequest, Input, RequestId, RouteMode, Target};
+use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Target};
 
 use super::questions::Questions;
 use crate::cluster::{Cluster, Event};
@@ -211,6 +211,7 @@ impl Ids {
                     body: ForwardBody::Read(Query::Timestamps { count }),
                     session: None,
                     mode: RouteMode::Proxy,
+                    read_from: ReadFrom::Leader,
                     timeout_ms: TIMEOUT_MS,
                 };
                 return cluster.input(node, Input::Client(request));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_proto::{ForwardBody, Manage, SplitIds};
 use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
-use quorate_store::{ClientOutcome, ClientRequest, Input, RequestId, RouteMode, Target};
+use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Target};
 
 use crate::cluster::Cluster;
 
@@ -50,6 +50,7 @@ impl Shards {
             body: ForwardBody::Manage(change),
             session: None,
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms: TIMEOUT_MS,
         };
         cluster.input(node, Input::Client(request));

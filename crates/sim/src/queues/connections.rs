@@ -7,7 +7,7 @@ use quorate_proto::{ForwardBody, Run, Session, UnknownReason, Wait};
 use quorate_store::kv::scripts::{ScriptCall, ScriptMode};
 use quorate_store::kv::{self, DATABASES_SLOT};
 use quorate_store::{
-    Blocked, BlockedStep, ClientOutcome, ClientRequest, Input, RequestId, RouteMode, Target,
+    Blocked, BlockedStep, ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Target,
 };
 
 use crate::cluster::{Cluster, Ticket, WALL_START_MS};
@@ -206,6 +206,7 @@ impl Connections {
             body,
             session,
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms,
         };
         let pending = Pending {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_store::{ClientOutcome, ClientRequest, Input, RequestId};
+use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, RequestId};
 
 use super::call::{Call, CallId, ClientId, Ended, Next, Operation, Program, Retry};
 use crate::cluster::{CallStep, Cluster, Event, Sim, node_of};
@@ -246,6 +246,7 @@ impl Callers {
             body: state.call.body.clone(),
             session: state.call.session,
             mode: state.call.mode,
+            read_from: ReadFrom::Leader,
             timeout_ms: state.call.attempt_ms,
         };
         self.next_id += 1;

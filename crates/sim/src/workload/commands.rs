@@ -9,7 +9,7 @@ use quorate_client_core::{
 };
 use quorate_proto::{Answer, ForwardBody, Op, UnknownReason};
 use quorate_request::session_id;
-use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
+use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode};
 
 use super::key::Operation;
 use super::probes::{Expected, SESSION};
@@ -198,6 +198,7 @@ impl Workload {
             body,
             session,
             mode,
+            read_from: ReadFrom::Leader,
             timeout_ms: self.timeout_ms(running.client),
         };
         let command = running.number;

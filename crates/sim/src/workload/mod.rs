@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_client_core::Machine;
 use quorate_proto::ForwardBody;
-use quorate_store::{ClientRequest, RequestId, RouteMode, ShardRoute};
+use quorate_store::{ClientRequest, ReadFrom, RequestId, RouteMode, ShardRoute};
 
 use crate::cluster::{Asker, LastTask, Node};
 use crate::judge::Recorder;
@@ -414,6 +414,7 @@ impl Workload {
             body,
             session: None,
             mode: ask.mode,
+            read_from: ReadFrom::Leader,
             timeout_ms: ask.timeout_ms,
         };
         self.send(ask.node, request, Sender::Plain { operation, stream });

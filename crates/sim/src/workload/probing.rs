@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_client_core::Command;
 use quorate_request::Identity;
-use quorate_store::{ClientOutcome, ClientRequest, RequestId, RouteMode};
+use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode};
 
 use super::probes::{Expected, Probe};
 use super::shipped::{Wanted, session};
@@ -53,6 +53,7 @@ impl Workload {
             body: probe.body.clone(),
             session: Some(probe.session),
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms: self.timeout_ms(client),
         };
         let probe = Box::new(probe);

@@ -13,7 +13,7 @@ use quorate_proto::{
 };
 use quorate_storage::engine::Engine;
 
-use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode, Target};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::errands::Purpose;
@@ -101,6 +101,7 @@ impl ControllerClient {
             body: ForwardBody::Write(Op::Control(Box::new(sent.command.clone()))),
             session: Some(sent.session),
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms: ATTEMPT_MS,
         })
     }

@@ -3,7 +3,7 @@
 use quorate_proto::{ForwardBody, UnknownReason};
 use quorate_storage::ShardId;
 
-use crate::api::{ClientRequest, RequestId, RouteMode, Target};
+use crate::api::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 
 /// Identifies a lane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -66,6 +66,7 @@ impl Routed {
                 body,
                 session: None,
                 mode: RouteMode::Proxy,
+                read_from: ReadFrom::Leader,
                 timeout_ms: 0, // the deadline says it
             },
             order: ticket.order,

@@ -9,7 +9,9 @@ use quorate_raft::ReplicaId;
 use quorate_request::{Span, session_id};
 use quorate_storage::ShardId;
 use quorate_store::kv::{backup, sessions};
-use quorate_store::{ClientOutcome, ClientRequest, Input, RequestId, RouteMode, StoreOptions, Target};
+use quorate_store::{
+    ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, StoreOptions, Target,
+};
 
 use crate::cluster::{Cluster, SHARD, put};
 
@@ -49,6 +51,7 @@ fn ask(cluster: &mut Cluster, node: usize, step: BackupStep) -> Option<Answer> {
         body: query(step),
         session: None,
         mode: RouteMode::Redirect,
+        read_from: ReadFrom::Leader,
         timeout_ms: 1000,
     };
     let store = &mut cluster.nodes[node].store;

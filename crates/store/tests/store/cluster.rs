@@ -14,7 +14,7 @@ use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine};
 use quorate_store::{
-    Bootstrap, ClientOutcome, ClientRequest, Counters, FIRST, Input, RequestId, RouteMode, Store,
+    Bootstrap, ClientOutcome, ClientRequest, Counters, FIRST, Input, ReadFrom, RequestId, RouteMode, Store,
     StoreOptions, Target, Times, kv,
 };
 
@@ -312,6 +312,7 @@ impl Cluster {
             body,
             session: None,
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms: 5_000,
         };
         let store = &mut self.nodes[node].store;

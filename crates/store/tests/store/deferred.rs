@@ -2,7 +2,8 @@
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, PeerMessage, Query};
 use quorate_store::{
-    BULK_ANSWER_BYTES_MIN, ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, StoreOptions, Target,
+    BULK_ANSWER_BYTES_MIN, ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode,
+    StoreOptions, Target,
 };
 
 use crate::cluster::{Cluster, SHARD, put};
@@ -22,6 +23,7 @@ fn read_both(cluster: &mut Cluster, node: usize, bytes_max: u32) {
             body: ForwardBody::Read(Query::Get { key: key.into() }),
             session: None,
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms: 5_000,
         };
         cluster.nodes[node]

@@ -3,7 +3,7 @@ use quorate_proto::{Op, Query, Run, RunIn, UnknownReason};
 use quorate_storage::ShardId;
 
 use super::*;
-use crate::{ClientRequest, RequestId, RouteMode, Target, model};
+use crate::{ClientRequest, ReadFrom, RequestId, RouteMode, Target, model};
 
 const HERE: Option<StoreId> = Some(StoreId(1));
 const THERE: Option<StoreId> = Some(StoreId(2));
@@ -19,6 +19,7 @@ fn routed(order: u64, body: ForwardBody) -> Routed {
             body,
             session: None,
             mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
             timeout_ms: 1000,
         },
         order,
