@@ -1,0 +1,55 @@
+//! Reads of a snapshot.
+
+use bytes::Bytes;
+use quorate_proto::ordered::{Found, ReadAt, Scan};
+use quorate_storage::engine::{EngineError, View};
+
+use super::history::{History, Wanted};
+use super::safe_point;
+use crate::budget::Budget;
+use crate::failure::Outcome;
+use crate::rows::layout::Family;
+use crate::{Shard, page};
+
+/// Small, because the pages of a snapshot can be joined.
+const PAGE: Budget = Budget::new(4096, 4 << 20);
+
+pub(crate) fn get(view: &dyn View, shard: Shard<'_>, at: &ReadAt, keys: &[Bytes]) -> Outcome {
+    safe_point::check(view, shard, at.ts)?;
+    page::values(
+        keys.iter()
+            .map(|key| find(view, &History::load(view, shard.space, key)?, at, Wanted::Value)),
+    )
+}
+
+pub(crate) fn scan(view: &dyn View, shard: Shard<'_>, at: &ReadAt, scan: &Scan) -> Outcome {
+    safe_point::check(view, shard, at.ts)?;
+    let wanted = if scan.keys_only {
+        Wanted::Presence
+    } else {
+        Wanted::Value
+    };
+    page::scan(view, shard, Family::Head, scan, PAGE, |key, row| {
+        find(view, &History::from_head(shard.space, key, row)?, at, wanted)
+    })
+}
+
+fn find(view: &dyn View, history: &History<'_>, at: &ReadAt, wanted: Wanted) -> Result<Found, EngineError> {
+    if let Some(lock) = &history.head.lock
+        && lock.changes_value()
+        && lock.start_ts <= at.ts
+    {
+        if at.committed.contains(&lock.start_ts) {
+            return history.found(view, lock.start_ts, lock.value.clone(), wanted);
+        }
+        // A lock on the primary key shows that its transaction has not committed. A lock on any other key does not.
+        let is_undecided = at.ts == u64::MAX && lock.primary == history.key;
+        if !is_undecided && !at.ignored.contains(&lock.start_ts) {
+            return Ok(Found::Locked(Box::new(lock.info(history.key))));
+        }
+    }
+    match history.version_at(view, at.ts)? {
+        Some(version) => history.found(view, version.start_ts, version.value, wanted),
+        None => Ok(Found::Nothing),
+    }
+}
