@@ -1,1 +1,15 @@
-//! Tests of the ordered model.
+//! The tests of the ordered model. Names such as `tx_18` are those of `docs/internals/scenarios.md`.
+
+#![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
+
+mod borders;
+mod collection;
+mod differential;
+mod harness;
+mod limits;
+mod optimistic;
+mod pessimistic;
+mod raw;
+mod reads;
+mod recovery;
+mod rows;
