@@ -77,13 +77,13 @@ fn every_rule_that_code_cites_is_listed_and_every_listed_one_is_cited() {
 
 // ---- scenarios ----
 
-/// `K-06`, from the name of a test such as `k_06_one_partition`.
-fn scenario_of(test: &str) -> Option<String> {
+/// `K-06`, from the name of a test such as `k_06_one_partition`, and the rest of the name, which may begin with another id.
+fn scenario_of(test: &str) -> Option<(String, &str)> {
     let (family, rest) = test.split_once('_')?;
-    let (number, _) = rest.split_once('_')?;
+    let (number, rest) = rest.split_once('_')?;
     let is_id = number.len() == 2 && number.bytes().all(|byte| byte.is_ascii_digit());
     let is_family = !family.is_empty() && family.bytes().all(|byte| byte.is_ascii_lowercase());
-    (is_id && is_family).then(|| format!("{}-{number}", family.to_uppercase()))
+    (is_id && is_family).then(|| (format!("{}-{number}", family.to_uppercase()), rest))
 }
 
 /// Scenarios with a test that is not ignored. Some tests are rows of a macro: `k_01_basic: …`, `s_06_…(…);`.
@@ -100,7 +100,8 @@ fn tested(source: &str) -> BTreeSet<String> {
         let runs =
             attributes.contains(&"#[test]") && !attributes.iter().any(|line| line.starts_with("#[ignore"));
         if !is_function || runs {
-            found.extend(scenario_of(name));
+            let all = std::iter::successors(scenario_of(name), |(_, rest)| scenario_of(rest));
+            found.extend(all.map(|(id, _)| id));
         }
     }
     found

@@ -12,8 +12,8 @@ wire! {
     pub enum OrderedAnswer {
         /// Done.
         Done = 1,
-        /// Nothing was changed. A prewrite or a pessimistic lock has an error for each key that failed, as far as they
-        /// fit an answer. Other calls have one.
+        /// Nothing was changed. A prewrite or a pessimistic lock has an error for each key that failed.
+        /// Other calls have one.
         Refused(Vec<OrderedError>) = 2,
         /// One for each key of the call, in its order.
         Values(Vec<Found>) = 3,
