@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use quorate_proto::ordered::KEY_BYTES_MAX;
 use quorate_proto::{Recovery, ShardLookup, decode_recovery, encode_recovery};
+use quorate_request::{Address, KeySpace};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{SLOTS, ShardRoute};
@@ -70,6 +72,22 @@ pub fn split_slot(number: Option<u16>) -> Result<u16, Invalid> {
     number
         .filter(|slot| (1..SLOTS).contains(slot))
         .ok_or(Invalid("ERR the slot is not a number from 1 to 16383"))
+}
+
+/// The name of an ordered key space.
+#[must_use]
+pub fn key_space(text: &[u8]) -> Option<KeySpace> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// A key as the first one of a new shard.
+pub fn split_key(space: KeySpace, key: &[u8]) -> Result<Address, Invalid> {
+    if key.is_empty() || key.len() > KEY_BYTES_MAX {
+        return Err(Invalid(
+            "ERR the key at which a shard begins must have 1 to 8192 bytes",
+        ));
+    }
+    Ok(Address::from_key(space, key))
 }
 
 /// So many shards from a slot on.

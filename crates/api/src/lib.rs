@@ -24,7 +24,7 @@ mod survey;
 
 pub use audit::{AUDIT, Audit, who};
 pub use gate::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusal, judge, quoted};
-pub use listing::{Field, Listing, Row};
+pub use listing::{Field, Listing, Row, route_row};
 pub use outcome::{Done, Expected, Failed, Fault, Outcome};
 pub use request::{Prepared, Request, placement_words};
 pub use survey::{SURVEY_ROWS_MAX, Survey, survey_right};

@@ -6,8 +6,9 @@ use quorate_proto::{
     StoreHeartbeat, StoreRow, StoreState, decode_config, decode_losses, decode_moves, decode_plan,
     decode_shards, decode_store_rows,
 };
-use quorate_storage::StoreId;
-use quorate_store::replicas_wanted;
+use quorate_request::Span;
+use quorate_storage::{ShardId, StoreId};
+use quorate_store::{ShardRoute, replicas_wanted};
 
 use crate::arguments::token;
 
@@ -85,9 +86,40 @@ fn number(value: impl Into<u64>) -> Field {
     Field::Number(Some(value.into()))
 }
 
+/// A row that begins with a shard and what it holds. Only ordered shards have the fields for keys, whose bytes are escaped.
+fn of_shard(shard: ShardId, span: &Span, rest: impl IntoIterator<Item = (&'static str, Field)>) -> Row {
+    let slot = |slot: u16| Field::Number((span.slot_count() > 0).then_some(slot.into()));
+    let key = |key: &[u8]| Field::Text(key.escape_ascii().collect());
+    let mut row = vec![
+        ("shard", number(shard.0)),
+        ("first-slot", slot(span.first_slot())),
+        ("last-slot", slot(span.last_slot())),
+    ];
+    if let Some(space) = span.key_space() {
+        row.extend([
+            ("key-space", Field::Text(space.name().into())),
+            ("start-key", key(span.start_key())),
+            ("end-key", key(span.end_key())),
+        ]);
+    }
+    row.extend(rest);
+    row
+}
+
+/// A shard as a node knows it, without the controller.
+#[must_use]
+pub fn route_row(route: &ShardRoute) -> Row {
+    let leader = Field::Number(route.leader.map(|store| store.0));
+    of_shard(
+        route.shard,
+        &route.span,
+        [("leader", leader), ("stores", stores(&route.stores))],
+    )
+}
+
 fn shard(row: &ShardRow, replicas: Option<u8>) -> Row {
     let last = &row.last;
-    let slots = (!last.span.is_empty()).then(|| (last.span.first_slot(), last.span.last_slot()));
+
     let stores = |which: &dyn Fn(&ShardMember) -> bool| {
         let members = last.members.iter().filter(|member| which(member));
         let mut stores: Vec<u64> = members.map(|member| member.store.0).collect();
@@ -102,24 +134,25 @@ fn shard(row: &ShardRow, replicas: Option<u8>) -> Row {
     };
     let voters = voters(MemberRole::Incoming).min(voters(MemberRole::Outgoing));
     let wanted = replicas.map(|replicas| replicas_wanted(last.shard, replicas).into());
-    vec![
-        ("shard", number(last.shard.0)),
-        ("first-slot", Field::Number(slots.map(|(first, _)| first.into()))),
-        ("last-slot", Field::Number(slots.map(|(_, end)| end.into()))),
-        ("leader", Field::Number(last.leader_store().map(|store| store.0))),
-        ("stores", stores(&|_| true)),
-        ("replicas", number(voters)),
-        ("replicas-wanted", Field::Number(wanted)),
-        ("learners", stores(&|member| member.role == MemberRole::Learner)),
-        ("joint", stores(&changes)),
-        ("pending", stores(&|member| member.is_pending)),
-        ("version", number(last.epoch.version)),
-        ("conf-ver", number(last.epoch.conf_ver)),
-        ("term", number(last.term.0)),
-        ("bytes", Field::Number(last.bytes)),
-        ("operations-per-second", Field::Number(last.load)),
-        ("age-ms", number(row.age_ms)),
-    ]
+    of_shard(
+        last.shard,
+        &last.span,
+        [
+            ("leader", Field::Number(last.leader_store().map(|store| store.0))),
+            ("stores", stores(&|_| true)),
+            ("replicas", number(voters)),
+            ("replicas-wanted", Field::Number(wanted)),
+            ("learners", stores(&|member| member.role == MemberRole::Learner)),
+            ("joint", stores(&changes)),
+            ("pending", stores(&|member| member.is_pending)),
+            ("version", number(last.epoch.version)),
+            ("conf-ver", number(last.epoch.conf_ver)),
+            ("term", number(last.term.0)),
+            ("bytes", Field::Number(last.bytes)),
+            ("operations-per-second", Field::Number(last.load)),
+            ("age-ms", number(row.age_ms)),
+        ],
+    )
 }
 
 fn store(row: &StoreRow) -> Row {
@@ -183,14 +216,13 @@ fn config(config: &Config) -> Row {
         ]
     });
     let mut shards: Vec<_> = config.shards.iter().collect();
-    shards.sort_unstable_by_key(|(_, place)| place.span.first_slot());
+    shards.sort_unstable_by_key(|&(_, place)| &place.span);
     let shards = shards.into_iter().map(|(shard, place)| {
-        vec![
-            ("shard", number(shard.0)),
-            ("first-slot", number(place.span.first_slot())),
-            ("last-slot", number(place.span.last_slot())),
-            ("group", Field::Number(place.group.map(|group| group.0))),
-        ]
+        of_shard(
+            *shard,
+            &place.span,
+            [("group", Field::Number(place.group.map(|group| group.0)))],
+        )
     });
     vec![
         ("config", number(config.num)),
@@ -227,21 +259,22 @@ fn loss(loss: &LossRow) -> Row {
     let left = recovery.and_then(|of| of.left);
     let is_empty = recovery.is_some_and(|of| of.left.is_none());
     let survivors = loss.survivors.iter().map(|store| store.0);
-    vec![
-        ("shard", number(loss.shard.0)),
-        ("first-slot", number(loss.span.first_slot())),
-        ("last-slot", number(loss.span.last_slot())),
-        ("survivors", Field::Numbers(survivors.collect())),
-        ("store", Field::Number(recovery.map(|of| of.store.0))),
-        ("empty", number(u64::from(is_empty))),
-        ("committed", Field::Number(left.map(|left| left.commit.0))),
-        ("last-index", Field::Number(left.map(|left| left.last.0.0))),
-        ("last-term", Field::Number(left.map(|left| left.last.1.0))),
-        ("heard-index", Field::Number(loss.heard.map(|index| index.0))),
-        ("silent-ms", Field::Number(loss.silent_ms)),
-        ("sessions", number(loss.sessions)),
-        ("conf-ver", Field::Number(loss.conf_ver)),
-        ("known-conf-ver", Field::Number(loss.known_conf_ver)),
-        ("token", Field::Text(recovery.map(token).unwrap_or_default())),
-    ]
+    of_shard(
+        loss.shard,
+        &loss.span,
+        [
+            ("survivors", Field::Numbers(survivors.collect())),
+            ("store", Field::Number(recovery.map(|of| of.store.0))),
+            ("empty", number(u64::from(is_empty))),
+            ("committed", Field::Number(left.map(|left| left.commit.0))),
+            ("last-index", Field::Number(left.map(|left| left.last.0.0))),
+            ("last-term", Field::Number(left.map(|left| left.last.1.0))),
+            ("heard-index", Field::Number(loss.heard.map(|index| index.0))),
+            ("silent-ms", Field::Number(loss.silent_ms)),
+            ("sessions", number(loss.sessions)),
+            ("conf-ver", Field::Number(loss.conf_ver)),
+            ("known-conf-ver", Field::Number(loss.known_conf_ver)),
+            ("token", Field::Text(recovery.map(token).unwrap_or_default())),
+        ],
+    )
 }

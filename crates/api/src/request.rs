@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_proto::{
-    ControlCommand, ControlQuery, ForwardBody, Manage, Op, PlacementCommand, Query, Service, ShardLookup,
-    Subject,
+    ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query, Service,
+    ShardLookup, Subject,
 };
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
@@ -40,6 +40,8 @@ pub enum Request {
     Transfer(ShardId, StoreId),
     /// Splits a shard at a slot, or at half of its data.
     Split(ShardId, Option<u16>),
+    /// Splits the shard that has a key of an ordered key space, at that key.
+    SplitAt(KeySpace, Vec<u8>),
     /// The shards that have no majority without these stores.
     Losses(BTreeSet<StoreId>),
     /// Removes these stores, and lets the shards go on whose tokens are given.
@@ -74,7 +76,7 @@ impl Request {
             Self::Place(_) => ("quorate|place", ""),
             Self::SetStore(..) => ("quorate|store", ""),
             Self::Transfer(..) => ("quorate|transfer", ""),
-            Self::Split(..) => ("quorate|split", ""),
+            Self::Split(..) | Self::SplitAt(..) => ("quorate|split", ""),
             Self::Losses(_) | Self::Recover(..) => ("quorate|recover", ""),
             Self::Malformed(like, _) => return like.right(),
         };
@@ -101,6 +103,7 @@ impl Request {
             Self::SetStore(store, Service::Active) => format!("STORE UNDRAIN {store}"),
             Self::SetStore(store, Service::Removed) => format!("STORE REMOVE {store}"),
             Self::Transfer(shard, to) => format!("TRANSFER {shard} {to}"),
+            Self::SplitAt(space, key) => format!("SPLIT {space} {}", key.escape_ascii()),
             Self::Split(shard, None) => format!("SPLIT {shard}"),
             Self::Split(shard, Some(slot)) => format!("SPLIT {shard} {slot}"),
             Self::Losses(lost) => format!("RECOVER PLAN {}", listed(lost)),
@@ -145,6 +148,14 @@ impl Request {
             Self::Split(shard, slot) => {
                 let slot = slot.map(|slot| arguments::split_slot(Some(slot))).transpose()?;
                 manage(shard, Manage::Split { slot, ids: None })?
+            }
+            Self::SplitAt(space, key) => {
+                let body = ForwardBody::Manage(Manage::SplitAt(arguments::split_key(space, &key)?));
+                Prepared {
+                    target: Target::of_ordered(&body),
+                    body,
+                    expected: Expected::Change,
+                }
             }
             Self::Losses(lost) => list(ControlQuery::Losses { lost }),
             Self::Recover(lost, tokens) => {

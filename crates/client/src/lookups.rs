@@ -15,7 +15,7 @@ use crate::{Error, Reason};
 pub struct Shard {
     /// Its id.
     pub id: u64,
-    /// The slots of its keys. Shard 0, which belongs to the controller, has none.
+    /// The slots of its keys. Shard 0, which belongs to the controller, has none, and neither has an ordered shard.
     pub slots: Range<u16>,
     /// The store that leads it, if known.
     pub leader: Option<u64>,

@@ -24,6 +24,7 @@
 
 mod balance;
 mod history;
+mod key_spaces;
 mod liveness;
 mod overview;
 mod placement;

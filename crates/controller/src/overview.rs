@@ -120,7 +120,7 @@ impl Overview {
         is_due && self.is_warm(now_us)
     }
 
-    fn is_warm(&self, now_us: u64) -> bool {
+    pub(crate) fn is_warm(&self, now_us: u64) -> bool {
         schedule::is_warm(now_us.saturating_sub(self.since_us), &self.map)
     }
 
@@ -167,6 +167,7 @@ impl Overview {
                 let found = self
                     .map
                     .at_and_behind(&Address::from_slot(slot))
+                    .take_while(|known| known.last.span.key_space().is_none())
                     .take(usize::from(limit));
                 found.map(|known| row(now_us, known)).collect()
             }

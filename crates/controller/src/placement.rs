@@ -96,7 +96,11 @@ pub(crate) fn change(config: &Config, command: &PlacementCommand) -> Result<Opti
             shards: shared_out(config, &config.groups),
             ..Delta::default()
         },
-        PlacementCommand::Split { parent, child, slot } => split(config, *parent, *child, *slot)?,
+        PlacementCommand::Split {
+            parent,
+            child,
+            border,
+        } => split(config, *parent, *child, border)?,
     };
     Ok((delta != Delta::default()).then_some(delta))
 }
@@ -206,15 +210,14 @@ fn move_shard(config: &Config, shard: ShardId, group: GroupId) -> Result<Delta, 
     Ok(delta)
 }
 
-fn split(config: &Config, parent: ShardId, child: ShardId, slot: u16) -> Result<Delta, CommandError> {
-    let border = Address::from_slot(slot);
+fn split(config: &Config, parent: ShardId, child: ShardId, border: &Address) -> Result<Delta, CommandError> {
     let place = config.shards.get(&parent).ok_or(CommandError::UnknownShard)?;
     if let Some(known) = config.shards.get(&child) {
         // The split is recorded already. Both shards may have been split again since.
-        let is_repeat = *known.span.start() == border;
+        let is_repeat = known.span.start() == border;
         return is_repeat.then(Delta::default).ok_or(CommandError::SlotNotInside);
     }
-    let (left, right) = place.span.split_at(&border).ok_or(CommandError::SlotNotInside)?;
+    let (left, right) = place.span.split_at(border).ok_or(CommandError::SlotNotInside)?;
     let left = Place { span: left, ..*place };
     let right = Place {
         span: right,
@@ -241,7 +244,7 @@ pub(crate) fn unrecorded(config: &Config, map: &ShardMap) -> Vec<PlacementComman
         Some(PlacementCommand::Split {
             parent: *parent,
             child: child.shard,
-            slot: child.span.start().slot(),
+            border: child.span.start().clone(),
         })
     };
     new.filter_map(split).collect()

@@ -7,6 +7,7 @@
 //! 'd' store:u64 BE  ->  what the store is used for: version:u8, Service; no row for an active store
 //! 'g'  ->  the safe point and its holds: version:u8, SafePoint; no row before their first change
 //! 'i'  ->  the next id: version:u8 next_id:u64 LE
+//! 'k' shard:u64 BE  ->  the shard with which an ordered key space began: version:u8, FirstRegion
 //! 'r' shard:u64 BE  ->  how the shard went on after it lost its majority: version:u8, Recovery
 //! 's' store:u64 BE  ->  the store's newest registration: version:u8, StoreRecord
 //! 'version of the cluster: start a newer quorate'  ->  the version that the cluster has switched to: version:u8 number:u16 LE;
@@ -19,10 +20,11 @@ use std::fmt::Display;
 
 use bytes::{Buf, Bytes};
 use quorate_proto::{
-    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Delta, FirstState, Recovery, SafePoint, Service, StoreRecord,
-    Users, decode_delta, decode_first_state, decode_recovery, decode_safe_point, decode_service,
-    decode_store_record, decode_users, encode_delta, encode_first_state, encode_recovery, encode_safe_point,
-    encode_service, encode_store_record, encode_users,
+    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Delta, FirstRegion, FirstState, Recovery, SafePoint, Service,
+    StoreRecord, Users, decode_delta, decode_first_region, decode_first_state, decode_recovery,
+    decode_safe_point, decode_service, decode_store_record, decode_users, encode_delta, encode_first_region,
+    encode_first_state, encode_recovery, encode_safe_point, encode_service, encode_store_record,
+    encode_users,
 };
 use quorate_raft::Term;
 use quorate_storage::StoreId;
@@ -53,6 +55,8 @@ pub(crate) const SERVICE: u8 = b'd';
 
 /// First byte of the row of a shard's recovery.
 pub(crate) const RECOVERY: u8 = b'r';
+/// First byte of the row of an ordered key space.
+pub(crate) const KEY_SPACE: u8 = b'k';
 
 /// The version of the rows that this module encodes itself.
 const VERSION: u8 = 1;
@@ -228,4 +232,17 @@ pub(crate) fn read_recovery(row: &Bytes, value: &Bytes) -> Result<Recovery, Stri
     let what = format_args!("the recovery of shard {}", recovery.shard);
     check_row(row, &recovery_row(&recovery).0, what)?;
     Ok(recovery)
+}
+
+pub(crate) fn key_space_row(first: &FirstRegion) -> (Bytes, Bytes) {
+    row_of(KEY_SPACE, first.shard.0, |value| {
+        encode_first_region(value, first)
+    })
+}
+
+/// The first shard of a key space, which must be in the row of that shard.
+pub(crate) fn read_key_space(row: &Bytes, value: &Bytes) -> Result<FirstRegion, String> {
+    let first = decode_first_region(value).map_err(|error| format!("a key space: {error}"))?;
+    check_row(row, &key_space_row(&first).0, first.space)?;
+    Ok(first)
 }

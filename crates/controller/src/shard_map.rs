@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorate_proto::{Epoch, MemberRole, ShardHeartbeat, StoreCounts};
 use quorate_raft::{ReplicaId, Term};
-use quorate_request::{Address, Span};
+use quorate_request::{Address, KeySpace, Span};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
@@ -254,13 +254,22 @@ impl ShardMap {
         without.chain(self.by_start.values().filter_map(|shard| self.shards.get(shard)))
     }
 
-    /// The spans whose shards have not been reported.
+    /// The spans whose shards have not been reported: of the slots, and of each key space of which a part was.
     #[must_use]
     pub fn gaps(&self) -> Vec<Span> {
-        Span::ALL_SLOTS.gaps(self.spans())
+        let ordered = KeySpace::ALL.into_iter().filter(|space| self.has_part_of(*space));
+        let all = [Span::ALL_SLOTS].into_iter().chain(ordered.map(Span::whole));
+        all.flat_map(|whole| whole.gaps(self.spans())).collect()
     }
 
-    /// Whether the shard of every slot was reported, and the controller's own.
+    /// Whether a shard of this key space was reported.
+    #[must_use]
+    pub fn has_part_of(&self, space: KeySpace) -> bool {
+        let whole = Span::whole(space);
+        self.by_start.range(whole.start()..whole.end()).next().is_some()
+    }
+
+    /// Whether there is no gap, and the controller's own shard was reported.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.gaps().is_empty() && self.get(CONTROLLER).is_some()

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Delta, Epoch, FirstState,
-    Heartbeat, IDS_MAX, Order, PlacementCommand, Recovery, SafePoint, SafePointCommand, Service, StoreRecord,
-    Survivor, TIMESTAMP_COUNT_BITS, Users, encode_config, encode_losses, encode_moves, encode_plan,
-    encode_shards, encode_store_rows,
+    Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Delta, Epoch, FirstRegion,
+    FirstState, Heartbeat, IDS_MAX, KeySpace, Order, PlacementCommand, Recovery, SafePoint, SafePointCommand,
+    Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, Users, encode_config, encode_losses, encode_moves,
+    encode_plan, encode_shards, encode_store_rows,
 };
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
@@ -36,6 +36,8 @@ pub struct Controller {
     pub(crate) services: BTreeMap<StoreId, Service>,
     /// All configs.
     pub(crate) history: History,
+    /// The ordered key spaces that exist.
+    pub(crate) key_spaces: BTreeMap<KeySpace, FirstRegion>,
     /// How each shard that lost its majority went on; the last time counts.
     pub(crate) recoveries: BTreeMap<ShardId, Recovery>,
     /// The version that the cluster has switched to; 0 before the first switch.
@@ -132,7 +134,7 @@ impl Controller {
         Ok(Answer::Ok)
     }
 
-    fn allocate_ids(&mut self, count: u32, rows: &mut RowChanges) -> Result<Answer, CommandError> {
+    pub(crate) fn allocate_ids(&mut self, count: u32, rows: &mut RowChanges) -> Result<Answer, CommandError> {
         if self.first.is_none() {
             return Err(CommandError::NotBootstrapped);
         }
@@ -217,6 +219,10 @@ impl StateMachine for Controller {
                     let recovery = rows::read_recovery(row, value)?;
                     self.recoveries.insert(recovery.shard, recovery);
                 }
+                [rows::KEY_SPACE, ..] => {
+                    let first = rows::read_key_space(row, value)?;
+                    self.key_spaces.insert(first.space, first);
+                }
                 [rows::STORE, ..] => {
                     let record = rows::read_store(row, value)?;
                     self.stores.insert(record.store, detached(&record));
@@ -248,12 +254,21 @@ impl StateMachine for Controller {
             ControlCommand::ReserveTimestamps { term, above } => {
                 Ok(self.timestamps.reserve(stamp_ms, *term, *above, rows))
             }
+            ControlCommand::RaiseTimestamps { above } => self.timestamps.raise(*above, rows),
+            ControlCommand::MakeKeySpace { space, stores } => self.make_key_space(*space, stores, rows),
+            ControlCommand::RecordKeySpace(first) => Ok(self.record_key_space(first, rows)),
             ControlCommand::Place(command) => self.place(command, rows),
             ControlCommand::Recover { lost, shards } => self.recover(lost, shards, rows),
             ControlCommand::SetUsers { change, table } => Ok(self.set_users(*change, table, rows)),
         };
         self.update_roster(rows);
         answer.unwrap_or_else(Answer::Error)
+    }
+
+    fn complete(&self, leadership: Leadership, command: &mut ControlCommand) {
+        if let ControlCommand::MakeKeySpace { space, stores } = command {
+            *stores = self.stores_for(leadership, *space).unwrap_or_default();
+        }
     }
 
     fn precheck(&self, leadership: Option<Leadership>, command: &ControlCommand) -> Result<(), CommandError> {
@@ -273,6 +288,9 @@ impl StateMachine for Controller {
             | ControlCommand::SetStore { .. }
             | ControlCommand::Switch { .. }
             | ControlCommand::SetUsers { .. }
+            | ControlCommand::MakeKeySpace { .. }
+            | ControlCommand::RecordKeySpace(_)
+            | ControlCommand::RaiseTimestamps { .. }
             | ControlCommand::ReserveTimestamps { .. } => Ok(()),
         }
     }
@@ -334,12 +352,23 @@ impl StateMachine for Controller {
         overview.map_or(Vec::new(), |overview| self.recoveries_on(overview, store))
     }
 
+    fn first_regions(&self, leadership: Leadership, store: StoreId) -> Vec<FirstRegion> {
+        let overview = self.heard_in(leadership);
+        overview.map_or(Vec::new(), |overview| self.first_regions_on(overview, store))
+    }
+
     fn commands_due(&self, leadership: Leadership) -> Vec<ControlCommand> {
         let splits = self
             .heard_in(leadership)
             .map(|overview| placement::unrecorded(self.history.newest(), &overview.map));
         let splits = splits.unwrap_or_default().into_iter();
-        splits.map(ControlCommand::Place).collect()
+        let spaces = self
+            .heard_in(leadership)
+            .map(|overview| self.unrecorded_key_spaces(overview));
+        splits
+            .map(ControlCommand::Place)
+            .chain(spaces.unwrap_or_default())
+            .collect()
     }
 
     fn version(&self) -> u16 {

@@ -207,7 +207,7 @@ impl Controller {
         }
         let overview = self
             .heard_in(leadership)
-            .filter(|overview| overview.map.is_complete());
+            .filter(|overview| self.knows_all_shards(overview));
         let overview = overview.ok_or(CommandError::NotHeardYet)?;
         let held = overview
             .map

@@ -99,6 +99,24 @@ impl Timestamps {
         Response::Answer(Answer::Int(first as i64))
     }
 
+    /// Makes all later timestamps greater than `above`. The window becomes that of no term, so the leader reserves another.
+    pub(crate) fn raise(&mut self, above: u64, rows: &mut RowChanges) -> Result<Answer, CommandError> {
+        // Timestamps never fall, so a wrong number must not use them up.
+        if above >= END / 2 {
+            return Err(CommandError::OutOfRange);
+        }
+        let start = above.max(self.end()).min(END - 1);
+        let window = Window {
+            term: Term(0),
+            start,
+            end: start + 1,
+        };
+        let (row, value) = rows::timestamps_row(&window);
+        rows.push((row, Some(value)));
+        self.window = Some(window);
+        Ok(Answer::Int(window.end as i64))
+    }
+
     /// Gives the leader of a term the window above all earlier ones. If several such commands were proposed at once,
     /// only the first has an effect.
     pub(crate) fn reserve(&mut self, stamp_ms: u64, term: Term, above: u64, rows: &mut RowChanges) -> Answer {

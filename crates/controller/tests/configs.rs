@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_controller::{Controller, DEFAULT_GROUP};
 use quorate_proto::{Answer, CommandError, Config, ControlCommand, GroupId, Groups, PlacementCommand};
-use quorate_request::Span;
+use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::support::Hosted;
@@ -173,7 +173,7 @@ fn c_03_a_moved_shard_stays_until_balance_is_asked_for() {
         .place(PlacementCommand::Split {
             parent: ShardId(3),
             child: ShardId(77),
-            slot: hosted.newest().shards[&ShardId(3)].span.first_slot() + 1,
+            border: Address::from_slot(hosted.newest().shards[&ShardId(3)].span.first_slot() + 1),
         })
         .unwrap();
     assert!(
@@ -356,7 +356,7 @@ fn any_command(rng: &mut crate::support::Rng) -> PlacementCommand {
         8 => PlacementCommand::Split {
             parent: ShardId(shard),
             child: ShardId(11 + rng.below(6) as u64),
-            slot: rng.below(16400) as u16,
+            border: Address::from_slot(rng.below(16400) as u16),
         },
         _ => PlacementCommand::Rebalance,
     }
@@ -398,7 +398,7 @@ fn a_split_that_is_told_again_changes_nothing() {
     let split = |parent: u64, child: u64, slot: u16| PlacementCommand::Split {
         parent: ShardId(parent),
         child: ShardId(child),
-        slot,
+        border: Address::from_slot(slot),
     };
     hosted.place(split(1, 20, 1000)).unwrap();
     let inherited = hosted.newest().shards[&ShardId(20)].clone();

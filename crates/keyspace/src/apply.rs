@@ -55,6 +55,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::SetAllIfAbsent { .. }
         | Op::CompareAndSet { .. }
         | Op::Settle { .. }
+        | Op::SettleAt(_)
         | Op::Flush
         | Op::Sweep { .. }
         | Op::Noop
@@ -209,7 +210,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             ))
         }
         // The session table keeps this answer, so that the write never runs.
-        Op::Settle { .. } => Ok(Answer::NeverRuns),
+        Op::Settle { .. } | Op::SettleAt(_) => Ok(Answer::NeverRuns),
         Op::Flush
         | Op::Noop
         | Op::ExpireSessions { .. }

@@ -122,6 +122,7 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Ordered(_)
         | Query::Control(_)
         | Query::Timestamps { .. }
+        | Query::TxnTimestamps { .. }
         | Query::Leave { .. }
         | Query::Replicas { .. }
         | Query::KillScript

@@ -170,6 +170,7 @@ impl Model {
             | Op::Sweep { .. }
             | Op::SweepElements { .. }
             | Op::Settle { .. }
+            | Op::SettleAt(_)
             | Op::Run(_)
             | Op::RunIn(_)
             | Op::FlushDatabases

@@ -7,7 +7,10 @@ use quorate_raft::Term;
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::wire;
-use crate::{Edition, Epoch, PlacementCommand, Recovery, SafePointCommand, Service, StoreRecord};
+use crate::{
+    Edition, Epoch, Feature, FirstRegion, KeySpace, PlacementCommand, Recovery, SafePointCommand, Service,
+    StoreRecord,
+};
 
 wire! {
     /// A write on the controller's state, as shard 0's log carries it.
@@ -88,6 +91,22 @@ wire! {
             /// See [`Users::table`](crate::Users::table).
             table: Bytes,
         } = 19,
+        /// Makes the first shard of an ordered key space. Answers Ok, also if the key space exists.
+        MakeKeySpace {
+            /// The key space.
+            space: KeySpace,
+            /// The stores of its replicas, in one group. The controller's leader fills them in.
+            stores: Vec<StoreId>,
+        } = 56,
+        /// Records a key space that heartbeats report and the config lacks, because the controller has lost entries in a
+        /// recovery. Answers Ok. Proposed by the controller's leader only.
+        RecordKeySpace(FirstRegion) = 57,
+        /// Makes all later timestamps greater than one of another cluster, for a restore. Answers the least one that may
+        /// follow ([`Answer::Int`](crate::Answer::Int)).
+        RaiseTimestamps {
+            /// That timestamp.
+            above: u64,
+        } = 58,
     }
 
     /// A read of the controller's state.
@@ -154,6 +173,28 @@ wire! {
             /// How many at most.
             limit: u16,
         } = 4,
+    }
+}
+
+impl ControlCommand {
+    /// The feature without which a cluster must not have it.
+    #[must_use]
+    pub fn feature(&self) -> Option<Feature> {
+        match self {
+            Self::SetUsers { .. } => Some(Feature::Users),
+            Self::MakeKeySpace { .. }
+            | Self::RecordKeySpace(_)
+            | Self::SafePoint(_)
+            | Self::RaiseTimestamps { .. } => Some(Feature::OrderedKeys),
+            Self::Place(PlacementCommand::Split { border, .. }) => {
+                border.key_space().map(|_| Feature::OrderedKeys)
+            }
+            Self::Recover { shards, .. } => shards
+                .iter()
+                .find_map(|of| of.span.key_space())
+                .map(|_| Feature::OrderedKeys),
+            _ => None,
+        }
     }
 }
 

@@ -78,7 +78,7 @@ pub use pubsub::{KeyEventsSetting, PubSubMessage, Publication, Published, Topic,
 pub use query::{Query, Rest, ScanIn, ScanPosition, Tally, Wait};
 pub use quorate_request::KeySpace;
 pub use recovery::{Left, LossRow, RECOVERY_STRIDE, RUNS_MAX, Recovery, SURVIVORS_MAX, Survivor};
-pub use region::{FirstRegion, Region, RegionId};
+pub use region::{FirstRegion, Region};
 pub use registration::{
     ADDRESS_BYTES_MAX, Admission, LABEL_BYTES_MAX, LABELS_MAX, Labels, Registered, Service, StoreRecord,
     ZONE, are_labels,
@@ -90,11 +90,12 @@ pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotal
 pub use set::{Expiry, SetCondition, SetExpiry};
 pub use stored::{
     META_VERSION, decode_admission, decode_conf_change, decode_conf_state, decode_config, decode_delta,
-    decode_entry, decode_epoch, decode_first_state, decode_membership, decode_moment, decode_payload,
-    decode_recovery, decode_safe_point, decode_service, decode_shard_info, decode_snapshot_meta,
-    decode_store_record, decode_users, encode_admission, encode_conf_change, encode_conf_state,
-    encode_config, encode_delta, encode_entry, encode_epoch, encode_first_state, encode_membership,
-    encode_moment, encode_payload, encode_recovery, encode_safe_point, encode_service, encode_shard_info,
-    encode_snapshot_meta, encode_store_record, encode_users,
+    decode_entry, decode_epoch, decode_first_region, decode_first_state, decode_membership, decode_moment,
+    decode_payload, decode_recovery, decode_safe_point, decode_service, decode_shard_info,
+    decode_snapshot_meta, decode_span, decode_store_record, decode_users, encode_admission,
+    encode_conf_change, encode_conf_state, encode_config, encode_delta, encode_entry, encode_epoch,
+    encode_first_region, encode_first_state, encode_membership, encode_moment, encode_payload,
+    encode_recovery, encode_safe_point, encode_service, encode_shard_info, encode_snapshot_meta, encode_span,
+    encode_store_record, encode_users,
 };
 pub use users::{Asked, Edition, Users, UsersMessage};

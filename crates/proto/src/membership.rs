@@ -1,7 +1,7 @@
 //! The members of a shard, and changes of them.
 
 use quorate_raft::{ReplicaId, Term};
-use quorate_request::Span;
+use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
@@ -98,6 +98,8 @@ wire! {
             /// The new shard's ids. With none, the leader asks the controller for them.
             ids: Option<SplitIds>,
         } = 4,
+        /// Splits the shard that has this key of an ordered key space. Answers Ok once a shard begins there.
+        SplitAt(Address) = 56,
         /// Transfers leadership to a store. Answers Ok once the transfer has begun.
         Transfer {
             /// A store with a voter of the shard.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_raft::ReplicaId;
+use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
@@ -182,6 +183,8 @@ wire! {
         Ran(Box<Ran>) = 26,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
         Split(Box<Split>) = TAG_SPLIT,
+        /// [`Op::Settle`] for a write at this address of an ordered key space.
+        SettleAt(Address) = 56,
     }
 
     /// Commands as clients send them, which run one behind the other with nothing between them.
@@ -222,11 +225,11 @@ wire! {
         pub reply: Reply,
     }
 
-    /// A split of a shard: the shard keeps the slots below `slot`, and a new shard gets the others.
+    /// A split of a shard: the shard keeps what is below `border`, and a new shard gets the rest.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Split {
-        /// The new shard's first slot, above the first one of the shard that is split.
-        pub slot: u16,
+        /// Where the new shard begins, above the start of the shard that is split.
+        pub border: Address,
         /// The new shard.
         pub child: ShardId,
         /// Its replicas, one on each store with a voter of the shard, sorted by replica.
@@ -292,13 +295,10 @@ impl Op {
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
             Op::ForgetSessions { .. } => Some(Feature::Backups),
-            Op::Control(command) if matches!(**command, ControlCommand::SafePoint(_)) => {
-                Some(Feature::OrderedKeys)
-            }
             Op::Ran(_) => Some(Feature::Queues),
-            Op::Control(command) if matches!(**command, ControlCommand::SetUsers { .. }) => {
-                Some(Feature::Users)
-            }
+            Op::Control(command) => command.feature(),
+            Op::Split(split) => split.border.key_space().map(|_| Feature::OrderedKeys),
+            Op::SettleAt(_) => Some(Feature::OrderedKeys),
             _ => None,
         }
     }
@@ -327,6 +327,7 @@ impl Op {
             Op::Sweep { due } => (None, &[], due),
             Op::Flush
             | Op::Noop
+            | Op::SettleAt(_)
             | Op::ExpireSessions { .. }
             | Op::Control(_)
             | Op::Ordered(_)

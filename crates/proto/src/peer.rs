@@ -8,8 +8,8 @@ use quorate_storage::{ShardId, StoreId};
 use crate::clients::ClientsMessage;
 use crate::codec::{AtMost, Fixed, wire};
 use crate::{
-    Answer, Epoch, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, PubSubMessage, Query, Recovery,
-    SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
+    Answer, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, PubSubMessage, Query,
+    Recovery, SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
 };
 
 wire! {
@@ -53,6 +53,8 @@ wire! {
         /// The controller's leader tells the receiver that its replica continues alone, because the shard lost its
         /// majority.
         Recover(Box<Recovery>) = 16,
+        /// The controller's leader tells the receiver to create its replica of a new key space.
+        FirstRegion(Box<FirstRegion>) = 56,
         /// About the cluster's users.
         Users(Box<UsersMessage>) = 17,
         /// About publish/subscribe.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use quorate_request::Span;
+use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{ids, wire};
@@ -55,8 +55,8 @@ wire! {
             parent: ShardId,
             /// The new one.
             child: ShardId,
-            /// The new one's first slot.
-            slot: u16,
+            /// Where the new one begins.
+            border: Address,
         } = 5,
     }
 
@@ -77,7 +77,7 @@ wire! {
         pub num: u64,
         /// The groups. No store is in two of them.
         pub groups: Groups,
-        /// All data shards; their ranges cover every slot once.
+        /// All data shards; their spans cover every slot once, and every key of the key spaces that exist.
         pub shards: BTreeMap<ShardId, Place>,
     }
 

@@ -61,6 +61,12 @@ wire! {
             /// How many, 1 to [`TIMESTAMPS_MAX`](crate::TIMESTAMPS_MAX).
             count: u32,
         } = 33,
+        /// As [`Query::Timestamps`], but a quorum confirms the leader even if it has a lease. So no wrong clock can give a
+        /// transaction a snapshot that lacks an earlier commit.
+        TxnTimestamps {
+            /// How many, 1 to [`TIMESTAMPS_MAX`](crate::TIMESTAMPS_MAX).
+            count: u32,
+        } = 56,
         /// A read of ordered keys.
         Ordered(Box<OrderedRead>) = 48,
         /// Runs commands that only read. Answers with their replies.
@@ -169,6 +175,7 @@ impl Query {
         match self {
             Query::Ordered(_) => Some(Feature::OrderedKeys),
             Query::Run(_) => Some(Feature::DataTypes),
+            Query::TxnTimestamps { .. } => Some(Feature::OrderedKeys),
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),
             Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),
             Query::Control(ControlQuery::SafePoint) => Some(Feature::OrderedKeys),

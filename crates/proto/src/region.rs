@@ -7,31 +7,22 @@ use quorate_storage::{ShardId, StoreId};
 use crate::Epoch;
 use crate::codec::wire;
 
+/// What a client needs to know of a region.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Region {
+    /// The shard.
+    pub shard: ShardId,
+    /// Its keys.
+    pub span: Span,
+    /// The version of the shard that this describes.
+    pub epoch: Epoch,
+    /// Its replicas and their stores, sorted by replica.
+    pub members: Vec<(ReplicaId, StoreId)>,
+    /// The store that leads, if known.
+    pub leader: Option<StoreId>,
+}
+
 wire! {
-    /// A region in one of its versions, as a call names it.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct RegionId {
-        /// The shard.
-        pub shard: ShardId,
-        /// See [`Epoch::version`].
-        pub version: u64,
-    }
-
-    /// What a client needs to know of a region.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct Region {
-        /// The shard.
-        pub shard: ShardId,
-        /// Its keys.
-        pub span: Span,
-        /// The version of the shard that this describes.
-        pub epoch: Epoch,
-        /// Its replicas and their stores, sorted by replica.
-        pub members: Vec<(ReplicaId, StoreId)>,
-        /// The store that leads, if known.
-        pub leader: Option<StoreId>,
-    }
-
     /// The shard with which a key space begins. The controller's log has it before any store acts on it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct FirstRegion {
@@ -41,16 +32,5 @@ wire! {
         pub shard: ShardId,
         /// Its replicas and their stores, sorted by replica.
         pub members: Vec<(ReplicaId, StoreId)>,
-    }
-}
-
-impl Region {
-    /// What a call names it by.
-    #[must_use]
-    pub fn id(&self) -> RegionId {
-        RegionId {
-            shard: self.shard,
-            version: self.epoch.version,
-        }
     }
 }

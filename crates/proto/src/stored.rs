@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use quorate_raft::{ConfChange, ConfState, Entry, Payload, SnapshotMeta};
+use quorate_request::Span;
 
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
-    Admission, Config, Delta, Epoch, FirstState, Membership, Moment, Recovery, SafePoint, Service, ShardInfo,
-    StoreRecord, Users,
+    Admission, Config, Delta, Epoch, FirstRegion, FirstState, Membership, Moment, Recovery, SafePoint,
+    Service, ShardInfo, StoreRecord, Users,
 };
 
 /// The newest version of the stored forms in this module that this build reads, and the one it writes.
@@ -48,6 +49,8 @@ stored! {
     Users: "table of users", encode_users, decode_users;
     SafePoint: "safe point", encode_safe_point, decode_safe_point;
     Recovery: "recovery", encode_recovery, decode_recovery;
+    FirstRegion: "first region", encode_first_region, decode_first_region;
+    Span: "span", encode_span, decode_span;
     Membership: "membership", encode_membership, decode_membership;
     Moment: "moment of a backup", encode_moment, decode_moment;
     ShardInfo: "shard description", encode_shard_info, decode_shard_info;

@@ -2,7 +2,7 @@
 
 use quorate_proto::*;
 use quorate_raft::{Index, ReplicaId, Term};
-use quorate_request::Span;
+use quorate_request::{Address, Span};
 use quorate_storage::{ClusterId, Incarnation, ShardId, StoreId};
 
 /// Each command and its bytes, drawn in `docs/internals/formats-wire.md`. They are stored: a change of them is a change
@@ -118,7 +118,7 @@ fn cases() -> Vec<(ControlCommand, &'static str)> {
             ControlCommand::Place(PlacementCommand::Split {
                 parent: ShardId(7),
                 child: ShardId(9),
-                slot: 300,
+                border: Address::from_slot(300),
             }),
             "10 05 07 09 ac02",
         ),

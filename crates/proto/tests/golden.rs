@@ -24,8 +24,13 @@ fn check(file: &str, cases: &[Case], decode: impl Fn(Bytes) -> Result<String, De
     let mut text = String::new();
     for case in cases {
         let hex: String = case.bytes.iter().map(|b| format!("{b:02x}")).collect();
-        writeln!(text, "# {}\n{}: {hex}", shown_with_slots(&case.shown), case.name)
-            .expect("a string takes everything");
+        writeln!(
+            text,
+            "# {}\n{}: {hex}",
+            shown_with_slots(&case.shown).replace("border: slot ", "slot: "),
+            case.name
+        )
+        .expect("a string takes everything");
         assert_eq!(
             decode(case.bytes.clone().into()).as_ref(),
             Ok(&case.shown),

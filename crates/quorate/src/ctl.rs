@@ -1,6 +1,7 @@
 //! `ctl`: shows and changes which stores hold which shard.
 
 use clap::{Args, Subcommand};
+use quorate_request::KeySpace;
 use serde_json::json;
 
 use crate::cli::Failure;
@@ -17,6 +18,7 @@ mod rows;
 mod service;
 mod shards;
 mod shortage;
+mod split;
 mod status;
 mod store_name;
 mod stores;
@@ -138,7 +140,14 @@ enum Command {
     )]
     Split {
         /// Id of the shard
-        shard: u64,
+        #[arg(required_unless_present = "key")]
+        shard: Option<u64>,
+        /// Ordered key space of --key: raw or txn
+        #[arg(long, value_name = "NAME", requires = "key", conflicts_with = "shard")]
+        key_space: Option<KeySpace>,
+        /// Split the ordered shard that has this key, so that the new shard begins with it
+        #[arg(long, requires = "key_space", conflicts_with_all = ["shard", "slot"])]
+        key: Option<String>,
         /// First slot of the new shard [default: the slot that halves the data]
         #[arg(long)]
         slot: Option<u16>,
@@ -179,7 +188,12 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
         Command::Recover(args) => recover::run(target, &args, format),
         Command::Tso { count } => timestamps(target, count, json),
         Command::Transfer { shard, store } => replica::transfer(target, shard, store.id(target)?, json),
-        Command::Split { shard, slot } => replica::split(target, shard, slot, json),
+        Command::Split {
+            key_space: Some(space),
+            key: Some(key),
+            ..
+        } => split::at_key(target, space, &key, json),
+        Command::Split { shard, slot, .. } => split::by_id(target, shard.unwrap_or_default(), slot, json),
         Command::Replica(command) => replica::run(target, command, json),
     }
 }

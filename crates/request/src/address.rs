@@ -25,19 +25,12 @@ const NO_SLOT: u16 = u16::MAX;
 struct Ordered {
     space: KeySpace,
     point: Point,
-    side: Side,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Point {
     Key(Bytes),
     End,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Side {
-    Below,
-    At,
 }
 
 impl Address {
@@ -65,34 +58,23 @@ impl Address {
 
 /// Ordered key spaces.
 impl Address {
-    fn ordered(space: KeySpace, point: Point, side: Side) -> Self {
+    fn ordered(space: KeySpace, point: Point) -> Self {
         Self {
             slot: NO_SLOT,
-            ordered: Some(Arc::new(Ordered { space, point, side })),
+            ordered: Some(Arc::new(Ordered { space, point })),
         }
     }
 
     /// The address of a key. The key is copied, because a border outlives the message that it came in.
     #[must_use]
     pub fn from_key(space: KeySpace, key: &[u8]) -> Self {
-        Self::ordered(space, Point::Key(Bytes::copy_from_slice(key)), Side::At)
+        Self::ordered(space, Point::Key(Bytes::copy_from_slice(key)))
     }
 
     /// The address behind all keys.
     #[must_use]
     pub fn end_of(space: KeySpace) -> Self {
-        Self::ordered(space, Point::End, Side::At)
-    }
-
-    /// The address below `bound` and above all lesser keys, where a reverse scan begins. An empty bound stands for the end
-    /// of the key space. It is never a border.
-    #[must_use]
-    pub fn below(space: KeySpace, bound: &[u8]) -> Self {
-        let point = match bound {
-            [] => Point::End,
-            key => Point::Key(Bytes::copy_from_slice(key)),
-        };
-        Self::ordered(space, point, Side::Below)
+        Self::ordered(space, Point::End)
     }
 
     /// Its ordered key space; `None` for a slot.

@@ -406,8 +406,6 @@ mod tests {
                 assert!(span.is_valid() && span.slots().is_empty(), "{span}");
                 assert!(!span.overlaps(&Span::ALL_SLOTS) && !span.overlaps(&Span::whole(KeySpace::Txn)));
                 assert_eq!(span.can_split(), *end != [&start[..], &[0]].concat(), "{span}");
-                assert!(span.contains(&Address::below(KeySpace::Raw, end)), "{span}");
-                assert!(start.is_empty() || !span.contains(&Address::below(KeySpace::Raw, start)));
                 for key in &keys {
                     let is_inside = start <= key && (end.is_empty() || key < end);
                     assert_eq!(span.contains_key(key), is_inside, "{span} {key:?}");

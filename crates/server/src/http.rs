@@ -130,6 +130,7 @@ mod tests {
             store: 3,
             shards: vec![ShardRow {
                 shard: 0,
+                keys: None,
                 start_slot: None,
                 end_slot: None,
                 role: ShardRole::Leader,

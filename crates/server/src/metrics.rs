@@ -214,6 +214,15 @@ impl Exposition {
             "Shards for which no leader is known on nodes that are connected here.",
             status.shards_without_leader as f64,
         );
+        self.value(
+            "quorate_cluster_ordered_shards",
+            "Shards of the ordered key spaces that are known here.",
+            status
+                .routes
+                .iter()
+                .filter(|route| route.span.key_space().is_some())
+                .count() as f64,
+        );
         // Labels of stores have no characters that would need an escape.
         let zones = status.shards_depending_on_zone.iter();
         self.family(

@@ -196,7 +196,7 @@ impl Publisher {
             counters: account.counters,
             latencies: account.latencies,
             sync_times: account.sync_times,
-            routes: view.routes.clone(),
+            routes: from.view.all_routes().to_vec(),
         });
     }
 
@@ -249,7 +249,7 @@ fn peers(view: &NodeView) -> Vec<PeerRow> {
 /// The controller's shard counts where it has a replica.
 fn without_leader(view: &NodeView, replicas: &[ReplicaStatus]) -> u64 {
     let controller = replicas.iter().filter(|row| row.shard == CONTROLLER);
-    let leaders = view.routes.iter().map(|route| route.leader);
+    let leaders = view.routes.iter().chain(&view.regions).map(|route| route.leader);
     let leaders = leaders.chain(controller.map(|row| row.leader));
     // If all replicas of a shard are gone, nobody is left to say that it has lost its leader.
     let is_connected = |leader| view.store_info(leader).is_some_and(|info| info.up);
@@ -258,9 +258,10 @@ fn without_leader(view: &NodeView, replicas: &[ReplicaStatus]) -> u64 {
 
 fn shard(from: &Sources<'_>, row: &ReplicaStatus) -> ShardRow {
     let descriptor = from.store.descriptor(row.shard);
-    let span = descriptor.map(|of| &of.span).filter(|span| !span.is_empty());
+    let span = descriptor.map(|of| &of.span).filter(|span| span.slot_count() > 0);
     ShardRow {
         shard: row.shard.0,
+        keys: row.span.key_space().map(|_| row.span.to_string()),
         start_slot: span.map(|span| span.slots().start),
         end_slot: span.map(|span| span.slots().end),
         role: match row.role {

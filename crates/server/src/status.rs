@@ -41,7 +41,10 @@ pub enum ShardRole {
 pub struct ShardRow {
     /// The shard; 0 is the controller's.
     pub shard: u64,
-    /// First slot, inclusive; `None` for the controller's shard.
+    /// The key space and range of an ordered shard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<String>,
+    /// First slot, inclusive; `None` for the controller's shard and ordered ones.
     pub start_slot: Option<u16>,
     /// The slot behind the last, exclusive.
     pub end_slot: Option<u16>,
@@ -357,6 +360,7 @@ pub(crate) mod tests {
     pub(crate) fn row(shard: u64, leader: Option<u64>) -> ShardRow {
         ShardRow {
             shard,
+            keys: None,
             start_slot: Some(0),
             end_slot: Some(2048),
             role: ShardRole::Follower,

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use quorate_proto::StoreRecord;
+use quorate_proto::{KeySpace, StoreRecord};
 use quorate_resp::client::{
     Access, ClientLimits, Findings, Leaders, NodeStats, NodeView, Numbering, ScriptTexts, Sentinel, StoreInfo,
 };
 use quorate_resp::wire::Limits;
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
-use quorate_store::{RouteMode, SLOTS, Store};
+use quorate_store::{RouteMode, SLOTS, ShardRoute, Store};
 
 use crate::config::{HostPort, RedisMode, ServerConfig};
 use crate::post::Tally;
@@ -41,6 +41,8 @@ pub(crate) struct ViewKeeper {
     view: NodeView,
     /// Version of the routes in the view.
     routes_version: u64,
+    /// Its routes, and then its regions.
+    all_routes: Vec<ShardRoute>,
     started: Instant,
     refreshes: u32,
     /// The counters from which rates are computed.
@@ -95,6 +97,7 @@ impl ViewKeeper {
                 ..NodeStats::default()
             },
             routes,
+            regions: Vec::new(),
             leaders: Leaders::default(),
             config: ClientLimits {
                 wire: Limits {
@@ -126,6 +129,7 @@ impl ViewKeeper {
         let now = Instant::now();
         Self {
             view,
+            all_routes: Vec::new(),
             routes_version: store.routes_version(),
             started: now,
             refreshes: 0,
@@ -145,11 +149,7 @@ impl ViewKeeper {
     pub(crate) fn for_worker<E: Engine>(&self, store: &Store<E>, secret: u128) -> Self {
         let mut keeper = self.clone();
         keeper.view.secret = secret;
-        (keeper.routes_version, keeper.view.routes) = (store.routes_version(), store.routes());
-        keeper
-            .view
-            .leaders
-            .follow(&keeper.view.routes, crate::clock::now().wall_ms);
+        keeper.take_routes(store);
         keeper
     }
 
@@ -248,14 +248,23 @@ impl ViewKeeper {
         self.view.stats.replicas_wanted = store.replicas();
         self.view.cluster_version = store.version();
         self.view.key_events = store.key_events();
-        let version = store.routes_version();
-        if version != self.routes_version {
-            self.routes_version = version;
-            self.view.routes = store.routes();
-            self.view
-                .leaders
-                .follow(&self.view.routes, crate::clock::now().wall_ms);
+        if store.routes_version() != self.routes_version {
+            self.take_routes(store);
         }
+    }
+
+    fn take_routes<E: Engine>(&mut self, store: &Store<E>) {
+        self.routes_version = store.routes_version();
+        let (view, regions) = (&mut self.view, KeySpace::ALL.map(|space| store.regions(space)));
+        view.routes = store.routes();
+        view.regions = regions.iter().flatten().map(ShardRoute::from).collect();
+        view.leaders.follow(&view.routes, crate::clock::now().wall_ms);
+        self.all_routes = [&view.routes[..], &view.regions].concat();
+    }
+
+    /// The shards of all key spaces.
+    pub(crate) fn all_routes(&self) -> &[ShardRoute] {
+        &self.all_routes
     }
 
     /// Slots whose shard is unknown here or has no known leader.

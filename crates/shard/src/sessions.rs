@@ -21,7 +21,10 @@ use quorate_proto::{
 use quorate_request::{Address, HELD_MAX, opened_ms};
 use quorate_storage::engine::{EngineError, View};
 
-use crate::layout::{Space, answer_key, client_of, malformed, session_key, session_range, totals_key};
+use crate::layout::{
+    ANSWER, HEADER_BYTES, SESSION, Space, answer_key, client_of, malformed, prefix_of, range_of, session_key,
+    session_range, totals_key,
+};
 use crate::txn::{Order, Txn};
 
 /// The most milliseconds that a session may be opened later than the shard's time, since clocks differ (S1).
@@ -108,7 +111,7 @@ pub fn standing(
             AnswerRow::decode(&bytes).map_err(|_| malformed("answer row"))?
         }
     };
-    let is_status = matches!(op, Op::Settle { .. });
+    let is_status = matches!(op, Op::Settle { .. } | Op::SettleAt(_));
     if answer.answer == Answer::NeverRuns && !is_status {
         let refusal = Outcome::Session(SessionRefusal::NeverRuns);
         return Ok(Standing::Settled(refusal));
@@ -149,7 +152,9 @@ pub fn record(
     if let Err(at) = find(&row, session) {
         let answer = AnswerRow {
             fingerprint: write.fingerprint,
-            slot: address.map(|address| address.slot()),
+            slot: address
+                .filter(|address| address.key_space().is_none())
+                .map(|address| address.slot()),
             answer: answer.clone(),
         };
         let value = answer.encode();
@@ -328,6 +333,23 @@ pub fn divide(
         txn.put(session_key(to, client), encoded);
     }
     Ok(theirs)
+}
+
+/// Copies the table in `from` to the empty space `to`, for the split of an ordered shard. Its answers do not record their
+/// keys, which may be long, so both shards keep all of them. The transaction must not have changes of `from`.
+///
+/// # Errors
+///
+/// The engine's.
+pub fn copy(txn: &mut Txn<'_>, view: &dyn View, (from, to): (Space, Space)) -> Result<(), EngineError> {
+    for kind in [SESSION, ANSWER] {
+        let (start, end) = range_of(kind, from);
+        for pair in view.scan(&start, &end) {
+            let (key, value) = pair?;
+            txn.put([&prefix_of(kind, to), &key[HEADER_BYTES..]].concat(), value);
+        }
+    }
+    Ok(())
 }
 
 /// Stores the totals.

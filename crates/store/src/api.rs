@@ -1,7 +1,7 @@
 //! Requests of this node's clients, and their outcomes.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, ForwardBody, Session, UnknownReason};
+use quorate_proto::{Answer, ForwardBody, KeySpace, Region, Session, UnknownReason};
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 
@@ -27,6 +27,13 @@ pub enum Target {
     Slot(u16),
     /// A shard by its id.
     Shard(ShardId),
+    /// The shard that has the request's key in an ordered key space: see [`Target::of_ordered`].
+    Key {
+        /// The key space.
+        space: KeySpace,
+        /// A hash of the key. Requests for other keys need not keep their order.
+        lane: u64,
+    },
 }
 
 /// What happens when another store leads the shard.
@@ -165,6 +172,19 @@ pub struct ShardRoute {
     pub leader: Option<StoreId>,
     /// The stores with a replica, sorted.
     pub stores: Vec<StoreId>,
+}
+
+impl From<&Region> for ShardRoute {
+    fn from(region: &Region) -> Self {
+        let mut stores = Vec::from_iter(region.members.iter().map(|(_, store)| *store));
+        stores.sort_unstable();
+        Self {
+            shard: region.shard,
+            span: region.span.clone(),
+            leader: region.leader,
+            stores,
+        }
+    }
 }
 
 /// News for the clients that subscribe or track keys (rules E).

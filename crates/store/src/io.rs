@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use quorate_member::LogToken;
-use quorate_proto::{ControlCommand, KeyEvents, Labels, PeerMessage, Published, Roles, StoreRecord, Topic};
+use quorate_proto::{
+    ControlCommand, KeyEvents, KeySpace, Labels, PeerMessage, Published, Roles, StoreRecord, Topic,
+};
 use quorate_storage::engine::BatchSeq;
 use quorate_storage::log::LogBatch;
 use quorate_storage::{ShardId, StoreId};
@@ -73,6 +75,8 @@ pub enum Input {
     /// ([`Effects::stores`]). If the controller does not admit the store, a later call fails with
     /// [`crate::StoreError::NotAdmitted`].
     Register(Registration),
+    /// See [`Store::want_key_space`](crate::Store::want_key_space).
+    WantKeySpace(KeySpace),
     /// The driver sends a command to the controller. The answer comes like that to a client's request. The store
     /// repeats the command until there is an answer, so without one it goes on until the store stops.
     AskController {

@@ -280,7 +280,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "placement",
         check: "what has moved leaves nothing behind",
         file: "crates/store/src/membership/lifecycle.rs",
-        original: "`host.spaces.drop_all(spaces);`",
+        original: "`host.spaces.drop_data(garbage);`",
         replacement: "",
     },
 ];

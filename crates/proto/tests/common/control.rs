@@ -6,7 +6,7 @@ use quorate_proto::{
     PlacementCommand, PlannedMove, Registered, Roles, Service, ShardLookup, ShardRow, StoreCounts,
     StoreRecord, StoreRow, StoreState,
 };
-use quorate_request::Span;
+use quorate_request::{Address, Span};
 use quorate_storage::{ClusterId, Incarnation, ShardId, StoreId};
 
 use super::{CONTROL_COMMANDS, CONTROL_QUERIES, Gen};
@@ -66,7 +66,7 @@ impl Gen {
             _ => PlacementCommand::Split {
                 parent: self.shard(),
                 child: self.shard(),
-                slot: self.next() as u16,
+                border: Address::from_slot(self.next() as u16),
             },
         }
     }

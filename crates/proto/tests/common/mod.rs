@@ -14,7 +14,7 @@ use quorate_raft::{
     Index, Message, MessageBody, Payload, ReadContext, RejectHint, ReplicaId, Snapshot, SnapshotMeta, Term,
 };
 use quorate_random::SplitMix64;
-use quorate_request::Span;
+use quorate_request::{Address, Span};
 use quorate_storage::{Incarnation, ShardId, StoreId};
 
 mod control;
@@ -210,7 +210,7 @@ impl Gen {
                 clients: self.list(Gen::u128),
             },
             _ => Op::Split(Box::new(Split {
-                slot: self.next() as u16,
+                border: Address::from_slot(self.next() as u16),
                 child: ShardId(self.u64()),
                 replicas: self.places(),
                 epoch: self.epoch(),

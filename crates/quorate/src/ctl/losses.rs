@@ -13,8 +13,8 @@ const ROWS_MAX: usize = 20;
 /// A shard without a majority.
 pub(crate) struct Loss {
     pub(crate) shard: u64,
-    /// The first and the last one. The controller's shard has none.
-    pub(crate) slots: Option<(u64, u64)>,
+    /// Its slots or keys. The controller's shard has none.
+    pub(crate) range: Option<String>,
     pub(crate) fate: Fate,
     /// A further cell.
     pub(crate) more: (&'static str, String),
@@ -90,10 +90,13 @@ impl Loss {
                 (Some(*store), Some((committed, last)), remark)
             }
         };
-        let slots = self.slots.map(|(first, last)| format!("{first}-{last}"));
+
         let mut line = vec![
             ("shard", self.shard.to_string()),
-            ("slots", slots.unwrap_or_else(|| "controller".to_owned())),
+            (
+                "slots",
+                self.range.clone().unwrap_or_else(|| "controller".to_owned()),
+            ),
             ("survivor", cell(store.map(|store| format!("store {store}")))),
             self.more.clone(),
         ];
@@ -167,7 +170,7 @@ mod tests {
         };
         let loss = |shard| Loss {
             shard,
-            slots: Some((shard, shard)),
+            range: Some(format!("{shard}-{shard}")),
             fate: match shard {
                 600 => goes_on(3, false),
                 700 => goes_on(0, true),

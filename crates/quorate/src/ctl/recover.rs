@@ -185,7 +185,7 @@ fn loss(row: &Row, args: &Recover) -> Loss {
     let heard = row.number("silent-ms").map(|ms| format!("{} ago", time(ms)));
     Loss {
         shard: number("shard"),
-        slots: rows::slots(row),
+        range: rows::range(row),
         fate,
         more: ("leader heard", cell(heard)),
     }

@@ -1,4 +1,4 @@
-//! `ctl replica`, `transfer` and `split`: changes of a single shard.
+//! `ctl replica` and `transfer`: changes of a single shard.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -6,7 +6,7 @@ use std::time::Instant;
 use clap::Subcommand;
 use serde_json::json;
 
-use super::rows::{Fields as _, Row, request, row_of, rows, shard_map, slots, unknown_slots};
+use super::rows::{Fields as _, Row, request, row_of, shard_map, shards_of_node};
 use super::shortage::Capacity;
 use super::store_name::StoreName;
 use super::table::named;
@@ -96,49 +96,6 @@ pub(super) fn transfer(target: &Target, shard: u64, store: u64, json: bool) -> R
     request(target, &["TRANSFER", &shard.to_string(), &store.to_string()])?;
     let result = "the leader hands over";
     print_result(json, shard, result, result);
-    Ok(())
-}
-
-pub(super) fn split(target: &Target, shard: u64, slot: Option<u16>, json: bool) -> Result<(), Failure> {
-    let version = |map: &[Row]| row_of(map, shard)?.number("version");
-    let before = version(&shard_map(target));
-    // The controller may not have heard of the shard yet. The node has, or it refuses the split.
-    let end_before = row_of(&rows(target, &["SHARDS"]).unwrap_or_default(), shard).and_then(slots);
-    let mut words = vec!["SPLIT".to_owned(), shard.to_string()];
-    words.extend(slot.map(|slot| slot.to_string()));
-    request(target, &words)?;
-    let new_shard = |map: &[Row]| {
-        let (_, end) = slots(row_of(map, shard)?)?;
-        let is_shown = version(map) > before && end < end_before?.1 && unknown_slots(map) == 0;
-        let first = slot.map_or(end + 1, u64::from);
-        let new = map
-            .iter()
-            .find(|row| is_shown && row.number("first-slot") == Some(first))?;
-        new.number("shard").zip(slots(new))
-    };
-    // The next `ctl shards` is expected to show the split, too.
-    let mut waiting = Waiting::up_to(MAP_PATIENCE.as_secs());
-    waiting.tell("waiting until the new shard has reported", None);
-    let mut new = new_shard(&shard_map(target));
-    while new.is_none() && waiting.goes_on() {
-        new = new_shard(&shard_map(target));
-    }
-    drop(waiting);
-    match new {
-        _ if json => {
-            let new = new.map(|(new, _)| new);
-            println!(
-                "{}",
-                json!({ "shard": shard, "result": "split", "new-shard": new })
-            );
-        }
-        Some((new, (first, last))) => {
-            println!("shard {shard}: split; the new shard {new} has slots {first}-{last}")
-        }
-        None => {
-            println!("shard {shard}: split; `quorate ctl shards` shows the new shard once it has reported")
-        }
-    }
     Ok(())
 }
 
@@ -242,7 +199,7 @@ impl Change {
 
     /// The stores that hold the shard, as the node knows them. `None` if it does not list it, which is so for shard 0.
     fn stores_by_node(&self, target: &Target) -> Result<Option<BTreeSet<u64>>, Failure> {
-        Ok(row_of(&rows(target, &["SHARDS"])?, self.shard).map(|row| row.numbers("stores")))
+        Ok(row_of(&shards_of_node(target)?, self.shard).map(|row| row.numbers("stores")))
     }
 }
 

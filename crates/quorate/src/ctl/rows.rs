@@ -62,6 +62,34 @@ pub(super) fn slots(shard: &Row) -> Option<(u64, u64)> {
     shard.number("first-slot").zip(shard.number("last-slot"))
 }
 
+/// What a shard holds, for people: `0-99`, or `raw "a".."m"`. `None` for the controller's.
+pub(super) fn range(shard: &Row) -> Option<String> {
+    match ["key-space", "start-key", "end-key"].map(|name| shard.text(name)) {
+        ["", ..] => slots(shard).map(|(first, last)| format!("{first}-{last}")),
+        [space, start, ""] => Some(format!("{space} \"{start}\"..")),
+        [space, start, end] => Some(format!("{space} \"{start}\"..\"{end}\"")),
+    }
+}
+
+/// The shards as the node itself knows them. Older nodes have no ordered ones, and refuse `ALL`.
+pub(super) fn shards_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
+    let of_slots = rows(target, &["SHARDS"])?;
+    Ok(rows(target, &["SHARDS", "ALL"]).unwrap_or(of_slots))
+}
+
+/// Adds the ordered shards that the node knows and whose leader has not reported to the controller. Missing slots can be
+/// counted, but a whole key space could be missing unnoticed.
+pub(super) fn with_unreported(target: &Target, mut map: Vec<Row>) -> Vec<Row> {
+    let listed = ids(&map, "shard", |_| true);
+    for mut row in rows(target, &["SHARDS", "ALL"]).unwrap_or_default() {
+        if row.contains_key("key-space") && row.number("shard").is_some_and(|id| !listed.contains(&id)) {
+            row.insert("leader".into(), Value::Null);
+            map.push(row);
+        }
+    }
+    map
+}
+
 /// How many slots are in none of these shards.
 pub(super) fn unknown_slots(shards: &[Row]) -> u64 {
     let known = shards.iter().filter_map(slots);
@@ -128,17 +156,21 @@ pub(super) struct Listing {
 
 impl Listing {
     pub(super) fn stores(target: &Target) -> Result<Self, Failure> {
-        Self::ask(target, "REGISTRY", "STORES")
+        Self::ask(target, "REGISTRY", |target| rows(target, &["STORES"]))
     }
 
     pub(super) fn shards(target: &Target) -> Result<Self, Failure> {
-        Self::ask(target, "MAP", "SHARDS")
+        Self::ask(target, "MAP", shards_of_node)
     }
 
-    fn ask(target: &Target, of_controller: &str, of_node: &str) -> Result<Self, Failure> {
+    fn ask(
+        target: &Target,
+        of_controller: &str,
+        of_node: fn(&Target) -> Result<Vec<Row>, Failure>,
+    ) -> Result<Self, Failure> {
         let (rows, no_controller) = match rows(target, &[of_controller]) {
             Ok(rows) => (rows, None),
-            Err(failure) => match rows(target, &[of_node]) {
+            Err(failure) => match of_node(target) {
                 Ok(rows) => (rows, Some(failure)),
                 Err(_) => return Err(failure),
             },

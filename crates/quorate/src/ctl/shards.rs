@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use quorate_client::slots::slot_of;
 
-use super::rows::{self, Fields as _, Listing, Row, print_json, rows, slots, unknown_slots};
+use super::rows::{self, Fields as _, Listing, Row, print_json, rows, unknown_slots};
 use super::shortage::{has_leader, lack};
 use super::table::{self, Format, Line, cell, list, named, remarks, size, time};
 use crate::cli::Failure;
@@ -89,9 +89,9 @@ pub(super) fn all(target: &Target) -> Result<Vec<Row>, Failure> {
     Ok(listing.noted())
 }
 
-/// The cell for the slots of a shard.
+/// The cell for the slots or keys of a shard.
 pub(super) fn slots_cell(shard: &Row) -> (&'static str, String) {
-    let range = slots(shard).map(|(first, last)| format!("{first}-{last}"));
+    let range = rows::range(shard);
     ("slots", range.unwrap_or_else(|| "controller".to_owned()))
 }
 

@@ -77,12 +77,17 @@ impl Seen {
     fn ask(target: &Target) -> Result<Self, Failure> {
         let of_node = rows::stores_of_node(target)?;
         let of_controller = |what: &str| rows(target, &[what]).ok();
-        let listed = of_controller("REGISTRY")
-            .and_then(|stores| Some((stores, of_controller("MAP")?, of_controller("MOVES")?.len())));
+        let listed = of_controller("REGISTRY").and_then(|stores| {
+            Some((
+                stores,
+                rows::with_unreported(target, of_controller("MAP")?),
+                of_controller("MOVES")?.len(),
+            ))
+        });
         let is_one_view = listed.is_none();
         let (stores, shards, moving) = match listed {
             Some(listed) => listed,
-            None => (Vec::new(), rows(target, &["SHARDS"])?, 0),
+            None => (Vec::new(), rows::shards_of_node(target)?, 0),
         };
         let mut stores = rows::with_unregistered(target, stores);
         let answers = Answer::ask_all(target, &stores);
@@ -112,7 +117,7 @@ impl Seen {
     }
 
     fn data_shards(&self) -> usize {
-        self.shards.iter().filter_map(rows::slots).count()
+        self.shards.iter().filter_map(rows::range).count()
     }
 
     fn leaderless(&self) -> BTreeSet<u64> {

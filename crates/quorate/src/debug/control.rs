@@ -56,6 +56,13 @@ pub(super) fn command(of: &ControlCommand) -> String {
                 counted(shards.len(), "shard", "shards")
             )
         }
+        ControlCommand::RaiseTimestamps { above } => format!("timestamps are raised above {above}"),
+        ControlCommand::MakeKeySpace { space, stores: on } => {
+            format!("the key space {space} is wanted, on stores {}", stores(on))
+        }
+        ControlCommand::RecordKeySpace(first) => {
+            format!("the key space {} begins with shard {}", first.space, first.shard)
+        }
         ControlCommand::Switch { version } => format!("the cluster switches to version {version}"),
         ControlCommand::Place(command) => placement(command),
         ControlCommand::SafePoint(command) => format!("safe point: {command:?}"),
@@ -88,7 +95,19 @@ fn placement(of: &PlacementCommand) -> String {
             Vec::from_iter(parts).join("; ")
         }
         PlacementCommand::Rebalance => "rebalance".to_owned(),
-        PlacementCommand::Split { parent, child, slot } => {
+        PlacementCommand::Split {
+            parent,
+            child,
+            border,
+        } if border.key_space().is_some() => {
+            format!("shard {parent} from {border} on has become shard {child}")
+        }
+        PlacementCommand::Split {
+            parent,
+            child,
+            border,
+        } => {
+            let slot = border.slot();
             format!("the slots of shard {parent} from {slot} on have become shard {child}")
         }
     }

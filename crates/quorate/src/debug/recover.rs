@@ -126,7 +126,7 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
         let voters = voters.unwrap_or_default();
         losses.push(Loss {
             shard: shard.0,
-            slots: newest.and_then(text::slots),
+            range: newest.and_then(text::range),
             fate,
             more: ("was on", list(&voters)),
         });

@@ -50,10 +50,13 @@ pub(super) fn stores(state: &StateReport, replicas: &[ReplicaId]) -> BTreeSet<u6
     stores.map(|store| store.0).collect()
 }
 
-/// The first and the last slot. The controller's shard has none.
-pub(super) fn slots(state: &StateReport) -> Option<(u64, u64)> {
+/// Its slots or keys. The controller's shard has none.
+pub(super) fn range(state: &StateReport) -> Option<String> {
     let span = &state.descriptor.span;
-    (!span.is_empty()).then(|| (span.first_slot().into(), span.last_slot().into()))
+    (!span.is_empty()).then(|| match span.key_space() {
+        None => format!("{}-{}", span.first_slot(), span.last_slot()),
+        Some(_) => span.to_string(),
+    })
 }
 
 /// A table of the shards.
@@ -65,8 +68,8 @@ pub(super) fn table(shards: &[ShardReport]) -> String {
 fn line(report: &ShardReport) -> Line {
     let (state, log) = (report.state.as_ref(), report.log.as_ref());
     let of_state = |of: &dyn Fn(&StateReport) -> String| cell(state.map(of));
-    let range = |state: &StateReport| match slots(state) {
-        Some((first, last)) => format!("{first}-{last}"),
+    let range = |state: &StateReport| match range(state) {
+        Some(range) => range,
         None if report.shard.0 == 0 => "controller".to_owned(),
         None => "-".to_owned(),
     };
@@ -118,8 +121,9 @@ pub(super) fn shard_json(report: &ShardReport) -> Value {
             let conf = &descriptor.conf_state;
             json!({
                 "replica": descriptor.replica.0,
-                "start_slot": descriptor.span.slots().start,
-                "end_slot": descriptor.span.slots().end,
+                "start_slot": descriptor.span.key_space().is_none().then(|| descriptor.span.slots().start),
+                "end_slot": descriptor.span.key_space().is_none().then(|| descriptor.span.slots().end),
+                "keys": descriptor.span.key_space().map(|_| descriptor.span.to_string()),
                 "conf_ver": descriptor.epoch.conf_ver,
                 "version": descriptor.epoch.version,
                 "voters": ids(&conf.voters),
@@ -345,6 +349,7 @@ fn op(of: &Op) -> String {
                 shown(value)
             )
         }
+        Op::SettleAt(address) => format!("STATUS at {address}"),
         Op::Settle { key } => format!("STATUS {}", shown(key)),
         Op::Flush => "FLUSHALL".to_owned(),
         Op::ExpireSessions { clients } => {
@@ -383,8 +388,11 @@ fn op(of: &Op) -> String {
             let replicas = split.replicas.iter();
             let replicas: Vec<String> = replicas.map(|(id, store)| format!("{id} on {store}")).collect();
             format!(
-                "(slots from {} on become shard {}, replicas {})",
-                split.slot,
+                "({} on become shard {}, replicas {})",
+                match split.border.key_space() {
+                    None => format!("slots from {}", split.border.slot()),
+                    Some(_) => format!("keys from {}", split.border),
+                },
                 split.child,
                 replicas.join(", ")
             )

@@ -3,7 +3,7 @@
 //! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the connection.
 
 use quorate_api::arguments;
-use quorate_proto::{ForwardBody, Manage};
+use quorate_proto::{Feature, ForwardBody, Manage};
 use quorate_storage::StoreId;
 use quorate_store::Target;
 
@@ -67,8 +67,22 @@ pub(super) fn transfer(session: &mut ClientSession, args: &Args, ctx: &mut Clien
 }
 
 /// `QUORATE SPLIT shard [slot]`: replies OK once the slots from `slot` on are a shard of their own. Without a slot, the
-/// new shard gets about half of the data.
+/// new shard gets about half of the data. `QUORATE SPLIT raw|txn key` splits the shard that has the key.
 pub(super) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if args.len() == 4
+        && let Some(space) = arguments::key_space(args.get(2))
+    {
+        if !ctx.node.knows(Feature::OrderedKeys) {
+            return Err(Failure::Fixed(
+                "ERR there are no ordered key spaces until all nodes are upgraded",
+            ));
+        }
+        let body = ForwardBody::Manage(Manage::SplitAt(arguments::split_key(space, args.get(3))?));
+        let target = Target::of_ordered(&body);
+        forward(session, 0, Part { target, body }, ctx);
+        ctx.forward_last();
+        return Ok(());
+    }
     let slot = match args.len() {
         3 => None,
         4 => Some(arguments::split_slot(arguments::number(args.get(3)))?),
@@ -79,24 +93,29 @@ pub(super) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
 
 fn send(session: &mut ClientSession, shard: &[u8], change: Manage, ctx: &mut ClientContext<'_>) -> Handled {
     let shard = arguments::shard(shard)?;
-    let route = arguments::route(shard, &ctx.node.routes)?;
+    let route = arguments::route(shard, &ctx.node.routes)
+        .or_else(|_| arguments::route(shard, &ctx.node.regions).map(|_| None))?;
     let slot = route.map_or(0, |route| route.span.first_slot());
     if matches!(&change, Manage::Change { add, .. } if !add.is_empty()) {
         session.send_add_replicas(ctx, slot, AddReplicas { shard, change });
         return Ok(());
     }
+    let request = Part {
+        target: Target::Shard(shard),
+        body: ForwardBody::Manage(change),
+    };
+    forward(session, slot, request, ctx);
+    Ok(())
+}
+
+fn forward(session: &mut ClientSession, slot: u16, request: Part, ctx: &mut ClientContext<'_>) {
     let number = session.ring.push(Entry::Single {
         shape: Shape::Plain,
         protocol: session.protocol,
         slot,
         write: true,
     });
-    let request = Part {
-        target: Target::Shard(shard),
-        body: ForwardBody::Manage(change),
-    };
     session.send(number, request, None, ctx);
-    Ok(())
 }
 
 /// QUORATE STORES: for each store its id and addresses, whether this node is connected to it, and how many shards it
@@ -105,12 +124,12 @@ pub(super) fn stores(session: &mut ClientSession, args: &Args, ctx: &ClientConte
     if args.len() != 2 {
         return Err(Failure::Arity("quorate|stores"));
     }
-    let (stores, routes) = (&ctx.node.stores, &ctx.node.routes);
+    let (stores, routes) = (&ctx.node.stores, ctx.node.routes.iter().chain(&ctx.node.regions));
     session.reply(|writer| {
         writer.array(stores.len());
         for info in stores {
-            let holds = routes.iter().filter(|route| route.stores.contains(&info.id));
-            let leads = routes.iter().filter(|route| route.leader == Some(info.id));
+            let holds = routes.clone().filter(|route| route.stores.contains(&info.id));
+            let leads = routes.clone().filter(|route| route.leader == Some(info.id));
             writer.map(7);
             writer.bulk(b"store");
             writer.int(info.id.0 as i64);

@@ -1,5 +1,6 @@
 //! QUORATE: commands that Redis does not have.
 
+use quorate_api::{Field, route_row};
 use quorate_proto::Subject;
 use quorate_store::RouteMode;
 
@@ -74,9 +75,12 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "RESTORE LOAD|FORGET slot [page...]",
         "Write what a backup holds. `quorate restore` sends it.",
     ),
-    ("SHARDS", "List the shards as this node knows them."),
+    (
+        "SHARDS [ALL]",
+        "List the shards as this node knows them; with ALL, the ordered ones too.",
+    ),
     ("SLOWLOG", "List the newest slow commands of all nodes."),
-    ("SPLIT shard [slot]", "Split a shard in two."),
+    ("SPLIT shard|raw|txn [slot|key]", "Split a shard in two."),
     ("STATUS", "List the replicas of this node."),
     (
         "STORE DRAIN|UNDRAIN|REMOVE store",
@@ -177,30 +181,13 @@ fn mode(session: &mut ClientSession, args: &Args) -> Handled {
 
 /// QUORATE SHARDS: per shard its id, first and last slot, leader (or null) and stores.
 fn shards(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
-    if args.len() != 2 {
-        return Err(Failure::Arity("quorate|shards"));
-    }
-    let routes = &ctx.node.routes;
-    session.reply(|writer| {
-        writer.array(routes.len());
-        for route in routes {
-            writer.map(5);
-            writer.bulk(b"shard");
-            writer.int(route.shard.0 as i64);
-            writer.bulk(b"first-slot");
-            writer.int(i64::from(route.span.first_slot()));
-            writer.bulk(b"last-slot");
-            writer.int(i64::from(route.span.last_slot()));
-            writer.bulk(b"leader");
-            match route.leader {
-                Some(leader) => writer.int(leader.0 as i64),
-                None => writer.null(),
-            }
-            writer.bulk(b"stores");
-            writer.array(route.stores.len());
-            route.stores.iter().for_each(|store| writer.int(store.0 as i64));
-        }
-    });
+    let regions: &[_] = match args.len() {
+        2 => &[],
+        3 if args.get(2).eq_ignore_ascii_case(b"all") => &ctx.node.regions,
+        _ => return Err(Failure::Arity("quorate|shards")),
+    };
+    let rows = ctx.node.routes.iter().chain(regions).map(route_row).collect();
+    session.reply(|writer| overview::write_field(Field::Rows(rows), writer));
     Ok(())
 }
 

@@ -52,7 +52,7 @@ impl ClientSession {
         let mode = match &request.body {
             // Every node accepts what concerns the cluster, whatever the mode of the connection.
             ForwardBody::Manage(_)
-            | ForwardBody::Read(Query::Control(_) | Query::Timestamps { .. })
+            | ForwardBody::Read(Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. })
             | ForwardBody::Write(Op::Control(_)) => RouteMode::Proxy,
             // A walk has chosen its shards, and must not pass over one whose leader moves.
             ForwardBody::Read(Query::Scan { .. } | Query::ScanIn(_)) => RouteMode::Proxy,

@@ -58,6 +58,8 @@ pub struct NodeView {
     pub numbering: Numbering,
     /// The shard of each range of slots and its stores, sorted by slot, without overlaps.
     pub routes: Vec<ShardRoute>,
+    /// The same for the ordered key spaces, which Redis's commands do not see.
+    pub regions: Vec<ShardRoute>,
     /// How the leaders of the routes have changed.
     pub leaders: Leaders,
     /// Every store of the cluster, sorted by id.

@@ -129,6 +129,7 @@ pub fn view(starts: &[u16]) -> NodeView {
         settings: Default::default(),
         routes: starts.iter().enumerate().map(route).collect(),
         stores: (1..=3).map(store).collect(),
+        regions: Vec::new(),
         leaders: Default::default(),
         stats: NodeStats::default(),
         config: ClientLimits::default(),

@@ -31,6 +31,7 @@ impl Node {
             listener,
             connections: Connections::new(10, usize::MAX, Worker { number: 0, count: 1 }),
             view: NodeView {
+                regions: Vec::new(),
                 leaders: Default::default(),
                 store: StoreId(1),
                 cluster: ClusterId(1),

@@ -10,7 +10,7 @@ use axum::extract::{Extension, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::Response;
 use quorate_api::Request;
-use quorate_proto::{GroupId, PlacementCommand, Service};
+use quorate_proto::{GroupId, KeySpace, PlacementCommand, Service};
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 use serde::Deserialize;
@@ -202,6 +202,13 @@ struct Split {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+struct SplitAt {
+    key_space: String,
+    key: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Recover {
     lost: BTreeSet<u64>,
     tokens: Option<Vec<String>>,
@@ -259,6 +266,11 @@ impl Change {
             "transfer" => {
                 let of: Transfer = read(body, verb)?;
                 Change::Plain(Request::Transfer(ShardId(of.shard), StoreId(of.store)))
+            }
+            "split" if read::<Value>(body, verb)?.get("key_space").is_some() => {
+                let of: SplitAt = read(body, verb)?;
+                let space = of.key_space.parse::<KeySpace>().map_err(ApiError::request)?;
+                Change::Plain(Request::SplitAt(space, of.key.into_bytes()))
             }
             "split" => Change::Split(read(body, verb)?),
             "recover" => match read::<Recover>(body, verb)? {

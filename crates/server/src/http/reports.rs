@@ -102,13 +102,11 @@ pub(super) async fn overview(State(shared): State<Arc<Shared>>) -> Response {
     });
     let routes = routes.map(|route| {
         let stores: Vec<u64> = route.stores.iter().map(|store| store.0).collect();
-        (
-            route.shard.0,
-            route.span.first_slot(),
-            route.span.last_slot(),
-            route.leader.map(|store| store.0),
-            stores,
-        )
+        let (shard, span, leader) = (route.shard.0, &route.span, route.leader.map(|store| store.0));
+        match span.key_space() {
+            None => json!([shard, span.first_slot(), span.last_slot(), leader, stores]),
+            Some(_) => json!([shard, null, null, leader, stores, span.to_string()]),
+        }
     });
     let (history, routes): (Vec<_>, Vec<_>) = (history.collect(), routes.collect());
     let body = json!({ "status": Status::of(&shared, node.as_ref()), "history": history, "routes": routes });

@@ -16,7 +16,7 @@ impl Reactor {
         let view = self.view.view();
         let scene = Scene {
             access: &view.access,
-            routes: &view.routes,
+            routes: self.view.all_routes(),
             replicas: self.store.replicas(),
             timeout_ms: self.config.request_timeout_ms,
             wall_ms: self.times.wall_ms,

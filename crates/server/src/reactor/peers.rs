@@ -292,6 +292,7 @@ impl Links {
                 | PeerMessage::Survivors(_)
                 | PeerMessage::Users(_)
                 | PeerMessage::PubSub(_)
+                | PeerMessage::FirstRegion(_)
                 | PeerMessage::Recover(_) => self.peers.send(to, Channel::Raft, &message),
             };
         }

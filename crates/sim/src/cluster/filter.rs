@@ -45,6 +45,7 @@ impl Passing<'_> {
             | PeerMessage::Clients(_)
             | PeerMessage::Users(_)
             | PeerMessage::Survivors(_) => None,
+            PeerMessage::FirstRegion(first) => Some(first.shard),
             PeerMessage::Recover(recovery) => Some(recovery.shard),
             PeerMessage::PubSub(message) => match &**message {
                 PubSubMessage::Published(published) | PubSubMessage::Chained { published, .. } => {
@@ -114,6 +115,8 @@ pub enum MessageKind {
     Survivors,
     /// A shard that lost its majority goes on.
     Recover,
+    /// An ordered key space begins.
+    FirstRegion,
     /// About the users.
     Users,
     /// Messages for subscribers, and who subscribes.
@@ -157,6 +160,7 @@ impl MessageKind {
             PeerMessage::Heartbeat(_) => MessageKind::StoreHeartbeat,
             PeerMessage::HeartbeatAnswer(_) => MessageKind::StoreHeartbeatAnswer,
             PeerMessage::Survivors(_) => MessageKind::Survivors,
+            PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
             PeerMessage::Recover(_) => MessageKind::Recover,
             PeerMessage::Users(_) => MessageKind::Users,
             PeerMessage::PubSub(_) => MessageKind::PubSub,

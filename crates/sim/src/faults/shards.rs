@@ -74,6 +74,18 @@ impl Faults {
         if cluster.shards().len() > SHARDS_MAX {
             return;
         }
+        if ranges.of(shard).key_space().is_some() {
+            operators.shards.ask(
+                cluster,
+                node,
+                shard,
+                Manage::Split {
+                    slot: None,
+                    ids: None,
+                },
+            );
+            return;
+        }
         let Range { start, end } = ranges.of(shard).slots();
         let any = self.rng.range(u64::from(start), u64::from(end)) as u16;
         // Often beside a key.

@@ -1,6 +1,7 @@
 //! All replicas of a shard stand at one position with one content, and all stores know all shards.
 
 use quorate_raft::Role;
+use quorate_request::KeySpace;
 use quorate_storage::ShardId;
 use quorate_store::SLOTS;
 
@@ -45,7 +46,13 @@ pub(super) fn lacks(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<Opti
         }
         // One that lags behind hears of it.
         let routes = routes.iter().map(|r| (r.shard, r.span.clone()));
-        if !routes.eq(oracles.ranges.all()) {
+        let regions = KeySpace::ALL
+            .into_iter()
+            .flat_map(|space| process.last().store.regions(space));
+        if !routes
+            .chain(regions.map(|region| (region.shard, region.span)))
+            .eq(oracles.ranges.all())
+        {
             return Ok(Some(format!("node {} does not know all shards", node + 1)));
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_ordered as ordered;
 use quorate_request::Span;
 use quorate_storage::ShardId;
 use quorate_storage::engine::View as _;
@@ -76,7 +77,24 @@ fn left_on(node: &Node, process: &Process) -> Result<Option<String>, Violation> 
         space.is_some_and(|space| spaces.contains(&space))
             && (!b"deg".contains(&kind) || owners.any(|(_, span)| span.slots().contains(&slot)))
     };
-    for kind in KINDS {
+    let ranges = owned
+        .iter()
+        .filter(|(_, span)| span.key_space().is_some())
+        .flat_map(|(space, span)| {
+            ordered::ranges(ordered::Shard {
+                space: *space,
+                start: span.start_key(),
+                end: span.end_key(),
+            })
+        });
+    let ranges = Vec::from_iter(ranges);
+    let is_owned = |kind: u8, key: &[u8]| match kind {
+        ordered::KIND => ranges
+            .iter()
+            .any(|(start, end)| (&start[..]..&end[..]).contains(&key)),
+        _ => is_owned(kind, key),
+    };
+    for kind in KINDS.iter().chain(&[ordered::KIND]) {
         for found in process.first().engine().scan(&[*kind], &[*kind + 1]) {
             let (key, _) = found.map_err(Violation::unreadable)?;
             if !is_owned(*kind, &key) {

@@ -111,6 +111,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::Ran(_)
         | Op::Noop
         | Op::Settle { .. }
+        | Op::SettleAt(_)
         | Op::Control(_)
         | Op::Split(_) => {
             return Meaning::Nothing;

@@ -81,6 +81,8 @@ impl Witness {
         let command = match &entry.payload {
             Payload::ConfChange(_) => None,
             Payload::Normal(data) => match LogCommand::decode(data) {
+                // Ordered key spaces have a judge of their own.
+                Ok(command) if command.op.feature() == Some(proto::Feature::OrderedKeys) => return,
                 Ok(command) => Some(command),
                 // A leader's first entry is empty.
                 Err(_) => return,
@@ -378,7 +380,7 @@ impl State {
         let Some(parent) = self.shards.get_mut(&shard) else {
             return Ok(());
         };
-        let parts = parent.span.split_at(&Address::from_slot(split.slot));
+        let parts = parent.span.split_at(&split.border);
         let Some((kept, given)) = parts.filter(|_| parent.epoch == split.epoch) else {
             return Ok(());
         };
@@ -386,7 +388,13 @@ impl State {
         parent.epoch.version += 1;
         let tables = (parent.sessions, to);
         let mut txn = Txn::new(&self.content);
-        let totals = sessions::divide(&mut txn, &self.content, tables, &mut parent.totals, split.slot)?;
+        let totals = sessions::divide(
+            &mut txn,
+            &self.content,
+            tables,
+            &mut parent.totals,
+            split.border.slot(),
+        )?;
         kv::Generations::new(parent.sessions).copy_to(&mut txn, to)?;
         let child = Shard {
             sessions: to,

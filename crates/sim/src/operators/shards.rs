@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{ForwardBody, Manage, SplitIds};
+use quorate_proto::{ForwardBody, Manage, Session, SplitIds};
 use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
 use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Target};
@@ -39,16 +39,36 @@ impl Shards {
         if matches!(change, Manage::Change { .. } | Manage::Abort) {
             self.changed.push(ShardId(shard));
         }
-        let id = self.next_id();
+        let id = RequestId(FIRST + self.requests);
+
         cluster.sim.record(&[14, node as u64, shard, id.0], || {
             format!("operator asks n{} for shard {shard}: {change:?}", node + 1)
         });
+        self.send(
+            cluster,
+            node,
+            Target::Shard(ShardId(shard)),
+            ForwardBody::Manage(change),
+            None,
+        )
+    }
+
+    /// Sends any request through a node.
+    pub(crate) fn send(
+        &mut self,
+        cluster: &mut Cluster,
+        node: usize,
+        target: Target,
+        body: ForwardBody,
+        session: Option<Session>,
+    ) -> RequestId {
+        let id = self.next_id();
         let request = ClientRequest {
             id,
             stream: id.0,
-            target: Target::Shard(ShardId(shard)),
-            body: ForwardBody::Manage(change),
-            session: None,
+            target,
+            body,
+            session,
             mode: RouteMode::Proxy,
             read_from: ReadFrom::Leader,
             timeout_ms: TIMEOUT_MS,

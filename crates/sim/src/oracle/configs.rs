@@ -14,6 +14,7 @@ use quorate_storage::{ShardId, StoreId};
 use quorate_store::Bootstrap;
 use quorate_store::rsm::{CONTROLLER, StateMachine as _};
 
+use super::coverage::are_whole;
 use crate::counts::PlacementCounts;
 use crate::violation::Violation;
 
@@ -43,7 +44,7 @@ pub(crate) fn decides(shard: ShardId, entry: &Entry) -> bool {
     let command = Command::decode(data).map(|command| command.op);
     matches!(command, Ok(Op::Control(command)) if matches!(
         *command,
-        ControlCommand::Place(_) | ControlCommand::Admit(_) | ControlCommand::SetStore { .. }
+        ControlCommand::Place(_) | ControlCommand::Admit(_) | ControlCommand::SetStore { .. } | ControlCommand::MakeKeySpace { .. } | ControlCommand::RecordKeySpace(_)
     ))
 }
 
@@ -155,6 +156,10 @@ fn check_next(
     let inherits = |(shard, place): (&ShardId, &quorate_proto::Place)| {
         let mut parents = earlier.shards.values();
         earlier.shards.contains_key(shard)
+            || place
+                .span
+                .key_space()
+                .is_some_and(|space| place.span == Span::whole(space))
             || parents.any(|parent| parent.span.contains(place.span.start()) && parent.group == place.group)
     };
     if is_one && config.shards.iter().all(inherits) {
@@ -166,13 +171,7 @@ fn check_next(
 
 fn check_whole(config: &Config) -> Result<(), Violation> {
     let broken = |what: &str| Err(Violation::new(WHOLE, format!("{what}: {config:?}")));
-    let mut spans: Vec<&Span> = config.shards.values().map(|place| &place.span).collect();
-    spans.sort_unstable();
-    let whole = Span::ALL_SLOTS;
-    let end = spans.iter().try_fold(whole.start(), |end, span| {
-        (span.start() == end && !span.is_empty()).then_some(span.end())
-    });
-    if end != Some(whole.end()) {
+    if !are_whole(config.shards.values().map(|place| &place.span)) {
         return broken("slots");
     }
     let owners = config.shards.values().map(|place| place.group);

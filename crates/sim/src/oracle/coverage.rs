@@ -46,6 +46,23 @@ pub(crate) fn check(node: usize, routes: &[ShardRoute]) -> Result<(), Violation>
     Ok(())
 }
 
+/// Whether these spans hold every slot once, and every key of each ordered key space of which they hold any.
+pub(crate) fn are_whole<'a>(spans: impl IntoIterator<Item = &'a Span>) -> bool {
+    let mut spans = Vec::from_iter(spans);
+    spans.sort_unstable();
+    let is_whole = |spans: &[&Span]| {
+        let whole = spans[0].key_space().map_or(Span::ALL_SLOTS, Span::whole);
+        let end = spans.iter().try_fold(whole.start(), |end, span| {
+            (span.start() == end && !span.is_empty()).then_some(span.end())
+        });
+        end == Some(whole.end())
+    };
+    spans.first().is_some_and(|first| first.key_space().is_none())
+        && spans
+            .chunk_by(|one, next| one.key_space() == next.key_space())
+            .all(is_whole)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::coverage::are_whole;
 use crate::violation::Violation;
 use quorate_request::Span;
 use quorate_storage::ShardId;
@@ -73,16 +74,11 @@ impl Ranges {
         if !std::mem::take(&mut self.is_news) {
             return Ok(());
         }
-        let mut end = Span::ALL_SLOTS.start().clone();
-        for (shard, span) in self.all() {
-            if *span.start() != end {
-                let detail = format!("shard {shard} has {span}, the one before it ends at {end}");
-                return Err(Violation::new(PROPERTY, detail));
-            }
-            end = span.end().clone();
-        }
-        if end != *Span::ALL_SLOTS.end() {
-            return Err(Violation::new(PROPERTY, format!("the last shard ends at {end}")));
+        if !are_whole(self.newest.values().map(|(_, span)| span)) {
+            return Err(Violation::new(
+                PROPERTY,
+                format!("the shards are {:?}", self.all()),
+            ));
         }
         Ok(())
     }

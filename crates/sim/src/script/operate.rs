@@ -1,8 +1,11 @@
 //! What a script asks as an operator, and what the controller told.
 
 use quorate_controller::{Voters, Zones};
-use quorate_proto::{Answer, Config, ControlQuery, Manage, Service, ShardRow, decode_store_rows};
-use quorate_store::{ClientOutcome, RequestId};
+use quorate_proto::{
+    Answer, Config, ControlQuery, ForwardBody, KeySpace, Manage, Region, Service, Session, ShardRow,
+    decode_store_rows,
+};
+use quorate_store::{ClientOutcome, RequestId, Target};
 
 use crate::operators::Wish;
 use crate::world::World;
@@ -19,7 +22,34 @@ impl World {
         self.wish(node, shard, split)
     }
 
-    /// What became of a wish, once it is known.
+    /// Sends any request through a node, once. No judge sees it.
+    pub fn request(&mut self, node: usize, target: Target, body: ForwardBody) -> RequestId {
+        self.operators
+            .shards
+            .send(&mut self.cluster, node, target, body, None)
+    }
+
+    /// As [`World::request`], for a write under a session.
+    pub fn request_under(
+        &mut self,
+        node: usize,
+        target: Target,
+        body: ForwardBody,
+        session: Session,
+    ) -> RequestId {
+        self.operators
+            .shards
+            .send(&mut self.cluster, node, target, body, Some(session))
+    }
+
+    /// The regions of a key space, as the last worker of a node knows them; none while it is down.
+    #[must_use]
+    pub fn regions(&self, node: usize, space: KeySpace) -> Vec<Region> {
+        let process = self.cluster.nodes[node].process.as_ref();
+        process.map_or(Vec::new(), |process| process.last().store.regions(space))
+    }
+
+    /// What became of a wish or a request, once it is known.
     #[must_use]
     pub fn told(&self, id: RequestId) -> Option<&ClientOutcome> {
         self.operators.shards.ended(id)

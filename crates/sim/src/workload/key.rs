@@ -123,7 +123,7 @@ impl Key {
     pub(super) fn slot(&self) -> Option<u16> {
         match self.target {
             Target::Slot(slot) => Some(slot),
-            Target::Shard(_) => None,
+            Target::Shard(_) | Target::Key { .. } => None,
         }
     }
 

@@ -178,7 +178,7 @@ impl Control {
             has_more,
         });
         if to == host.id() {
-            self.order_recoveries(host, shards, times, to);
+            self.send_instructions(host, shards, times, to);
             if let Some(answer) = self.answer_heartbeat(host, shards, times, &beat) {
                 self.heartbeat_answered(host, shards, times, to, answer);
             }
@@ -232,7 +232,7 @@ impl Control {
         }
         if let Some(answer) = self.answer_heartbeat(host, shards, times, beat) {
             host.send((from, PeerMessage::HeartbeatAnswer(answer)));
-            self.order_recoveries(host, shards, times, from);
+            self.send_instructions(host, shards, times, from);
         }
     }
 
@@ -291,8 +291,8 @@ impl Control {
         }
     }
 
-    /// Sends a store the recoveries that the controller's log has for it, after its heartbeat.
-    fn order_recoveries<E: Engine>(
+    /// Sends a store the new key spaces and the recoveries that the controller's log has for it, after its heartbeat.
+    fn send_instructions<E: Engine>(
         &mut self,
         host: &mut Host<E>,
         shards: &Shards,
@@ -302,6 +302,13 @@ impl Control {
         let Some(leadership) = leadership(shards, times) else {
             return;
         };
+        for first in self.machine.first_regions(leadership, store) {
+            if store == host.id() {
+                host.errands.instruct(Instruction::FirstRegion(Box::new(first)));
+            } else {
+                host.send((store, PeerMessage::FirstRegion(Box::new(first))));
+            }
+        }
         for recovery in self.machine.recoveries(leadership, store) {
             if store == host.id() {
                 host.errands.instruct(Instruction::Recover(Box::new(recovery)));

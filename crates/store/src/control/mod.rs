@@ -5,12 +5,14 @@
 //! | --- | --- |
 //! | `client` | commands of this store to the controller |
 //! | `heartbeats`, `sent` | heartbeats: sending them, and answering them as the controller's leader |
+//! | `key_spaces` | has ordered key spaces made |
 //! | `orders` | orders of the schedulers: giving them as the controller's leader, and carrying them out |
 //! | `survey` | the sizes of shards |
 //! | `switching` | switches the cluster to a newer version |
 
 pub(crate) mod client;
 pub(crate) mod heartbeats;
+mod key_spaces;
 pub(crate) mod orders;
 pub(crate) mod sent;
 mod state;

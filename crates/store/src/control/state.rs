@@ -7,6 +7,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, Pair};
 
 use super::client::ControllerClient;
+use super::key_spaces::WantedKeySpaces;
 use super::sent::Heartbeats;
 use crate::model::rsm::{CONTROLLER, Leadership, StateMachine, rows};
 use crate::records::descriptor::{Descriptor, damaged};
@@ -16,6 +17,7 @@ pub(crate) struct Control {
     /// The state machine. It is in use if this store has a replica of shard 0.
     pub(super) machine: Box<dyn StateMachine>,
     pub(crate) client: ControllerClient,
+    pub(crate) key_spaces: WantedKeySpaces,
     pub(super) heartbeats: Heartbeats,
     /// What the controller's leader has acknowledged of the shards that this store leads.
     pub(super) acknowledged: BTreeMap<ShardId, ShardSummary>,
@@ -30,6 +32,7 @@ impl Control {
         Self {
             machine,
             client: ControllerClient::default(),
+            key_spaces: WantedKeySpaces::default(),
             heartbeats: Heartbeats::default(),
             acknowledged: BTreeMap::new(),
             reports: BTreeMap::new(),

@@ -102,7 +102,7 @@ fn next_count(shards: &Shards) -> Option<Count> {
     Some(Count {
         shard: replica.descriptor().shard,
         of: object(replica),
-        parts: replica.model.data_ranges(replica.descriptor().spaces()),
+        parts: replica.model.data_ranges(replica.descriptor()),
         after: None,
         bytes: 0,
         written: replica.size.written(),

@@ -19,7 +19,6 @@ use std::collections::VecDeque;
 
 use quorate_member::LogToken;
 use quorate_raft::{ReplicaId, Term};
-use quorate_shard::Spaces;
 use quorate_storage::ShardId;
 use quorate_storage::engine::BatchSeq;
 
@@ -43,7 +42,7 @@ pub(crate) enum Next {
     /// The replica is its shard's only member. It campaigns, and leads.
     LeadAlone(ReplicaId),
     /// Erase the data and the log of a removed replica.
-    Erase(ReplicaId, Spaces),
+    Erase(ReplicaId, Vec<Garbage>),
     /// Remove data that nothing refers to.
     Drop(Vec<Garbage>),
     /// The store may write what this version of the cluster introduced.

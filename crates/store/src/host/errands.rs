@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_proto::{ControlCommand, Order, Outcome, Recovery, ShardInfo};
+use quorate_proto::{ControlCommand, FirstRegion, KeySpace, Order, Outcome, Recovery, ShardInfo};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientOutcome, RequestId};
@@ -50,6 +50,8 @@ pub(crate) enum Purpose {
     Users(RequestId),
     /// A split of this shard needs ids for the new shard and its replicas.
     Split(ShardId),
+    /// A key space is wanted here.
+    KeySpace(KeySpace),
     /// This store registers.
     Registration,
     /// This store leads the controller, and puts into the log what heartbeats have reported.
@@ -61,6 +63,7 @@ pub(crate) enum Purpose {
 pub(crate) enum Instruction {
     Order(Order),
     Recover(Box<Recovery>),
+    FirstRegion(Box<FirstRegion>),
 }
 
 impl Errands {

@@ -24,6 +24,7 @@ mod wellness;
 use bytes::Bytes;
 use quorate_member::{LogToken, LogWrites};
 use quorate_proto::{Feature, Outcome, PeerMessage, Response, UnknownReason};
+use quorate_request::Span;
 use quorate_shard::Spaces;
 use quorate_storage::engine::{BatchSeq, Engine, EngineError, WriteBatch};
 use quorate_storage::log::LogOp;
@@ -237,8 +238,8 @@ impl<E: Engine> Host<E> {
     }
 
     /// Removes the data of these spaces once `batch` is durable, after which nothing refers to them.
-    pub(crate) fn drop_spaces(&mut self, batch: BatchSeq, shard: ShardId, spaces: Spaces) {
-        self.drop_data(batch, shard, garbage::all_of(spaces));
+    pub(crate) fn drop_spaces(&mut self, batch: BatchSeq, shard: ShardId, spaces: Spaces, span: &Span) {
+        self.drop_data(batch, shard, garbage::all_of(spaces, span));
     }
 
     pub(crate) fn drop_data(&mut self, batch: BatchSeq, shard: ShardId, garbage: Vec<Garbage>) {

@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use quorate_shard::{Space, Spaces};
+use quorate_shard::Space;
 use quorate_storage::engine::{Engine, EngineError};
 
-use crate::model::garbage::{Garbage, all_of};
+use crate::model::garbage::Garbage;
 use crate::shared::Shared;
 
 /// Keys removed per tick.
@@ -43,11 +43,6 @@ impl SpaceList {
     /// Removes data, one slice per tick. Nothing durable may refer to it.
     pub(crate) fn drop_data(&mut self, garbage: Vec<Garbage>) {
         self.garbage.extend(garbage);
-    }
-
-    /// Likewise removes all data and sessions of these spaces.
-    pub(crate) fn drop_all(&mut self, spaces: Spaces) {
-        self.drop_data(all_of(spaces));
     }
 
     /// Removes the next slice.

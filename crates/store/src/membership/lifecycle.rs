@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use quorate_proto::{Epoch, Membership, Outcome, RaftEnvelope, SessionTotals, ShardInfo, UnknownReason};
 use quorate_raft::{ConfState, HardState, Index, MessageBody, ReplicaId, Term};
 use quorate_request::Span;
-use quorate_shard::Spaces;
 use quorate_storage::engine::Engine;
 use quorate_storage::log::LogOp;
 use quorate_storage::{ShardId, StoreId};
@@ -22,6 +21,7 @@ use super::split_checker::drop_split_plan;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
+use crate::model::garbage::{Garbage, all_of};
 use crate::records::descriptor::{Applied, Descriptor, removed};
 use crate::records::forced::Forced;
 use crate::records::marks::mark_record;
@@ -222,7 +222,8 @@ pub(crate) fn remove<E: Engine>(
     shards.add_tombstone(tombstone);
     let batch = host.write(changes)?;
     roster.remove(shard, own);
-    let next = Next::Erase(own, replica.descriptor().spaces());
+    let of = replica.descriptor();
+    let next = Next::Erase(own, all_of(of.spaces(), &of.span));
     host.durability.after_batch(batch, shard, next);
     shards.take_report(info);
     host.counters.replicas_removed += 1;
@@ -243,8 +244,13 @@ fn end_all<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) {
 }
 
 /// The tombstone is durable: removes the replica's data and log.
-pub(crate) fn erase<E: Engine>(host: &mut Host<E>, shard: ShardId, replica: ReplicaId, spaces: Spaces) {
-    host.spaces.drop_all(spaces);
+pub(crate) fn erase<E: Engine>(
+    host: &mut Host<E>,
+    shard: ShardId,
+    replica: ReplicaId,
+    garbage: Vec<Garbage>,
+) {
+    host.spaces.drop_data(garbage);
     host.turn.log([LogOp::Tombstone { shard, replica }]);
 }
 

@@ -4,6 +4,7 @@ use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, encode_me
 use quorate_raft::{
     ConfChange, ConfChangeKind, ConfChangeSingle, ProgressState, ReplicaId, StepError, Storage as _,
 };
+use quorate_request::Address;
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 
@@ -61,8 +62,14 @@ pub(crate) fn manage<E: Engine>(
             return Ok(());
         }
         Manage::Split { slot, ids } => {
-            return request_split(host, shards, times, at, *slot, ids.as_ref(), write);
+            let border = slot.map(Address::from_slot);
+            return request_split(host, shards, times, at, border.as_ref(), ids.as_ref(), write);
         }
+        Manage::SplitAt(border) if border == descriptor.span.start() => {
+            host.answer(write.waiter, Outcome::Done(Answer::Ok));
+            return Ok(());
+        }
+        Manage::SplitAt(border) => return request_split(host, shards, times, at, Some(border), None, write),
         Manage::Change { .. } | Manage::Abort if shards[at].is_splitting() => {
             Err(CommandError::SplitUnderWay)
         }

@@ -1,4 +1,4 @@
-//! Splits a shard: slots below a given one stay, and the others become a new shard.
+//! Splits a shard: what is below a slot or a key stays, and the rest becomes a new shard.
 //!
 //! The shard's leader proposes the split when its members are not changing. From then until it has applied the split,
 //! it has no lease (L3). The result depends only on the state, as for any entry, and is written as one engine batch:
@@ -19,9 +19,10 @@
 //! The new shard's replicas take part once their first state is durable (P4). The one on the leader's store campaigns
 //! at once. Requests for its slots wait until it leads.
 
+use quorate_proto::ordered::KEY_BYTES_MAX;
 use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split};
 use quorate_raft::{ConfState, Entry, HardState, Payload, ReplicaId, Role};
-use quorate_request::Address;
+use quorate_request::Span;
 use quorate_shard::Txn;
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
@@ -47,10 +48,8 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
     if descriptor.epoch != split.epoch || !is_settled(&descriptor.conf_state, &descriptor.membership) {
         return Err(CommandError::ShardChanged);
     }
-    if descriptor
-        .span
-        .split_at(&Address::from_slot(split.slot))
-        .is_none()
+    if descriptor.span.split_at(&split.border).is_none()
+        || split.border.key().is_some_and(|key| key.len() > KEY_BYTES_MAX)
     {
         return Err(CommandError::SlotNotInside);
     }
@@ -140,7 +139,7 @@ fn divide<E: Engine>(
     let child = Descriptor {
         shard: split.child,
         replica: own.unwrap_or_default(),
-        span: parent.span.starting_at(&Address::from_slot(split.slot)),
+        span: parent.span.starting_at(&split.border),
         epoch: Epoch {
             version,
             ..parent.epoch
@@ -196,7 +195,7 @@ fn divide<E: Engine>(
                 .tell(host.worker().of(split.child), Note::Birth(Box::new(birth)));
         }
     } else {
-        host.drop_spaces(batch, split.child, child.spaces());
+        host.drop_spaces(batch, split.child, child.spaces(), &child.span);
     }
     shards.refresh();
     shards.membership_changed(host, at);
@@ -240,7 +239,7 @@ pub(crate) fn take_birth<E: Engine>(
         let nothing = old.descriptor().spaces();
         replica.succeed(old);
         shards.replace(at, replica);
-        host.drop_spaces(batch, shard, nothing);
+        host.drop_spaces(batch, shard, nothing, &Span::NONE);
         // A snapshot that is being received for it is no longer needed.
         host.errands.forget_snapshot(shard);
     } else {
@@ -304,7 +303,7 @@ mod tests {
 
     fn split(of: &Descriptor, slot: u16) -> Split {
         Split {
-            slot,
+            border: quorate_request::Address::from_slot(slot),
             child: ShardId(50),
             replicas: (1..=3).map(|n| (ReplicaId(60 + n), StoreId(n))).collect(),
             epoch: of.epoch,

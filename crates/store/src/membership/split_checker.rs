@@ -1,6 +1,6 @@
 //! Decides whether and where to split a shard, on its leader. When enough was written since the last time, the leader
 //! measures the shard, a slice per tick. If the shard is too large, it is split where about half of the data lies on
-//! either side. A split by hand that names no slot is handled in the same way. The controller assigns the ids of the
+//! either side. A split by hand that names no border is handled in the same way. The controller assigns the ids of the
 //! new shard and its replicas.
 
 use quorate_proto::{Answer, CommandError, ControlCommand, Op, Outcome, Split, SplitIds};
@@ -21,7 +21,7 @@ use crate::time::Times;
 
 /// A shard is measured once this part of the size bound was written to it.
 const LOOK_PART: u64 = 4;
-/// Microseconds after which an automatic split is given up, from the moment at which the slot is known. It is then
+/// Microseconds after which an automatic split is given up, from the moment at which the border is known. It is then
 /// measured again.
 const OWN_TIMEOUT_US: u64 = 30_000_000;
 
@@ -31,20 +31,22 @@ pub(crate) fn request_split<E: Engine>(
     shards: &mut Shards,
     times: Times,
     at: usize,
-    slot: Option<u16>,
+    border: Option<&Address>,
     ids: Option<&SplitIds>,
     write: NewWrite,
 ) -> Result<(), StoreError> {
-    let refusal = match (slot, ids) {
-        (Some(slot), Some(ids)) => match split_at(host, shards, at, slot, ids) {
+    let refusal = match (border, ids) {
+        (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids) {
             Ok(split) => return propose_split(host, shards, times, at, split, write),
             Err(error) => error,
         },
         (None, Some(_)) => CommandError::SlotNotInside,
-        (slot, None) => match can_split(shards, at, slot) {
+        (border, None) => match can_split(shards, at, border) {
             Ok(()) => {
-                plan_split(shards, at, slot, write);
-                return slot.map_or(Ok(()), |slot| request_split_ids(host, shards, times, at, slot));
+                plan_split(shards, at, border, write);
+                return border.map_or(Ok(()), |border| {
+                    request_split_ids(host, shards, times, at, border)
+                });
             }
             Err(error) => error,
         },
@@ -54,7 +56,7 @@ pub(crate) fn request_split<E: Engine>(
 }
 
 /// Checks whether a split could be proposed now.
-fn can_split(shards: &Shards, at: usize, slot: Option<u16>) -> Result<(), CommandError> {
+fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(), CommandError> {
     let replica = &shards[at];
     let descriptor = replica.descriptor();
     let is_planned = replica
@@ -67,22 +69,22 @@ fn can_split(shards: &Shards, at: usize, slot: Option<u16>) -> Result<(), Comman
     if !is_settled(&descriptor.conf_state, &descriptor.membership) {
         return Err(CommandError::ChangeUnderWay);
     }
-    let border = slot.map_or_else(|| descriptor.span.middle(), Address::from_slot);
+    let border = border.cloned().unwrap_or_else(|| descriptor.span.middle());
     if descriptor.span.split_at(&border).is_none() {
         return Err(CommandError::SlotNotInside);
     }
     Ok(())
 }
 
-/// The split at `slot` with these ids, if it can be made now.
+/// The split at `border` with these ids, if it can be made now.
 fn split_at<E: Engine>(
     host: &Host<E>,
     shards: &Shards,
     at: usize,
-    slot: u16,
+    border: &Address,
     ids: &SplitIds,
 ) -> Result<Split, CommandError> {
-    can_split(shards, at, Some(slot))?;
+    can_split(shards, at, Some(border))?;
     let descriptor = shards[at].descriptor();
     let members = &descriptor.membership.members;
     let is_known = host.roster().lock().knows(ids.child) || shards.reported(ids.child).is_some();
@@ -93,7 +95,7 @@ fn split_at<E: Engine>(
     sorted.sort_unstable();
     let stores = members.iter().map(|(_, store)| *store);
     let split = Split {
-        slot,
+        border: border.clone(),
         child: ids.child,
         replicas: sorted.into_iter().zip(stores).collect(),
         epoch: descriptor.epoch,
@@ -132,20 +134,22 @@ pub(crate) fn split_tick<E: Engine>(
     Ok(())
 }
 
-/// Begins to prepare a split, at `slot` or halfway.
-pub(crate) fn plan_split(shards: &mut Shards, at: usize, slot: Option<u16>, write: NewWrite) {
+/// Begins to prepare a split, at `border` or halfway.
+pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address>, write: NewWrite) {
     let replica = &mut shards[at];
     replica.changing.begin_plan(Plan {
         term: replica.raft.term(),
-        stage: match slot {
+        stage: match border {
             None => Stage::Measuring(replica.model.split_search()),
-            Some(slot) => Stage::AwaitingIds { slot },
+            Some(border) => Stage::AwaitingIds {
+                border: border.clone(),
+            },
         },
         write,
     });
 }
 
-/// Measures the next slice. After the last one it chooses the slot, if the shard is to be split.
+/// Measures the next slice. After the last one it chooses the border, if the shard is to be split.
 fn measure<E: Engine>(
     host: &mut Host<E>,
     shards: &mut Shards,
@@ -166,34 +170,36 @@ fn measure<E: Engine>(
     if !sizes.slice(&host.engine, &descriptor, !is_own)? {
         return Ok(());
     }
-    let slot = sizes.halfway();
-    let slot = if is_own {
-        slot.filter(|_| sizes.total() > host.options.split_bytes)
+    let border = sizes.halfway();
+    let border = if is_own {
+        border.filter(|_| sizes.total() > host.options.split_bytes)
     } else {
         // A split by hand does not depend on the size.
-        Some(slot.unwrap_or(descriptor.span.middle().slot()))
+        Some(border.unwrap_or_else(|| descriptor.span.middle()))
     };
-    let Some(slot) = slot else {
+    let Some(border) = border else {
         replica.changing.take_plan();
         return Ok(());
     };
-    request_split_ids(host, shards, times, at, slot)
+    request_split_ids(host, shards, times, at, &border)
 }
 
-/// The slot is known: asks the controller for ids.
+/// The border is known: asks the controller for ids.
 pub(crate) fn request_split_ids<E: Engine>(
     host: &mut Host<E>,
     shards: &mut Shards,
     times: Times,
     at: usize,
-    slot: u16,
+    border: &Address,
 ) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     let shard = replica.descriptor().shard;
     let Some(plan) = replica.changing.plan_mut() else {
         return Ok(());
     };
-    plan.stage = Stage::AwaitingIds { slot };
+    plan.stage = Stage::AwaitingIds {
+        border: border.clone(),
+    };
     if matches!(plan.write.waiter, Waiter::None) {
         plan.write.deadline_us = times.mono_us.saturating_add(OWN_TIMEOUT_US);
     }
@@ -226,7 +232,7 @@ pub(crate) fn ids_for_split<E: Engine>(
     let Some(plan) = replica.changing.take_plan() else {
         return Ok(());
     };
-    let (Stage::AwaitingIds { slot }, Answer::Int(first)) = (plan.stage, answer) else {
+    let (Stage::AwaitingIds { border }, Answer::Int(first)) = (plan.stage, answer) else {
         // The controller has refused, or its answer is no id. The shard is measured again.
         replica.changing.measure_again();
         let refusal = match answer {
@@ -242,7 +248,7 @@ pub(crate) fn ids_for_split<E: Engine>(
         child: ShardId(first),
         replicas: (first + 1..=first + voters).map(ReplicaId).collect(),
     };
-    request_split(host, shards, times, at, Some(slot), Some(&ids), plan.write)
+    request_split(host, shards, times, at, Some(&border), Some(&ids), plan.write)
 }
 
 /// Gives up a split that is being prepared, and answers its request.

@@ -15,10 +15,13 @@ fn leadership(shard: &ShardState<'_>, times: Times) -> Option<Leadership> {
     })
 }
 
-pub(super) fn admit<E: Engine>(context: &Context<'_, E>, command: &ControlCommand) -> Admission {
+pub(super) fn admit<E: Engine>(context: &Context<'_, E>, command: &mut ControlCommand) -> Admission {
     let shard = &context.shard;
     if depends_on_earlier(command) && shard.applied.index < shard.last_taken() {
         return Admission::Later;
+    }
+    if let Some(leadership) = leadership(shard, context.times) {
+        context.machine.complete(leadership, command);
     }
     match context
         .machine
@@ -42,6 +45,9 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
         | ControlCommand::NameSplit { .. }
         | ControlCommand::Switch { .. }
         | ControlCommand::SetUsers { .. }
+        | ControlCommand::MakeKeySpace { .. }
+        | ControlCommand::RecordKeySpace(_)
+        | ControlCommand::RaiseTimestamps { .. }
         | ControlCommand::ReserveTimestamps { .. } => false,
     }
 }
@@ -54,7 +60,9 @@ pub(super) fn serve<E: Engine>(context: &mut Context<'_, E>, query: &Query) -> S
     };
     let response = match query {
         Query::Control(query) => Response::Answer(context.machine.query(leadership, query)),
-        Query::Timestamps { count } => context.machine.timestamps(leadership, *count),
+        Query::Timestamps { count } | Query::TxnTimestamps { count } => {
+            context.machine.timestamps(leadership, *count)
+        }
         query => unreachable!("{query:?} is not the machine's"),
     };
     match response {

@@ -1,20 +1,21 @@
 //! All that the store asks the model of one shard.
 
 use quorate_keyspace::EntryTime;
-use quorate_proto::{Answer, Command, CommandError, EntryMark, Op, Query};
+use quorate_proto::{Answer, Command, CommandError, EntryMark, KeySpace, Op, Query};
 use quorate_raft::Entry;
-use quorate_shard::{Space, Spaces, Txn};
+use quorate_shard::Txn;
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, View};
 
 use super::context::{Applying, Changes, Context, ShardState, Tick};
-use super::controller;
 use super::redis::Redis;
 use super::redis::round::{Round, Rounded};
 use super::redis::size_scan::{Part, Sizes};
 use super::redis::watching::bound_watches;
 use super::rsm::{self, CONTROLLER};
+use super::split_search::SplitSearch;
 use super::verdicts::{Admission, Proposals, Released, Returned, Served};
+use super::{controller, ordered};
 use crate::pending::deadlines::Deadlines;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::records::descriptor::{Applied, Descriptor};
@@ -26,11 +27,16 @@ pub(crate) enum Model {
     /// reads and writes like any other shard's.
     Controller(Redis),
     Redis(Redis),
+    /// It holds nothing back, adopts no reads and has no background work.
+    Ordered(KeySpace),
 }
 
 /// Writes and reads.
 impl Model {
     pub(crate) fn of(descriptor: &Descriptor, applied: Applied) -> Self {
+        if let Some(space) = descriptor.span.key_space() {
+            return Self::Ordered(space);
+        }
         let keys = Redis::new(descriptor, applied);
         if descriptor.shard == CONTROLLER {
             Self::Controller(keys)
@@ -39,31 +45,44 @@ impl Model {
         }
     }
 
-    fn keys(&self) -> &Redis {
-        match self {
-            Self::Controller(keys) | Self::Redis(keys) => keys,
-        }
-    }
-
-    fn keys_mut(&mut self) -> &mut Redis {
-        match self {
-            Self::Controller(keys) | Self::Redis(keys) => keys,
-        }
-    }
-
-    /// Checks a write by what only the leader knows.
     #[inline]
-    pub(crate) fn admit<E: Engine>(&self, context: &Context<'_, E>, op: &Op) -> Admission {
+    fn keys(&self) -> Option<&Redis> {
+        match self {
+            Self::Controller(keys) | Self::Redis(keys) => Some(keys),
+            Self::Ordered(_) => None,
+        }
+    }
+
+    /// For calls that follow from an answer that only Redis's model gives.
+    fn holder(&mut self) -> &mut Redis {
+        self.keys_mut()
+            .unwrap_or_else(|| unreachable!("an ordered shard keeps no requests"))
+    }
+
+    #[inline]
+    fn keys_mut(&mut self) -> Option<&mut Redis> {
+        match self {
+            Self::Controller(keys) | Self::Redis(keys) => Some(keys),
+            Self::Ordered(_) => None,
+        }
+    }
+
+    /// Completes and checks a write by what only the leader knows.
+    #[inline]
+    pub(crate) fn admit<E: Engine>(&self, context: &Context<'_, E>, op: &mut Op) -> Admission {
         match (self, op) {
             (Self::Controller(_), Op::Control(command)) => controller::admit(context, command),
-            (Self::Controller(_) | Self::Redis(_), _) => Admission::Now,
+            (Self::Controller(_) | Self::Redis(_) | Self::Ordered(_), _) => Admission::Now,
         }
     }
 
     /// Returns a write as it goes into the log, at the next index.
     #[inline]
     pub(crate) fn propose(&mut self, shard: &ShardState<'_>, op: Op, now_ms: u64) -> Op {
-        self.keys_mut().propose(shard, op, now_ms)
+        match self.keys_mut() {
+            Some(keys) => keys.propose(shard, op, now_ms),
+            None => op,
+        }
     }
 
     /// Applies a command at the shard's time. Rows and answer depend only on the state and the entry.
@@ -81,6 +100,7 @@ impl Model {
                 Ok(rsm::apply(txn, batch.machine, space, stamp_ms, command))
             }
             (_, Op::Control(_)) => Ok(Answer::Error(CommandError::NotController)),
+            (Self::Ordered(_), op) => ordered::apply(&mut batch.txn, descriptor, op),
             (Self::Controller(keys) | Self::Redis(keys), op) => {
                 keys.apply(batch, descriptor, EntryTime::of(stamp_ms, command), op)
             }
@@ -96,13 +116,14 @@ impl Model {
         entry: &Entry,
         command: &Command,
     ) {
-        self.keys_mut()
-            .entry_applied(&mut batch.outbox, shard, entry, command);
+        if let Some(keys) = self.keys_mut() {
+            keys.entry_applied(&mut batch.outbox, shard, entry, command);
+        }
     }
 
     /// No applied entry behind this one has published anything.
     pub(crate) fn last_published(&self) -> EntryMark {
-        self.keys().last_published()
+        self.keys().map(Redis::last_published).unwrap_or_default()
     }
 
     /// A batch with entries of this shard is about to be written.
@@ -112,7 +133,8 @@ impl Model {
         descriptor: &Descriptor,
         changes: &Changes<'_>,
     ) -> Result<(), EngineError> {
-        self.keys_mut().note_changes(before, descriptor, changes)
+        self.keys_mut()
+            .map_or(Ok(()), |keys| keys.note_changes(before, descriptor, changes))
     }
 
     /// Serves a read from the applied state. The leadership is confirmed, and the shard has the read's address.
@@ -123,16 +145,20 @@ impl Model {
         read: &PendingRead,
     ) -> Result<Served, EngineError> {
         match (self, &read.query) {
-            (Self::Controller(_), Query::Control(_) | Query::Timestamps { .. }) => {
-                Ok(controller::serve(context, &read.query))
-            }
+            (
+                Self::Controller(_),
+                Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. },
+            ) => Ok(controller::serve(context, &read.query)),
             (Self::Controller(keys) | Self::Redis(keys), _) => keys.serve(context, read),
+            (Self::Ordered(_), _) => ordered::serve(context.engine, context.shard.descriptor, read),
         }
     }
 
     /// The reads that waited for an index were sent back.
     pub(crate) fn reads_abandoned(&mut self) {
-        self.keys_mut().reads_abandoned();
+        if let Some(keys) = self.keys_mut() {
+            keys.reads_abandoned();
+        }
     }
 }
 
@@ -145,41 +171,63 @@ impl Model {
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
-        self.keys_mut().sweeps(view, shard, tick)
+        self.keys_mut()
+            .map_or(Ok(Vec::new()), |keys| keys.sweeps(view, shard, tick))
     }
 
     /// The writes that it has asked for may never be applied.
     pub(crate) fn proposals_failed(&mut self) {
-        self.keys_mut().proposals_failed();
+        if let Some(keys) = self.keys_mut() {
+            keys.proposals_failed();
+        }
     }
 
     /// The ranges of the engine that count towards the shard's size.
-    pub(crate) fn data_ranges(&self, spaces: Spaces) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub(crate) fn data_ranges(&self, of: &Descriptor) -> Vec<(Vec<u8>, Vec<u8>)> {
         match self {
-            Self::Controller(_) | Self::Redis(_) => Part::ALL.map(|part| part.range(&spaces)).into(),
+            Self::Controller(_) | Self::Redis(_) => Part::ALL.map(|part| part.range(&of.spaces())).into(),
+            Self::Ordered(_) => ordered::ranges(of.space, &of.span),
         }
     }
 
     /// Begins the search for the point at which to split.
-    pub(crate) fn split_search(&self) -> Sizes {
+    pub(crate) fn split_search(&self) -> SplitSearch {
         match self {
-            Self::Controller(_) | Self::Redis(_) => Sizes::new(),
+            Self::Controller(_) | Self::Redis(_) => SplitSearch::Slots(Sizes::new()),
+            Self::Ordered(space) => SplitSearch::Keys {
+                space: *space,
+                survey: Default::default(),
+                slices: 0,
+            },
         }
     }
 
     /// Writes what the new shard of a split needs beside the data, which stays where it is.
-    pub(crate) fn split_off(&mut self, txn: &mut Txn<'_>, child: &Descriptor) -> Result<(), EngineError> {
-        self.keys_mut().split_off(txn, child)
+    pub(crate) fn split_off(
+        &mut self,
+        txn: &mut Txn<'_>,
+        parent: &Descriptor,
+        child: &Descriptor,
+    ) -> Result<(), EngineError> {
+        match self.keys_mut() {
+            Some(keys) => keys.split_off(txn, child),
+            None => ordered::split_off(txn, parent, child),
+        }
     }
 
-    /// The shard's state is the one in this space now.
-    pub(crate) fn snapshot_installed(&mut self, space: Space, applied: Applied) {
-        self.keys_mut().snapshot_installed(space, applied);
+    /// The shard's state is that of a snapshot now. Only by its first one does a new replica learn its model.
+    pub(crate) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
+        match self.keys_mut() {
+            Some(keys) if of.span.key_space().is_none() => keys.snapshot_installed(of.space, applied),
+            _ => *self = Self::of(of, applied),
+        }
     }
 
     /// Gives up spare room.
     pub(crate) fn free_buffers(&mut self) {
-        self.keys_mut().free_buffers();
+        if let Some(keys) = self.keys_mut() {
+            keys.free_buffers();
+        }
     }
 }
 
@@ -188,39 +236,41 @@ impl Model {
     /// Whether a write must go to [`Model::hold_write`].
     #[inline]
     pub(crate) fn holds_back(&self, op: &Op) -> bool {
-        self.keys().holds_back(op)
+        self.keys().is_some_and(|keys| keys.holds_back(op))
     }
 
     /// Keeps a write until it is released or returned.
     pub(crate) fn hold_write(&mut self, write: QueuedWrite) {
-        self.keys_mut().hold_write(write);
+        self.holder().hold_write(write);
     }
 
     /// Whether a read that must not overtake must go to [`Model::hold_read`].
     #[inline]
     pub(crate) fn holds_any(&self) -> bool {
-        self.keys().holds_any()
+        self.keys().is_some_and(Redis::holds_any)
     }
 
     /// Keeps a read behind the writes that are held.
     pub(crate) fn hold_read(&mut self, read: PendingRead) {
-        self.keys_mut().hold_read(read);
+        self.holder().hold_read(read);
     }
 
     /// Whether this turn is to ask it what it releases.
     #[inline]
     pub(crate) fn may_release(&self) -> bool {
-        self.keys().may_release()
+        self.keys().is_some_and(Redis::may_release)
     }
 
     /// Comes once in such a turn, before [`Model::release`].
     pub(crate) fn begin_release(&mut self) {
-        self.keys_mut().begin_release();
+        if let Some(keys) = self.keys_mut() {
+            keys.begin_release();
+        }
     }
 
     /// The next that can go now.
     pub(crate) fn release(&mut self, shard: &ShardState<'_>) -> Option<Released> {
-        self.keys_mut().release(shard)
+        self.keys_mut()?.release(shard)
     }
 
     /// The work for the driver, after [`Released::Round`]. No other round of this process may have the number.
@@ -230,7 +280,7 @@ impl Model {
         number: u64,
         version: u16,
     ) -> Round {
-        self.keys_mut().begin_round(context, number, version)
+        self.holder().begin_round(context, number, version)
     }
 
     /// Takes what a round has done; `None` if it was given up meanwhile.
@@ -239,17 +289,19 @@ impl Model {
         shard: &ShardState<'_>,
         rounded: Rounded,
     ) -> Result<Option<Proposals>, EngineError> {
-        self.keys_mut().round_ended(shard, rounded)
+        self.keys_mut()
+            .map_or(Ok(None), |keys| keys.round_ended(shard, rounded))
     }
 
     /// Gives up all that is held.
     pub(crate) fn return_held(&mut self) -> Vec<Returned> {
-        self.keys_mut().return_held()
+        self.keys_mut().map_or(Vec::new(), Redis::return_held)
     }
 
     /// Gives up what is held or adopted, and whose time is over.
     pub(crate) fn return_late(&mut self, deadlines: &Deadlines, times: Times, tick_us: u64) -> Vec<Returned> {
-        self.keys_mut().return_late(deadlines, times, tick_us)
+        self.keys_mut()
+            .map_or(Vec::new(), |keys| keys.return_late(deadlines, times, tick_us))
     }
 }
 
@@ -262,13 +314,13 @@ impl Model {
         times: Times,
         read: PendingRead,
     ) -> Vec<Returned> {
-        self.keys_mut().adopt_read(shard, times, read)
+        self.holder().adopt_read(shard, times, read)
     }
 
     /// Whether each turn of the replica is to end with [`Model::wake`].
     #[inline]
     pub(crate) fn has_adopted(&self) -> bool {
-        self.keys().has_waits()
+        self.keys().is_some_and(Redis::has_waits)
     }
 
     /// Returns those that have their answer now.
@@ -278,17 +330,20 @@ impl Model {
         shard: &ShardState<'_>,
         times: Times,
     ) -> Result<Vec<Returned>, EngineError> {
-        self.keys_mut().wake(view, shard, times)
+        self.keys_mut()
+            .map_or(Ok(Vec::new()), |keys| keys.wake(view, shard, times))
     }
 
     /// Takes out all of them, because they are for another leader or another shard now.
     pub(crate) fn take_adopted(&mut self) -> Vec<PendingRead> {
-        self.keys_mut().take_waits()
+        self.keys_mut().map_or(Vec::new(), Redis::take_waits)
     }
 
     /// Forgets those of a store whose connection broke. It asks again.
     pub(crate) fn peer_down(&mut self, store: StoreId) {
-        self.keys_mut().peer_down(store);
+        if let Some(keys) = self.keys_mut() {
+            keys.peer_down(store);
+        }
     }
 }
 
@@ -298,6 +353,8 @@ pub(crate) fn bound_memory<'a>(
     ticks: u64,
     now_us: u64,
 ) {
-    let mut all: Vec<_> = models.map(|(model, shard)| (model.keys_mut(), shard)).collect();
+    let mut all: Vec<_> = models
+        .filter_map(|(model, shard)| Some((model.keys_mut()?, shard)))
+        .collect();
     bound_watches(&mut all, ticks, now_us);
 }

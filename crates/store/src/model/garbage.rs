@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_keyspace as kv;
-use quorate_request::{Address, Span};
+use quorate_request::{Address, KeySpace, Span};
+use quorate_shard::layout::range_of;
 use quorate_shard::{Space, Spaces};
 use quorate_storage::engine::{Engine, EngineError, View, WriteBatch};
 
+use super::ordered;
 use crate::records::descriptor::Descriptor;
 
 /// Keys that nothing refers to.
@@ -29,6 +31,7 @@ const DATA: [Range; 4] = [
     kv::element_range,
     kv::buried_range,
 ];
+const ORDERED: Range = |space| range_of(quorate_ordered::KIND, space);
 const SESSIONS: [Range; 9] = [
     kv::session_range,
     kv::answer_range,
@@ -61,10 +64,19 @@ fn slots_of(space: Space, spans: Vec<Span>) -> Vec<Garbage> {
     all
 }
 
+/// The data of a span of ordered keys.
+fn keys_of(space: Space, span: &Span) -> Vec<Garbage> {
+    let ranges = ordered::ranges(space, span).into_iter();
+    ranges.map(|range| Garbage::Keys(space, range)).collect()
+}
+
 /// The data and sessions of a shard.
-pub(crate) fn all_of(spaces: Spaces) -> Vec<Garbage> {
+pub(crate) fn all_of(spaces: Spaces, span: &Span) -> Vec<Garbage> {
     let space = spaces.sessions;
-    let mut all = data_of(spaces);
+    let mut all = match span.key_space() {
+        None => data_of(spaces),
+        Some(_) => keys_of(spaces.data, span),
+    };
     all.extend(SESSIONS.map(|range| Garbage::Keys(space, range(space))));
     all
 }
@@ -76,9 +88,9 @@ pub(crate) fn unreferenced(
     descriptors: &[Descriptor],
 ) -> Result<Vec<Garbage>, EngineError> {
     let mut found = Vec::new();
-    for (at, range) in DATA.into_iter().chain(SESSIONS).enumerate() {
+    for (at, range) in DATA.into_iter().chain([ORDERED]).chain(SESSIONS).enumerate() {
         let used = |descriptor: &Descriptor| {
-            if at < DATA.len() {
+            if at <= DATA.len() {
                 descriptor.space
             } else {
                 descriptor.sessions
@@ -102,15 +114,19 @@ pub(crate) fn unreferenced(
             from = Space(space.0 + 1);
         }
     }
-    let shared: BTreeSet<Space> = descriptors
+    let shared: BTreeSet<(Space, Option<KeySpace>)> = descriptors
         .iter()
         .filter(|descriptor| descriptor.is_shared)
-        .map(|descriptor| descriptor.space)
+        .map(|descriptor| (descriptor.space, descriptor.span.key_space()))
         .collect();
-    for space in shared {
+    for (space, key_space) in shared {
         let sharing = descriptors.iter().filter(|descriptor| descriptor.space == space);
-        let holes = Span::ALL_SLOTS.gaps(sharing.map(|descriptor| &descriptor.span));
-        if !holes.is_empty() {
+        let holes = key_space
+            .map_or(Span::ALL_SLOTS, Span::whole)
+            .gaps(sharing.map(|descriptor| &descriptor.span));
+        if key_space.is_some() {
+            found.extend(holes.iter().flat_map(|hole| keys_of(space, hole)));
+        } else if !holes.is_empty() {
             found.extend(slots_of(space, holes));
         }
     }

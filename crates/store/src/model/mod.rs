@@ -13,17 +13,21 @@
 //! | `services`, `post` | what the models of a worker share, and how that reaches other stores |
 //! | `controller`, [`rsm`] | the controller's model, and the state machine behind it |
 //! | `redis` | Redis's model |
+//! | `ordered` | the model of `raw` and `txn` |
+//! | `split_search` | where to split a shard |
 
 mod context;
 mod controller;
 mod dispatch;
 pub(crate) mod garbage;
+mod ordered;
 mod post;
 mod redis;
 mod requests;
 mod rows;
 pub mod rsm;
 mod services;
+mod split_search;
 mod verdicts;
 
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
@@ -35,12 +39,12 @@ pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub(crate) use redis::pubsub::{Here, PubSub};
 pub use redis::round::{Round, Rounded};
-pub(crate) use redis::size_scan::Sizes;
 pub(crate) use requests::{
     address_of_body, address_of_op, address_of_query, feature_of, fingerprint, frees_space, has_too_long_key,
-    may_be_limited, needs_session, prepare_retry, question_about,
+    is_ordered, may_be_limited, needs_quorum, needs_session, prepare_retry, question_about,
 };
 pub use rows::{digest, value};
 pub(crate) use rows::{export, feature_of_pair, import_key};
 pub(crate) use services::Services;
+pub(crate) use split_search::SplitSearch;
 pub(crate) use verdicts::{Admission, Released, Returned, Served};

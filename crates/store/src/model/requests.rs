@@ -2,25 +2,74 @@
 
 use bytes::Bytes;
 use quorate_keyspace as kv;
-use quorate_proto::{Expiry, Feature, ForwardBody, Op, Query};
-use quorate_request::Address;
+use quorate_proto::ordered::OrderedRead;
+use quorate_proto::{Expiry, Feature, ForwardBody, Manage, Op, Query};
+use quorate_request::{Address, KeySpace};
+use siphasher::sip::SipHasher13;
+
+use super::ordered;
+use crate::api::Target;
+
+impl Target {
+    /// The target of a call on ordered keys, or of a split at such a key.
+    #[must_use]
+    pub fn of_ordered(body: &ForwardBody) -> Self {
+        let address = address_of_body(body);
+        let key = address.as_ref().and_then(Address::key);
+        Self::Key {
+            space: address
+                .as_ref()
+                .and_then(Address::key_space)
+                .unwrap_or(KeySpace::Raw),
+            lane: key.map_or(0, |key| SipHasher13::new().hash(key)),
+        }
+    }
+}
+
+/// Whether it is a write on ordered keys.
+pub(crate) fn is_ordered(op: &Op) -> bool {
+    matches!(op, Op::Ordered(_))
+}
+
+/// Whether a lease is not enough for a read. Transactions and the collection of versions write what follows from these
+/// answers, and stored data must never depend on clocks.
+#[inline]
+pub(crate) fn needs_quorum(query: &Query) -> bool {
+    match query {
+        Query::TxnTimestamps { .. } => true,
+        Query::Ordered(read) => matches!(**read, OrderedRead::ScanLocks { .. }),
+        _ => false,
+    }
+}
 
 /// The address of a write; `None` for one on the whole shard.
 #[inline]
 pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
-    kv::address_of_op(op)
+    kv::address_of_op(op).or_else(|| match op {
+        Op::Ordered(write) => Some(ordered::address_of_write(write)),
+        Op::SettleAt(address) => Some(address.clone()),
+        _ => None,
+    })
 }
 
 /// The address of a read; `None` for one on the whole shard.
 #[inline]
 pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
-    kv::address_of_query(query)
+    kv::address_of_query(query).or_else(|| match query {
+        Query::Ordered(read) => Some(ordered::address_of_read(read)),
+        _ => None,
+    })
 }
 
 /// The address of a request; `None` for one on the whole shard.
 #[inline]
 pub(crate) fn address_of_body(body: &ForwardBody) -> Option<Address> {
-    kv::address_of_body(body)
+    match body {
+        ForwardBody::Write(op) => address_of_op(op),
+        ForwardBody::Read(query) => address_of_query(query),
+        ForwardBody::Manage(Manage::SplitAt(border)) => Some(border.clone()),
+        ForwardBody::Manage(_) => None,
+    }
 }
 
 /// Whether it has a key that does not fit the engine.
@@ -53,6 +102,7 @@ pub(crate) fn question_about(op: &Op) -> Option<Op> {
         // The question has to come to the same shard. Databases from 1 on lie at the slot of the empty key, whatever
         // their keys are called.
         Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
+        Op::Ordered(_) => return address_of_op(op).map(Op::SettleAt),
         op => op.keys().next().cloned(),
     };
     key.map(|key| Op::Settle { key })
@@ -78,6 +128,7 @@ pub(crate) fn feature_of(body: &ForwardBody) -> Option<Feature> {
         ForwardBody::Read(Query::RunIn(run_in)) => Some(in_database(&run_in.run)),
         ForwardBody::Write(op) => op.feature(),
         ForwardBody::Read(query) => query.feature(),
+        ForwardBody::Manage(Manage::SplitAt(_)) => Some(Feature::OrderedKeys),
         ForwardBody::Manage(_) => None,
     }
 }
@@ -98,6 +149,7 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         | Op::Noop
         // Small, and without it a write that was sent twice could not be told why it is refused.
         | Op::Settle { .. }
+        | Op::SettleAt(_)
         // These are small, and something that frees space may wait for them.
         | Op::Control(_) => true,
         Op::Ordered(write) => write.frees_space(),

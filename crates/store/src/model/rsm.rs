@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use quorate_keyspace as kv;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Heartbeat, Order, Recovery,
-    Survivor, Users,
+    Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, FirstRegion, Heartbeat, Order,
+    Recovery, Survivor, Users,
 };
 use quorate_raft::Term;
 use quorate_shard::{Space, Txn};
@@ -92,6 +92,9 @@ pub trait StateMachine: Send {
     /// empty. An [`Answer::Error`] changes nothing.
     fn apply(&mut self, stamp_ms: u64, command: &ControlCommand, rows: &mut RowChanges) -> Answer;
 
+    /// Adds to a command what only the leader knows, before it is checked.
+    fn complete(&self, _reign: Leadership, _command: &mut ControlCommand) {}
+
     /// Checks a command before the leader proposes it. This check can use what heartbeats have reported, which
     /// [`StateMachine::apply`] cannot, since that is not replicated. If it refuses, the refusal is the command's
     /// answer, and nothing is proposed.
@@ -131,6 +134,11 @@ pub trait StateMachine: Send {
     /// The shards that a store is to continue with a single replica, according to the log, as far as this is not known
     /// to be done. The store has just sent a heartbeat.
     fn recoveries(&self, _reign: Leadership, _store: StoreId) -> Vec<Recovery> {
+        Vec::new()
+    }
+
+    /// New key spaces of which a store is to create a replica. The store has just sent a heartbeat.
+    fn first_regions(&self, _reign: Leadership, _store: StoreId) -> Vec<FirstRegion> {
         Vec::new()
     }
 

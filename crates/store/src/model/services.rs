@@ -2,6 +2,7 @@
 
 use quorate_keyspace::KeyCounts;
 use quorate_keyspace::commands::count_receivers;
+use quorate_proto::ordered::OrderedAnswer;
 use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
@@ -52,6 +53,10 @@ impl<E: Engine> Services<E> {
     pub(crate) fn answer_here(&self, body: &ForwardBody, now_us: u64) -> Result<Option<Answer>, EngineError> {
         match body {
             ForwardBody::Read(Query::Backup(query)) => self.backup_views.lock().answer(*query, now_us),
+            // What is too large reaches neither a peer nor a log.
+            ForwardBody::Write(Op::Ordered(write)) => {
+                Ok(write.check().err().map(|error| OrderedAnswer::from(error).into()))
+            }
             _ => Ok(None),
         }
     }

@@ -5,7 +5,8 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_proto::{
-    Epoch, Membership, decode_conf_state, decode_membership, encode_conf_state, encode_membership,
+    Epoch, Membership, decode_conf_state, decode_membership, decode_span, encode_conf_state,
+    encode_membership, encode_span,
 };
 use quorate_raft::{ConfState, Index, ReplicaId, Term};
 use quorate_request::{Address, Span};
@@ -26,6 +27,8 @@ const DESCRIPTOR_FORMAT: u8 = 4;
 const DESCRIPTOR_HEADER_BYTES: usize = 42;
 const FLAG_SHARED: u8 = 1;
 const FLAG_NEW: u8 = 2;
+/// The span follows the flags, with its length, and the slots mean nothing.
+const FLAG_ORDERED: u8 = 4;
 
 /// A shard, as this store's replica has applied it.
 #[derive(Clone, PartialEq, Debug)]
@@ -84,8 +87,7 @@ impl Descriptor {
         Spaces {
             data: self.space,
             sessions: self.sessions,
-            only: self
-                .is_shared
+            only: (self.is_shared && self.span.key_space().is_none())
                 .then_some((self.span.slots().start, self.span.slots().end)),
         }
     }
@@ -134,7 +136,16 @@ impl Descriptor {
         out.put_u32_le(self.space.0);
         out.put_u32_le(self.sessions.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        out.push(flag(self.is_shared, FLAG_SHARED) | flag(self.is_new, FLAG_NEW));
+        let is_ordered = self.span.key_space().is_some();
+        out.push(
+            flag(self.is_shared, FLAG_SHARED) | flag(self.is_new, FLAG_NEW) | flag(is_ordered, FLAG_ORDERED),
+        );
+        if is_ordered {
+            let mut span = Vec::new();
+            encode_span(&mut span, &self.span);
+            out.put_u32_le(span.len() as u32);
+            out.extend_from_slice(&span);
+        }
         let mut membership = Vec::new();
         encode_membership(&mut membership, &self.membership);
         out.put_u32_le(membership.len() as u32);
@@ -149,7 +160,7 @@ impl Descriptor {
             return Err(bad());
         }
         let replica = ReplicaId(from.get_u64_le());
-        let span = Span::from_slots(from.get_u16_le()..from.get_u16_le());
+        let mut span = Span::from_slots(from.get_u16_le()..from.get_u16_le());
         let epoch = Epoch {
             conf_ver: from.get_u64_le(),
             version: from.get_u64_le(),
@@ -157,14 +168,19 @@ impl Descriptor {
         let space = Space(from.get_u32_le());
         let sessions = Space(from.get_u32_le());
         let flags = from.get_u8();
-        if flags & !(FLAG_SHARED | FLAG_NEW) != 0 {
+        if flags & !(FLAG_SHARED | FLAG_NEW | FLAG_ORDERED) != 0 {
             return Err(bad());
         }
-        let membership_bytes = from.get_u32_le() as usize;
-        if from.len() < membership_bytes {
-            return Err(bad());
+        let mut part = || {
+            let bytes = from.try_get_u32_le().map_err(|_| bad())? as usize;
+            (bytes <= from.len())
+                .then(|| from.split_to(bytes))
+                .ok_or_else(bad)
+        };
+        if flags & FLAG_ORDERED != 0 {
+            span = decode_span(&part()?).map_err(|_| bad())?;
         }
-        let membership = decode_membership(&from.split_to(membership_bytes)).map_err(|_| bad())?;
+        let membership = decode_membership(&part()?).map_err(|_| bad())?;
         let conf_state = decode_conf_state(&from).map_err(|_| bad())?;
         Ok(Self {
             shard,

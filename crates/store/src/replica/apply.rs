@@ -293,7 +293,7 @@ impl Replica {
                 // Only writes on keys are tried again. Others were meant for the shard as it was.
                 let op = command
                     .map(|command| command.op)
-                    .filter(|op| op.keys().next().is_some());
+                    .filter(|op| op.keys().next().is_some() || model::is_ordered(op));
                 (Outcome::Superseded, op.map(Retry::Superseded))
             };
             ended.push(DecidedWrite {

@@ -1,8 +1,9 @@
 //! What a replica keeps about splits and changes of its members.
 
 use quorate_raft::{Index, Term};
+use quorate_request::Address;
 
-use crate::model::Sizes;
+use crate::model::SplitSearch;
 use crate::pending::waiters::{NewWrite, Waiter};
 
 /// A split that a leader is preparing.
@@ -24,10 +25,10 @@ impl Plan {
 
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// Measuring the shard to find the slot.
-    Measuring(Sizes),
+    /// Measuring the shard to find the border.
+    Measuring(SplitSearch),
     /// Waiting for ids from the controller.
-    AwaitingIds { slot: u16 },
+    AwaitingIds { border: Address },
 }
 
 /// Splits and changes of members that are under way.

@@ -218,7 +218,7 @@ impl Replica {
         self.applied.index = meta.index;
         self.applied.term = meta.term;
         self.applied.stamp_ms = self.applied.stamp_ms.max(header.stamp_ms);
-        self.model.snapshot_installed(space, self.applied);
+        self.model.snapshot_installed(&self.descriptor, self.applied);
         self.skip_writes(meta.index)
     }
 

@@ -8,6 +8,7 @@ use super::Replica;
 use crate::api::{ClientOutcome, Refusal};
 use crate::host::Host;
 use crate::host::errands::RequestEvent;
+use crate::model;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::time::Times;
 
@@ -22,7 +23,7 @@ impl Replica {
         read: PendingRead,
     ) -> Option<PendingRead> {
         let lease_us = host.options.lease_us();
-        let leased = host.options.leases
+        let leased = host.options.leases && !model::needs_quorum(&read.query)
             && self.holds_lease(lease_us, times.mono_us)
             // An earlier read may wait for a round.
             && !(in_order && self.raft.reads().awaits_round());

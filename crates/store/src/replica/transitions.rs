@@ -152,10 +152,16 @@ impl Replica {
         self.descriptor.epoch.version = child.epoch.version;
         self.descriptor.is_shared = true;
         let tables = (self.descriptor.sessions, child.sessions);
-        let given = sessions::divide(txn, view, tables, &mut self.sessions, child.span.first_slot())?;
+        let given = match child.span.key_space() {
+            None => sessions::divide(txn, view, tables, &mut self.sessions, child.span.first_slot())?,
+            Some(_) => {
+                sessions::copy(txn, view, tables)?;
+                self.sessions
+            }
+        };
         sessions::put_totals(txn, tables.0, &self.sessions);
         sessions::put_totals(txn, tables.1, &given);
-        self.model.split_off(txn, child)?;
+        self.model.split_off(txn, &self.descriptor, child)?;
         let (key, value) = self.applied.record(self.descriptor.shard);
         txn.put(key, value);
         self.put_descriptor(txn);

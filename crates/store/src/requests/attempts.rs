@@ -193,7 +193,7 @@ impl Requests {
             self.conclude(host, &routed, outcome);
             return;
         }
-        let shard = shards.shard_of(routed.request.target);
+        let shard = shards.shard_of(&routed.request);
         let leader = shard.and_then(|shard| shards.leader_of(shard));
         self.lanes.returned(routed, leader);
     }

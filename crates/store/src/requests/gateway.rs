@@ -139,7 +139,7 @@ impl Requests {
         room: Room,
     ) -> Option<ForLeader> {
         self.under_way += 1;
-        let place = shards.place_of(request.target);
+        let place = shards.place_for(&request);
         if model::feature_of(&request.body).is_some_and(|feature| !host.knows(feature)) {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::Busy));
             return None;
@@ -373,7 +373,7 @@ impl Requests {
         while self.lanes.has_ready() {
             for lane in self.lanes.take_ready() {
                 while let Some(first) = self.lanes.first(lane) {
-                    let place = shards.place_of(first.request.target);
+                    let place = shards.place_for(&first.request);
                     let to = self.store_to_ask(host, shards, place, &first.ticket());
                     let Some((routed, verdict)) = self.lanes.take_first(lane, to) else {
                         break;

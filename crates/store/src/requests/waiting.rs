@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{Outcome, UnknownReason};
+use quorate_proto::{KeySpace, Outcome, UnknownReason};
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 
 use super::gateway::{Forward, Requests};
-use crate::api::{ClientOutcome, Refusal};
+use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
 use crate::outage::Outage;
 use crate::pending::routed::{LaneKey, Routed};
@@ -43,7 +43,7 @@ impl Requests {
             let waits = self
                 .lanes
                 .first(lane)
-                .is_some_and(|first| shards.shard_of(first.request.target) == Some(shard));
+                .is_some_and(|first| shards.shard_of(&first.request) == Some(shard));
             if waits {
                 self.lanes.release(lane);
             }
@@ -58,9 +58,20 @@ impl Requests {
         }
     }
 
+    /// The key spaces for which requests wait, perhaps because they do not exist yet.
+    pub(crate) fn awaited_key_spaces(&self) -> impl Iterator<Item = KeySpace> {
+        self.lanes
+            .waiting_lanes()
+            .into_iter()
+            .filter_map(|lane| match lane.target {
+                Target::Key { space, .. } => Some(space),
+                Target::Slot(_) | Target::Shard(_) => None,
+            })
+    }
+
     /// Why a request could not be sent in time.
     fn why_late<E: Engine>(&self, host: &Host<E>, shards: &Shards, routed: &Routed) -> Refusal {
-        match shards.shard_of(routed.request.target) {
+        match shards.shard_of(&routed.request) {
             None => Refusal::NoShard,
             Some(shard) if shards.is_in_store(shard) && shards.outage_of(shard).is_none() => Refusal::Behind,
             Some(shard) => shards.why_no_leader(host, shard),
@@ -150,8 +161,7 @@ impl Requests {
         times: Times,
         lane: LaneKey,
     ) -> Option<Outage> {
-        let target = self.lanes.first(lane)?.request.target;
-        match shards.place_of(target)? {
+        match shards.place_for(&self.lanes.first(lane)?.request)? {
             Place::Here(at) => shards[at].outage(),
             Place::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),
             Place::Elsewhere(shard) => self.lanes.is_idle(lane).then(|| {

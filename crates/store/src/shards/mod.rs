@@ -14,10 +14,11 @@ use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
 use quorate_proto::{Epoch, Outcome, ShardInfo};
-use quorate_request::{Address, Span};
+use quorate_request::{Address, KeySpace, Span};
 use quorate_storage::{ShardId, StoreId};
 
-use crate::api::Target;
+use crate::api::{ClientRequest, Target};
+use crate::model;
 use crate::outage::Outage;
 use crate::records::tombstone::Tombstone;
 use crate::replica::Replica;
@@ -149,12 +150,25 @@ impl Shards {
         self.router.rebuild(&self.replicas);
     }
 
-    /// Where a target is served; `None` if that is not known.
-    pub(crate) fn place_of(&self, target: Target) -> Option<Place> {
-        self.router.place_of(target)
+    /// Where a request is served; `None` if that is not known.
+    #[inline]
+    pub(crate) fn place_for(&self, request: &ClientRequest) -> Option<Place> {
+        match request.target {
+            Target::Key { .. } => self.place_by_key(request),
+            target => self.router.place_of(target),
+        }
     }
 
-    /// The spans whose place is known, in order.
+    fn place_by_key(&self, request: &ClientRequest) -> Option<Place> {
+        self.router.place_at(&model::address_of_body(&request.body)?)
+    }
+
+    /// See [`Router::runs_in`].
+    pub(crate) fn runs_in(&self, space: KeySpace) -> impl Iterator<Item = (Span, Place)> + '_ {
+        self.router.runs_in(space)
+    }
+
+    /// The spans of slots whose place is known, in order.
     pub(crate) fn runs(&self) -> impl Iterator<Item = (Span, Place)> + '_ {
         self.router.runs()
     }
@@ -169,8 +183,8 @@ impl Shards {
         self.router.take_reports([info])
     }
 
-    pub(crate) fn shard_of(&self, target: Target) -> Option<ShardId> {
-        Some(match self.place_of(target)? {
+    pub(crate) fn shard_of(&self, request: &ClientRequest) -> Option<ShardId> {
+        Some(match self.place_for(request)? {
             Place::Here(at) => self[at].descriptor().shard,
             Place::Elsewhere(shard) => shard,
         })

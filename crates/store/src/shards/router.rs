@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::ShardInfo;
-use quorate_request::{Address, SLOTS, Span};
+use quorate_request::{Address, KeySpace, SLOTS, Span};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::Target;
@@ -36,6 +36,8 @@ pub(crate) struct Router {
     by_slot: Vec<Option<Place>>,
     /// The slots at which the place changes, ascending.
     edges: Vec<u16>,
+    /// The addresses of ordered key spaces at which the place changes, and the place from there on.
+    by_key: BTreeMap<Address, Option<Place>>,
     here: Vec<Claim>,
     by_shard: BTreeMap<ShardId, usize>,
     /// Reports of other stores (`shard_map`) about shards that have no replica here, or one that is behind.
@@ -93,8 +95,11 @@ impl Router {
         self.by_slot.clear();
         self.by_slot.resize(usize::from(SLOTS), None);
         self.edges.clear();
+        self.by_key.clear();
         for claim in claims {
-            if !claim.span.is_empty() {
+            if claim.span.key_space().is_some() {
+                self.assign(&claim.span, claim.place);
+            } else if !claim.span.is_empty() {
                 let (start, end) = (claim.span.slots().start, claim.span.slots().end.min(SLOTS));
                 self.by_slot[usize::from(start)..usize::from(end)].fill(Some(claim.place));
                 self.edges.extend([start, end]);
@@ -105,6 +110,30 @@ impl Router {
         self.edges.dedup_by_key(place);
     }
 
+    /// Gives a span of keys to a place, whoever had parts of it.
+    fn assign(&mut self, span: &Span, place: Place) {
+        if span.is_empty() {
+            return;
+        }
+        let behind = self.place_at(span.end());
+        let inside = self.by_key.range(span.start()..span.end());
+        for border in Vec::from_iter(inside.map(|(border, _)| border.clone())) {
+            self.by_key.remove(&border);
+        }
+        self.by_key.insert(span.start().clone(), Some(place));
+        self.by_key.insert(span.end().clone(), behind);
+    }
+
+    /// The spans of an ordered key space whose place is known, in order.
+    pub(crate) fn runs_in(&self, space: KeySpace) -> impl Iterator<Item = (Span, Place)> + '_ {
+        let whole = Span::whole(space);
+        let borders = self.by_key.range(whole.start()..=whole.end());
+        borders
+            .clone()
+            .zip(borders.skip(1))
+            .filter_map(|((start, place), (end, _))| Some((Span::between(start, end), (*place)?)))
+    }
+
     pub(crate) fn replica_of(&self, shard: ShardId) -> Option<usize> {
         self.by_shard.get(&shard).copied()
     }
@@ -112,14 +141,19 @@ impl Router {
     /// Where an address is served; `None` if that is not known.
     #[inline]
     pub(crate) fn place_at(&self, address: &Address) -> Option<Place> {
-        self.by_slot.get(usize::from(address.slot())).copied().flatten()
+        match address.key_space() {
+            None => self.place_of(Target::Slot(address.slot())),
+            Some(_) => *self.by_key.range(..=address).next_back()?.1,
+        }
     }
 
     /// Where a target is served; `None` if that is not known.
     #[inline]
     pub(crate) fn place_of(&self, target: Target) -> Option<Place> {
         match target {
-            Target::Slot(slot) => self.place_at(&Address::from_slot(slot)),
+            Target::Slot(slot) => self.by_slot.get(usize::from(slot)).copied().flatten(),
+            // The key is in the request.
+            Target::Key { .. } => None,
             Target::Shard(shard) => match self.by_shard.get(&shard) {
                 Some(at) => Some(Place::Here(*at)),
                 None => self

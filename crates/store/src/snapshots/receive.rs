@@ -6,7 +6,8 @@
 
 use bytes::Bytes;
 use quorate_proto::{
-    CLUSTER_VERSION_MIN, Outcome, PeerMessage, SnapshotAck, SnapshotChunk, UnknownReason, decode_pairs,
+    CLUSTER_VERSION_MIN, Feature, Outcome, PeerMessage, SnapshotAck, SnapshotChunk, UnknownReason,
+    decode_pairs,
 };
 use quorate_raft::{AppendWork, Message, MessageBody, Snapshot};
 use quorate_request::Span;
@@ -39,7 +40,7 @@ impl<E: Engine> Snapshots<E> {
         if let Some(receiving) = self.receiving.remove(&shard) {
             host.roster().lock().release(shard);
             let last = host.engine.last_batch();
-            host.drop_spaces(last, shard, receiving.space.into());
+            host.drop_spaces(last, shard, receiving.space.into(), &receiving.header.span);
         }
     }
 
@@ -171,7 +172,8 @@ impl<E: Engine> Snapshots<E> {
         let features = pairs
             .iter()
             .filter_map(|(key, value)| model::feature_of_pair(key, value));
-        let newest = features.map(|feature| feature.since()).max();
+        let ordered = chunk.header.span.key_space().map(|_| Feature::OrderedKeys);
+        let newest = features.chain(ordered).map(|feature| feature.since()).max();
         host.note_version(newest.unwrap_or(CLUSTER_VERSION_MIN))?;
         host.engine.bulk_load(pairs)?;
         Ok(Some(next))
@@ -198,7 +200,7 @@ impl<E: Engine> Snapshots<E> {
             unreachable!("shard {shard}: the core only sees snapshots whose data is staged")
         };
         let replica = &mut shards[at];
-        let old = replica.descriptor().spaces();
+        let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
         let sessions = sessions::totals(&host.engine, staged.space)?;
         let skipped = replica.take_over(staged.space, staged.header, sessions);
         let records = [replica.descriptor().record(), replica.applied().record(shard)];
@@ -208,7 +210,7 @@ impl<E: Engine> Snapshots<E> {
         let own = replica.descriptor().replica;
         replica.begin_install(work);
         host.durability.after_batch(batch, shard, Next::ResetLog(own));
-        host.drop_spaces(batch, shard, old);
+        host.drop_spaces(batch, shard, old, &span);
         shards.refresh();
         host.routes_changed();
         for waiter in skipped {

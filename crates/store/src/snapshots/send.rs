@@ -97,6 +97,7 @@ impl<E: Engine> Snapshots<E> {
             let Exported { pairs, more } = model::export(
                 &sending.view,
                 sending.spaces,
+                &sending.header.span,
                 after.as_deref(),
                 host.options.snapshot_chunk_bytes,
             )?;

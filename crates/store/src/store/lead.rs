@@ -113,7 +113,7 @@ impl<E: Engine> Store<E> {
             return Ok(());
         }
         let (model, context) = self.lend(times, at);
-        let admission = model.admit(&context, &op);
+        let admission = model.admit(&context, &mut op);
         let (replica, host) = (&mut self.shards[at], &mut self.host);
         match admission {
             Admission::Now => {}

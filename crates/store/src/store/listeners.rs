@@ -24,11 +24,11 @@ impl<E: Engine> Store<E> {
     }
 }
 
-/// How far a replica has come, if its shard has keys.
+/// How far a replica has come, if its shard has slots.
 pub(super) fn progress(replica: &Replica) -> Option<ShardProgress> {
     let (descriptor, applied) = (replica.descriptor(), replica.applied());
     let leads = replica.is_leader() && applied.term == replica.raft.term();
-    (!descriptor.span.is_empty()).then(|| ShardProgress {
+    (descriptor.span.slot_count() > 0).then(|| ShardProgress {
         shard: descriptor.shard,
         span: descriptor.span.clone(),
         leads,

@@ -20,7 +20,7 @@
 //! | `apply` | applies committed entries in one engine batch, then answers |
 //! | `tick` | does what is due as time passes |
 //! | `log_gc` | removes log entries that the engine has made durable |
-//! | `status`, `under_replicated` | report to operators, routers and checks |
+//! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 
 mod apply;
 mod lead;
@@ -29,6 +29,7 @@ mod listeners;
 mod log_gc;
 mod open;
 mod peers;
+mod regions;
 mod rounds;
 mod status;
 mod telling;
@@ -42,7 +43,7 @@ pub use under_replicated::replicas_wanted;
 
 use std::sync::Arc;
 
-use quorate_proto::{ControlCommand, KeyEvents, UnknownReason};
+use quorate_proto::{ControlCommand, KeyEvents, PeerMessage, UnknownReason};
 use quorate_raft::{Buffers, Entry};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError};
@@ -56,6 +57,7 @@ use crate::host::Host;
 use crate::host::durability::Next;
 use crate::host::errands::{Instruction, Purpose, RequestEvent};
 use crate::io::{Effects, Input};
+use crate::membership::first_region;
 use crate::membership::leaders::transfer_to;
 use crate::membership::lifecycle::{self, UnknownShards};
 use crate::membership::split::first_records_written;
@@ -141,6 +143,7 @@ impl<E: Engine> Store<E> {
                 .services
                 .pubsub
                 .set_key_events(&mut self.host, times, events)?,
+            Input::WantKeySpace(space) => self.want_key_space(space),
             Input::DiskSpace { available_bytes } => self.host.disk_space(available_bytes),
             Input::Shutdown => self.host.process.begin_to_stop(),
         }
@@ -186,6 +189,10 @@ impl<E: Engine> Store<E> {
                         Instruction::Recover(recovery) if !host.worker().has(recovery.shard) => host
                             .team
                             .tell(host.worker().of(recovery.shard), Note::Recover(recovery)),
+                        Instruction::FirstRegion(first) if !host.worker().has(first.shard) => {
+                            host.pass(host.id(), PeerMessage::FirstRegion(first))
+                        }
+                        Instruction::FirstRegion(first) => first_region::create(host, shards, &first)?,
                         Instruction::Order(order) => take_order(host, shards, times, &order)?,
                         Instruction::Recover(recovery) => recovery::recover(host, shards, times, &recovery)?,
                     }
@@ -247,7 +254,7 @@ impl<E: Engine> Store<E> {
             .filter(|at| Some(shards[*at].descriptor().replica) == own);
         match (next, at) {
             (Next::Drop(garbage), _) => host.spaces.drop_data(garbage),
-            (Next::Erase(replica, spaces), _) => lifecycle::erase(host, shard, replica, spaces),
+            (Next::Erase(replica, garbage), _) => lifecycle::erase(host, shard, replica, garbage),
             (Next::UseVersion(version), _) => host.version.record_is_durable(version),
             (Next::TellOfUsers(edition), _) => self.users.became_durable(host, edition),
             (_, None) => {} // it was removed
@@ -300,6 +307,7 @@ impl<E: Engine> Store<E> {
                 Purpose::Users(id) => host.team.tell(FIRST_WORKER, Note::UsersRecorded { id, answer }),
                 // A refused command is sent again if it is still due.
                 Purpose::Record => {}
+                Purpose::KeySpace(space) => self.control.key_spaces.answered(space, host.ticks()),
                 Purpose::Split(shard) => ids_for_split(host, &mut self.shards, times, shard, &answer)?,
                 Purpose::Registration => self.control.client.registration_answered(host, answer)?,
             }

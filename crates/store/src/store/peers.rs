@@ -139,6 +139,7 @@ impl<E: Engine> Store<E> {
             })?,
             // The driver has the connections, and takes these itself.
             PeerMessage::Clients(_) => {}
+            PeerMessage::FirstRegion(first) => host.errands.instruct(Instruction::FirstRegion(first)),
             PeerMessage::Recover(recovery) => host.errands.instruct(Instruction::Recover(recovery)),
         }
         Ok(())

@@ -45,6 +45,10 @@ impl<E: Engine> Store<E> {
         let (host, shards) = (&mut self.host, &mut self.shards);
         host.health_tick(times);
         model::bound_memory(shards.iter_mut().map(Replica::lend), host.ticks(), times.mono_us);
+        self.requests
+            .awaited_key_spaces()
+            .for_each(|space| self.control.key_spaces.want(space));
+        self.control.key_spaces.tick(host, shards);
         self.requests.tick(host, shards, times);
         let asked_again = self.control.client.tick(host, self.requests.own_sessions());
         self.survey.tick(host, shards)?;

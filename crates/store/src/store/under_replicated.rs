@@ -1,6 +1,6 @@
 //! Counts shards that have fewer replicas than they should, or replicas that lag, for operators.
 
-use quorate_proto::ShardInfo;
+use quorate_proto::{KeySpace, ShardInfo};
 use quorate_raft::{Index, ReplicaId};
 use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
@@ -68,10 +68,17 @@ impl<E: Engine> Store<E> {
         // A replica has no voters until it has the shard's state.
         let here = here.filter(|of| !of.conf_state.voters.is_empty());
         let here = here.map(|of| (of.shard, voters(of, is_there)));
-        let elsewhere = self.shards.runs().filter_map(|(_, place)| match place {
-            Place::Here(_) => None,
-            Place::Elsewhere(shard) => (!self.shards.is_in_store(shard)).then_some(shard),
-        });
+        let ordered = KeySpace::ALL
+            .into_iter()
+            .flat_map(|space| self.shards.runs_in(space));
+        let elsewhere = self
+            .shards
+            .runs()
+            .chain(ordered)
+            .filter_map(|(_, place)| match place {
+                Place::Here(_) => None,
+                Place::Elsewhere(shard) => (!self.shards.is_in_store(shard)).then_some(shard),
+            });
         let controller = (!self.shards.is_in_store(CONTROLLER)).then_some(CONTROLLER);
         let told = elsewhere
             .chain(controller)

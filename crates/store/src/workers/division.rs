@@ -77,6 +77,7 @@ impl Worker {
             PeerMessage::SnapshotReport(report) => report.shard,
             PeerMessage::TermQuery(query) => query.shard,
             PeerMessage::TermAnswer(answer) => answer.shard,
+            PeerMessage::FirstRegion(first) => first.shard,
             PeerMessage::ShardQuery { shard } => *shard,
             PeerMessage::Response(response) => {
                 return Some((response.id % WORKERS_MAX as u64) as usize % self.count);

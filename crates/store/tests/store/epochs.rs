@@ -31,7 +31,11 @@ fn manage_requests() -> Vec<Manage> {
     ];
     for request in &all {
         match request {
-            Manage::Change { .. } | Manage::Abort | Manage::Split { .. } | Manage::Transfer { .. } => {}
+            Manage::Change { .. }
+            | Manage::Abort
+            | Manage::Split { .. }
+            | Manage::SplitAt(_)
+            | Manage::Transfer { .. } => {}
         }
     }
     all

@@ -114,7 +114,7 @@ function drawMap(cluster) {
   };
   const holders = grouped(cluster).flatMap(([, members]) => members).filter((node) => node.holds.length);
   fill($("map"), holders.map((node) => [el("span", null, `Node ${node.id}`), strip(node)]),
-    el("div.axis", null, el("span", null, "slot 0"), el("span", null, "16383")));
+    el("div.axis", null, el("span", null, "slot 0"), el("span", null, shards.some((shard) => shard.keys) ? "16383, then ordered keys" : "16383")));
 }
 
 function drawShards({ nodes, shards }, shown) {
@@ -132,7 +132,7 @@ function drawShards({ nodes, shards }, shown) {
   drawTable($("shards"), [
     [term("shard", "Shard"), "", (shard) => shardLink(shard.id)],
     ["State", "", stateOf],
-    [term("shard", "Slots"), "wide", (shard) => `${shard.first}–${shard.last}`],
+    [term("shard", shards.some((shard) => shard.keys) ? "Slots or keys" : "Slots"), "wide", (shard) => shard.keys?.replace(/^(.{48}).+/, "$1…") ?? `${shard.first}–${shard.last}`],
     [term("replica", "On nodes"), "", holders],
     [term("data", "Load /s"), "number.wide", (shard) => count(shard.isLed ? shard.load : null)],
     [term("data", "Data"), "number", (shard) => bytes(shard.bytes)],

@@ -47,7 +47,7 @@ function surveyNodes(here, told, registry) {
 
 function surveyShards({ routes, status }, told, nodes) {
   const reported = new Map((told?.shards ?? []).map((row) => [row.shard, row]));
-  const rows = routes.map(([id, first, last, leader, stores]) => ({ id, first, last, leader, stores }));
+  const rows = routes.map(([id, first, last, leader, stores, keys]) => ({ id, first, last, leader, stores, keys }));
   if (reported.has(0)) rows.push({ id: 0, leader: reported.get(0).leader });
   const isUp = (id) => nodes.get(id)?.isUp;
   const moving = new Set((told?.moves ?? []).map((move) => move.shard));
@@ -114,7 +114,7 @@ function findings({ here, nodes, shards, controller }, status, controllerError) 
     if (rows.length) add(level, named("Node", rows, one, many), advice, about);
   };
   const unled = shards.filter((shard) => !shard.isLed);
-  const unknown = 16384 - sum(shards, (shard) => shard.last - shard.first + 1);
+  const unknown = 16384 - sum(shards, (shard) => (shard.keys ? 0 : shard.last - shard.first + 1));
   if (unled.length) {
     const advice = unled.some((shard) => shard.state === "no majority") ? "Bring the missing nodes back." : "An election takes about a second.";
     add("bad", `${some(unled.length, "shard has", "shards have")} no leader`, advice, "majority");

@@ -1,0 +1,162 @@
+//! Makes the ordered key spaces (docs/adr/0020).
+//!
+//! A key space begins with one shard. One entry fixes its id and its replicas, and puts it into the config. Its stores are
+//! told with each heartbeat, until the shard has reported. From then on it is a shard like any other.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::{
+    Answer, CommandError, ControlCommand, Delta, FirstRegion, GroupId, KeySpace, Place, Service, StoreState,
+};
+use quorate_raft::ReplicaId;
+use quorate_request::Span;
+use quorate_storage::{ShardId, StoreId};
+use quorate_store::rsm::{Leadership, RowChanges};
+
+use crate::overview::Overview;
+use crate::rows;
+use crate::state::Controller;
+
+impl Controller {
+    /// The stores for the first shard of a key space: in the group with the fewest shards in which a majority of them is up.
+    /// `None` if there is no such group, or this leader cannot rule out that the key space exists.
+    pub(crate) fn stores_for(&self, leadership: Leadership, space: KeySpace) -> Option<Vec<StoreId>> {
+        let overview = self.heard_in(leadership)?;
+        if !overview.is_warm(leadership.now_us) || overview.map.has_part_of(space) {
+            return None;
+        }
+        let (config, counts) = (self.history.newest(), overview.map.counts());
+        let replicas = usize::from(self.first.as_ref()?.replicas);
+        let is_up = |store: StoreId| overview.liveness.state(leadership.now_us, store) == StoreState::Up;
+        let choices = config.groups.iter().filter_map(|(group, stores)| {
+            let mut chosen: Vec<StoreId> = Vec::new();
+            for _ in 0..replicas {
+                let left = stores.iter().copied().filter(|store| !chosen.contains(store));
+                let best = left.min_by_key(|store| {
+                    let zone = self.zone(*store);
+                    let beside = chosen
+                        .iter()
+                        .filter(|other| zone.is_some() && self.zone(**other) == zone);
+                    let held = counts.get(store).map_or(0, |of| of.replicas);
+                    (
+                        !is_up(*store),
+                        self.service(*store) != Service::Active,
+                        beside.count(),
+                        held,
+                    )
+                });
+                chosen.extend(best);
+            }
+            let shards = config.shards.values().filter(|place| place.group == Some(*group));
+            let up = chosen.iter().filter(|store| is_up(**store)).count();
+            (2 * up > chosen.len()).then(|| (shards.count(), chosen))
+        });
+        choices.min().map(|(_, chosen)| chosen)
+    }
+
+    /// Makes a key space on these stores, unless it exists.
+    pub(crate) fn make_key_space(
+        &mut self,
+        space: KeySpace,
+        stores: &[StoreId],
+        rows: &mut RowChanges,
+    ) -> Result<Answer, CommandError> {
+        if self.key_spaces.contains_key(&space) {
+            return Ok(Answer::Ok);
+        }
+        let group = self.group_of(*stores.first().ok_or(CommandError::NotHeardYet)?);
+        stores.iter().try_for_each(|store| self.check_removed(*store))?;
+        let id = self.next_id();
+        self.allocate_ids(1 + stores.len() as u32, rows)?;
+        let members = (id + 1..).map(ReplicaId).zip(stores.iter().copied()).collect();
+        self.put_key_space(
+            FirstRegion {
+                space,
+                shard: ShardId(id),
+                members,
+            },
+            group,
+            rows,
+        );
+        Ok(Answer::Ok)
+    }
+
+    /// Records a key space that has shards already. So no store is told to create one.
+    pub(crate) fn record_key_space(&mut self, first: &FirstRegion, rows: &mut RowChanges) -> Answer {
+        if !self.key_spaces.contains_key(&first.space) {
+            let group = first.members.first().and_then(|(_, store)| self.group_of(*store));
+            self.put_key_space(
+                FirstRegion {
+                    members: Vec::new(),
+                    ..*first
+                },
+                group,
+                rows,
+            );
+        }
+        Answer::Ok
+    }
+
+    /// The group of a store, or any if it has none.
+    fn group_of(&self, store: StoreId) -> Option<GroupId> {
+        let groups = self.history.newest().groups.iter();
+        groups
+            .min_by_key(|(_, stores)| !stores.contains(&store))
+            .map(|(group, _)| *group)
+    }
+
+    fn put_key_space(&mut self, first: FirstRegion, group: Option<GroupId>, rows: &mut RowChanges) {
+        let span = Span::whole(first.space);
+        let shards = BTreeMap::from([(first.shard, Place { span, group })]);
+        self.push_config(
+            Delta {
+                shards,
+                ..Delta::default()
+            },
+            rows,
+        );
+        let (row, value) = rows::key_space_row(&first);
+        rows.push((row, Some(value)));
+        self.key_spaces.insert(first.space, first);
+    }
+
+    /// Commands for key spaces that heartbeats have reported and the config lacks. Their splits are recorded afterwards.
+    pub(crate) fn unrecorded_key_spaces(&self, overview: &Overview) -> Vec<ControlCommand> {
+        let unknown = KeySpace::ALL
+            .into_iter()
+            .filter(|space| !self.key_spaces.contains_key(space));
+        let record = |space| {
+            let last = &overview.map.at(Span::whole(space).start())?.last;
+            let members = last
+                .members
+                .iter()
+                .map(|member| (member.replica, member.store))
+                .collect();
+            Some(ControlCommand::RecordKeySpace(FirstRegion {
+                space,
+                shard: last.shard,
+                members,
+            }))
+        };
+        unknown.filter_map(record).collect()
+    }
+
+    /// First shards of which a store may still have to create its replica.
+    pub(crate) fn first_regions_on(&self, overview: &Overview, store: StoreId) -> Vec<FirstRegion> {
+        let is_due = |first: &&FirstRegion| {
+            first.members.iter().any(|(_, on)| *on == store)
+                && !overview.map.has_part_of(first.space)
+                && !self.recoveries.contains_key(&first.shard)
+        };
+        self.key_spaces.values().filter(is_due).cloned().collect()
+    }
+
+    /// Whether every shard has reported, in all key spaces.
+    pub(crate) fn knows_all_shards(&self, overview: &Overview) -> bool {
+        overview.map.is_complete()
+            && self
+                .key_spaces
+                .keys()
+                .all(|space| overview.map.has_part_of(*space))
+    }
+}

@@ -1,0 +1,76 @@
+//! Creates a replica of the shard with which an ordered key space begins.
+//!
+//! Each of its stores writes the same empty state, as for the new shard of a split (P4). A store that misses the instruction
+//! gets its replica from the leader, by a snapshot. The instruction may come again at any later time.
+
+use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals};
+use quorate_raft::ConfState;
+use quorate_request::Span;
+use quorate_storage::engine::Engine;
+
+use super::split::take_birth;
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
+use crate::shards::Shards;
+use crate::workers::notes::Birth;
+
+const EPOCH: Epoch = Epoch {
+    conf_ver: 1,
+    version: 1,
+};
+
+pub(crate) fn create<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    first: &FirstRegion,
+) -> Result<(), StoreError> {
+    let Some(nth) = first.members.iter().position(|(_, store)| *store == host.id()) else {
+        return Ok(());
+    };
+    let (shard, replica, span) = (first.shard, first.members[nth].0, Span::whole(first.space));
+    let roster = host.roster().clone();
+    let mut roster = roster.lock();
+    // A replica that began a second time would have forgotten its votes and entries.
+    let has_begun = roster.knows(shard) || roster.was_here(shard, replica) || !roster.is_free(shard, &span);
+    let is_outdated = shards.reported(shard).is_some_and(|info| info.epoch != EPOCH);
+    if has_begun || is_outdated || host.is_stopping() {
+        return Ok(());
+    }
+    host.note_version(Feature::OrderedKeys.since())?;
+    let space = host.spaces.take();
+    let descriptor = Descriptor {
+        shard,
+        replica,
+        span,
+        epoch: EPOCH,
+        conf_state: ConfState {
+            voters: first.members.iter().map(|(id, _)| *id).collect(),
+            ..ConfState::default()
+        },
+        membership: members_only(first.members.clone()),
+        space,
+        sessions: space,
+        is_shared: false,
+        is_new: true,
+    };
+    let applied = Applied {
+        index: FIRST.0,
+        term: FIRST.1,
+        stamp_ms: 0,
+    };
+    let records = [descriptor.record(), applied.record(shard)];
+    let batch = host.write(records.map(|(key, value)| (key, Some(value))).into())?;
+    roster.written(&descriptor);
+    drop(roster);
+    host.counters.replicas_created += 1;
+    let birth = Birth {
+        descriptor,
+        applied,
+        sessions: SessionTotals::default(),
+        batch,
+        had_log: false,
+        campaigns: nth == 0,
+    };
+    take_birth(host, shards, birth)
+}

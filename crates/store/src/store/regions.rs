@@ -1,0 +1,46 @@
+//! The regions of the ordered key spaces, as this worker knows them. Just after a start or a split some may be missing.
+
+use quorate_proto::{KeySpace, Region};
+use quorate_request::Span;
+use quorate_storage::engine::Engine;
+
+use super::Store;
+use crate::shards::router::Place;
+
+impl<E: Engine> Store<E> {
+    /// Has a key space made, as soon as the cluster's version allows it. The first request for it does the same.
+    pub fn want_key_space(&mut self, space: KeySpace) {
+        self.control.key_spaces.want(space);
+    }
+
+    /// The regions of a key space, in order.
+    #[must_use]
+    pub fn regions(&self, space: KeySpace) -> Vec<Region> {
+        let region = |(span, place): (Span, Place)| {
+            Some(Region {
+                span,
+                ..self.region_of(place)?
+            })
+        };
+        self.shards.runs_in(space).filter_map(region).collect()
+    }
+
+    /// By the replica here, unless other stores have reported a split that it has not applied.
+    fn region_of(&self, place: Place) -> Option<Region> {
+        let (shard, epoch) = self.shards.epoch_of(place)?;
+        let (span, membership) = match self.descriptor(shard).filter(|own| own.epoch == epoch) {
+            Some(own) => (&own.span, &own.membership),
+            None => self
+                .shards
+                .reported(shard)
+                .map(|info| (&info.span, &info.membership))?,
+        };
+        Some(Region {
+            shard,
+            span: span.clone(),
+            epoch,
+            members: membership.members.clone(),
+            leader: self.shards.leader_of(shard),
+        })
+    }
+}
