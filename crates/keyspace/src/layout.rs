@@ -126,6 +126,7 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Leave { .. }
         | Query::Replicas { .. }
         | Query::KillScript
+        | Query::ReadIndex
         | Query::Barrier => None,
     }
 }

@@ -108,9 +108,11 @@ pub fn query_counting(
         // For another model.
         Query::Ordered(_) => Ok(Read::Answer(Answer::Nil)),
         // The leader answers these from what it keeps in memory.
-        Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {
-            Ok(Read::Answer(Answer::Nil))
-        }
+        Query::Wait(_)
+        | Query::Leave { .. }
+        | Query::Replicas { .. }
+        | Query::KillScript
+        | Query::ReadIndex => Ok(Read::Answer(Answer::Nil)),
         Query::Barrier => Ok(Read::Answer(Answer::Ok)),
     }
 }

@@ -383,6 +383,15 @@ impl<R> Member<R> {
         self.core.transfer_leader(target)
     }
 
+    /// See [`RawNode::report_committed`].
+    ///
+    /// # Errors
+    ///
+    /// As there.
+    pub fn report_committed(&mut self, index: Index, term: Term) -> Result<(), StepError> {
+        self.core.report_committed(index, term)
+    }
+
     /// See [`RawNode::report_unreachable`].
     pub fn report_unreachable(&mut self, peer: ReplicaId) {
         self.core.report_unreachable(peer);

@@ -1,6 +1,7 @@
 //! What commands and reads answer.
 
 use bytes::Bytes;
+use quorate_raft::{Index, Term};
 
 use crate::codec::wire;
 use crate::ordered::OrderedAnswer;
@@ -42,6 +43,19 @@ wire! {
         NeverRuns = 7,
         /// What a call on ordered keys answers.
         Ordered(Box<OrderedAnswer>) = 48,
+        /// What a follower must apply before it serves a read.
+        ReadIndex(ReadIndex) = 60,
+    }
+
+    /// The state from which a leader would have answered a read.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct ReadIndex {
+        /// The last entry that it had applied.
+        pub index: Index,
+        /// The term of that entry, and of the leader.
+        pub term: Term,
+        /// Its wall clock.
+        pub wall_ms: u64,
     }
 }
 
@@ -55,7 +69,12 @@ impl Answer {
             Answer::Page { keys, .. } => keys.iter().map(Bytes::len).sum(),
             Answer::Reply(tokens) | Answer::Part { tokens, .. } => tokens.as_bytes().len(),
             Answer::Ordered(answer) => answer.bytes(),
-            Answer::Ok | Answer::Nil | Answer::Int(_) | Answer::Error(_) | Answer::NeverRuns => 0,
+            Answer::Ok
+            | Answer::Nil
+            | Answer::Int(_)
+            | Answer::Error(_)
+            | Answer::NeverRuns
+            | Answer::ReadIndex(_) => 0,
         }
     }
 }

@@ -29,6 +29,8 @@ pub enum Feature {
     SessionOwners,
     /// The ordered key spaces, `raw` and `txn`.
     OrderedKeys,
+    /// Leaders name read indexes, so that followers can serve reads.
+    FollowerReads,
     /// Fields of hashes have deadlines.
     FieldDeadlines,
     /// Some commands run in a corrected form.
@@ -61,6 +63,7 @@ impl Feature {
             Feature::Watches
             | Feature::SessionOwners
             | Feature::OrderedKeys
+            | Feature::FollowerReads
             | Feature::FieldDeadlines
             | Feature::Corrections
             | Feature::RestoredUsers

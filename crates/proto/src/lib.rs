@@ -39,7 +39,7 @@ mod set;
 mod stored;
 mod users;
 
-pub use answer::{Answer, CommandError};
+pub use answer::{Answer, CommandError, ReadIndex};
 pub use backup::{BACKUP_MAGIC, BackupQuery, BackupStep, Content, Field, Moment, PAGE_ROWS_MAX, Record};
 pub use clients::{
     ClientFilter, ClientsMessage, ClientsQuery, HotKey, SAMPLED_ONE_IN, Seen, SlowCommand, Subject,

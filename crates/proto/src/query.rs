@@ -108,6 +108,9 @@ wire! {
         } = 17,
         /// Reads nothing, but confirms that the shard answers, for barriers. Answers Ok.
         Barrier = 7,
+        /// Asks what a follower must apply before it serves the reads that it has now. Answers with a
+        /// [`ReadIndex`](crate::ReadIndex).
+        ReadIndex = 60,
     }
 
     /// A client that is blocked.
@@ -180,6 +183,7 @@ impl Query {
             Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),
             Query::Control(ControlQuery::SafePoint) => Some(Feature::OrderedKeys),
             Query::Listing { .. } => Some(Feature::Corrections),
+            Query::ReadIndex => Some(Feature::FollowerReads),
             Query::Backup(_) => Some(Feature::Backups),
             Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {
                 Some(Feature::Queues)

@@ -20,6 +20,7 @@ mod diagnosis;
 mod docs;
 mod failover;
 mod flushes;
+mod follower_reads;
 mod functions;
 mod http_rights;
 mod joins;

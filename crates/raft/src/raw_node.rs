@@ -172,6 +172,20 @@ impl<S: Storage> RawNode<S> {
         Ok(())
     }
 
+    /// Tells a follower that the entry with this index and term is committed, which its driver has learnt in another way
+    /// than by the core's messages. If the log lacks that entry, nothing happens.
+    ///
+    /// # Errors
+    ///
+    /// As [`RawNode::step`].
+    pub fn report_committed(&mut self, index: Index, term: Term) -> Result<(), StepError> {
+        let raft = &mut self.raft;
+        if raft.role == Role::Follower && index > raft.log.commit && raft.log.matches(index, term)? {
+            raft.log.commit_to(index)?;
+        }
+        Ok(())
+    }
+
     /// Messages to `peer` may have been lost: it is probed instead of pipelined to.
     pub fn report_unreachable(&mut self, peer: ReplicaId) {
         if self.raft.role == Role::Leader

@@ -74,6 +74,9 @@ counters! {
         "quorate_store_" {
             reads_by_lease: "Linearizable reads under a lease.",
             reads_by_round: "Linearizable reads by ReadIndex.",
+            reads_by_follower: "Linearizable reads that a follower here has answered.",
+            reads_stale: "Reads answered here without asking a leader, because their clients accept stale data.",
+            reads_left_to_leader: "Reads that a follower here was asked for, and passed to the leader.",
             forwards: "Requests forwarded to a shard's leader.",
             proposals: "Entries proposed here.",
             scripts: "Commands and transactions with scripts that shards led here have run.",

@@ -380,7 +380,7 @@ pub(super) const SECOND_PLACES: &[Mutant] = &[Mutant {
     // The request must come to the replica that has stepped down, and be answered there.
     name: "lease-kept-after-stepping-down",
     file: "crates/store/src/requests/gateway.rs",
-    original: "let ticket = routed.ticket(); let to = `self.store_to_ask(host, shards, place, &ticket)`; match self.lanes.arrive",
+    original: "let ticket = routed.ticket(); let to = `self.store_to_ask(host, shards, place, &ticket)`;",
     replacement: "let has_old_lease = |at: usize| {
                 let before = quorate_raft::Term(shards[at].raft.term().0.saturating_sub(1));
                 shards[at].lease.holds(before, host.options.lease_us(), times.mono_us)

@@ -6,7 +6,7 @@ use quorate_random::mix;
 use quorate_storage::ShardId;
 use quorate_store::kv::DATABASES_SLOT;
 use quorate_store::{
-    Blocked, BlockedStep, ClientOutcome, Standing, Target, hold_timeout_ms, is_worth_repeating,
+    Blocked, BlockedStep, ClientOutcome, ReadFrom, Standing, Target, hold_timeout_ms, is_worth_repeating,
 };
 
 use super::failure::{self, Failure};
@@ -219,8 +219,10 @@ impl ClientSession {
                     session,
                     ctx,
                 );
-                if let (Some(request), Some(timeout_ms)) = (ctx.requests.last_mut(), timeout_ms) {
-                    request.timeout_ms = timeout_ms;
+                if let Some(request) = ctx.requests.last_mut() {
+                    request.timeout_ms = timeout_ms.unwrap_or(request.timeout_ms);
+                    // A follower may lack what the leader has woken it for.
+                    request.read_from = ReadFrom::Leader;
                 }
             }
         }

@@ -4,8 +4,8 @@ mod slot_map;
 
 use std::fmt::Write as _;
 
-use quorate_store::SLOTS;
 use quorate_store::kv::slot_of;
+use quorate_store::{ReadFrom, SLOTS};
 
 use super::failure::{self, Failure};
 use super::numbers::integer;
@@ -80,17 +80,31 @@ commands! {
     }
 
     /// Enables read queries for a connection to a cluster replica node
-    "readonly" => accept {
+    "readonly" => readonly {
         arity: 1, flags: "loading stale fast", acl: "connection", since: "3.0.0", complexity: "O(1)",
     }
 
     /// Disables read queries for a connection to a cluster replica node
-    "readwrite" => accept {
+    "readwrite" => readwrite {
         arity: 1, flags: "loading stale fast", acl: "connection", since: "3.0.0", complexity: "O(1)",
     }
 }
 
-/// READONLY, READWRITE and ASKING: accepted, because reads are linearizable on every node.
+/// READONLY. Reads stay linearizable: some libraries send it on every connection, whatever the application wants.
+fn readonly(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if session.routing.read_from() == ReadFrom::Leader {
+        session.routing.set_read_from(ReadFrom::Follower);
+    }
+    accept(session, args, ctx)
+}
+
+/// READWRITE
+fn readwrite(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    session.routing.set_read_from(ReadFrom::Leader);
+    accept(session, args, ctx)
+}
+
+/// ASKING changes nothing, because no slot is ever half moved.
 fn accept(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
     session.reply(|writer| writer.ok());
     Ok(())

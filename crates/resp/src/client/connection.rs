@@ -1,8 +1,8 @@
 //! Commands about the connection itself.
 
 use quorate_proto::{Feature, RedisVersion};
-use quorate_store::RouteMode;
 use quorate_store::kv::DATABASES;
+use quorate_store::{ReadFrom, RouteMode};
 
 use super::failure::{self, Failure};
 use super::identity::Label;
@@ -213,6 +213,7 @@ fn quit(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
 fn reset(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     session.protocol = Protocol::Resp2;
     session.routing.reset(ctx.node.mode_default, ctx.node.numbering);
+    session.routing.set_read_from(ReadFrom::Leader);
     session.end_transaction();
     session.unsubscribe_all();
     session.end_tracking();

@@ -2,7 +2,7 @@
 
 use quorate_api::{Field, route_row};
 use quorate_proto::Subject;
-use quorate_store::RouteMode;
+use quorate_store::{ReadFrom, RouteMode};
 
 use super::failure::Failure;
 use super::{
@@ -58,6 +58,10 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     (
         "PLAN JOIN|LEAVE|MOVE|GROUP|REBALANCE [arg...]",
         "Show what PLACE would change.",
+    ),
+    (
+        "READS [leader|follower|stale]",
+        "Show or set which replicas answer the reads of this connection.",
     ),
     (
         "RECOVER PLAN|RUN stores [token...]",
@@ -131,6 +135,7 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         b"hotkeys" => diagnosis::survey(session, args, Subject::HotKeys),
         b"slowlog" => diagnosis::survey(session, args, Subject::SlowCommands),
         b"mode" => mode(session, args),
+        b"reads" => reads(session, args),
         b"shards" => shards(session, args, ctx),
         b"stores" => manage::stores(session, args, ctx),
         b"map" => overview::map(session, args, ctx),
@@ -176,6 +181,32 @@ fn mode(session: &mut ClientSession, args: &Args) -> Handled {
     };
     session.routing.choose(mode, numbering);
     session.reply(|writer| writer.ok());
+    Ok(())
+}
+
+/// `QUORATE READS [leader | follower | stale]`
+fn reads(session: &mut ClientSession, args: &Args) -> Handled {
+    match args.len() {
+        2 => {
+            let name: &[u8] = match session.routing.read_from() {
+                ReadFrom::Leader => b"leader",
+                ReadFrom::Follower => b"follower",
+                ReadFrom::Stale => b"stale",
+            };
+            session.reply(|writer| writer.bulk(name));
+        }
+        3 => {
+            let read_from = match args.get(2).to_ascii_lowercase().as_slice() {
+                b"leader" => ReadFrom::Leader,
+                b"follower" => ReadFrom::Follower,
+                b"stale" => ReadFrom::Stale,
+                _ => return Err(Failure::Syntax),
+            };
+            session.routing.set_read_from(read_from);
+            session.reply(|writer| writer.ok());
+        }
+        _ => return Err(Failure::Arity("quorate|reads")),
+    }
     Ok(())
 }
 

@@ -109,7 +109,14 @@ impl Shape {
             }
             (Shape::Watched, Answer::Reply(_)) => writer.ok(),
             (_, Answer::Reply(reply)) => writer.reply(reply),
-            (_, Answer::Page { .. } | Answer::Part { .. } | Answer::NeverRuns | Answer::Ordered(_)) => {
+            (
+                _,
+                Answer::Page { .. }
+                | Answer::Part { .. }
+                | Answer::NeverRuns
+                | Answer::ReadIndex(_)
+                | Answer::Ordered(_),
+            ) => {
                 debug_assert!(
                     false,
                     "pages belong to walks, parts to long replies, settled writes to ONCE STATUS"

@@ -50,6 +50,7 @@ pub(super) fn judge(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         // Quorate's client begins with one of these. The other mode selects a database.
         "quorate" if is(args, 1, "mode") && !is(args, 2, "single") => return Ok(()),
         "quorate" if is(args, 1, "mode") => (request.command, request.first_argument) = ("select", b"1"),
+        "quorate" if is(args, 1, "reads") => request.command = "readonly",
         // It reads hashes and makes users, so `+quorate` must not be enough.
         "quorate" if is(args, 1, "users") => {
             (request.command, request.first_argument) = ("acl|setuser", b"setuser")

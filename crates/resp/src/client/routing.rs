@@ -1,6 +1,6 @@
 //! Where a connection's commands go: into which database, and whether the node forwards or redirects them.
 
-use quorate_store::RouteMode;
+use quorate_store::{ReadFrom, RouteMode};
 
 use super::Numbering;
 
@@ -8,6 +8,7 @@ use super::Numbering;
 pub(super) struct Routing {
     mode: RouteMode,
     has_chosen_mode: bool,
+    read_from: ReadFrom,
     numbering: Numbering,
     database: u8,
     /// The wall clock at which the client is taken to have learnt which nodes lead shards.
@@ -19,6 +20,7 @@ impl Routing {
         Self {
             mode,
             has_chosen_mode: false,
+            read_from: ReadFrom::Leader,
             numbering: Numbering::default(),
             database: 0,
             knows_leaders_ms: wall_ms,
@@ -32,6 +34,14 @@ impl Routing {
     /// Whether the client has sent QUORATE MODE.
     pub(super) fn has_chosen_mode(&self) -> bool {
         self.has_chosen_mode
+    }
+
+    pub(super) fn read_from(&self) -> ReadFrom {
+        self.read_from
+    }
+
+    pub(super) fn set_read_from(&mut self, read_from: ReadFrom) {
+        self.read_from = read_from;
     }
 
     pub(super) fn numbering(&self) -> Numbering {

@@ -56,6 +56,8 @@ impl ClientSession {
             | ForwardBody::Write(Op::Control(_)) => RouteMode::Proxy,
             // A walk has chosen its shards, and must not pass over one whose leader moves.
             ForwardBody::Read(Query::Scan { .. } | Query::ScanIn(_)) => RouteMode::Proxy,
+            // A follower has left the long reply to the leader, and the client has its beginning.
+            ForwardBody::Read(Query::Rest(_)) => RouteMode::Proxy,
             _ => self.routing.mode(),
         };
         ctx.requests.push(ClientRequest {
@@ -65,7 +67,11 @@ impl ClientSession {
             body: request.body,
             session,
             mode,
-            read_from: ReadFrom::Leader,
+            read_from: match self.routing.read_from() {
+                // A value that is older than its invalidation would stay in the client's cache for ever.
+                ReadFrom::Stale if self.tracks() => ReadFrom::Follower,
+                chosen => chosen,
+            },
             timeout_ms: ctx.node.config.request_timeout_ms,
         });
     }

@@ -152,6 +152,7 @@ pub(crate) fn told(body: &ForwardBody, answer: &Answer) -> linearizability::Answ
             | Answer::Reply(_)
             | Answer::Part { .. }
             | Answer::NeverRuns
+            | Answer::ReadIndex(_)
             | Answer::Ordered(_),
         ) => Told::Done,
     }

@@ -7,7 +7,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientOutcome, RequestId};
 use crate::pending::routed::{Routed, Ticket};
-use crate::pending::waiters::Waiter;
+use crate::pending::waiters::{FollowerRead, Waiter};
 
 #[derive(Default)]
 pub(crate) struct Errands {
@@ -27,6 +27,8 @@ pub(crate) struct Errands {
 /// News of a request of this node's clients, for `Requests`.
 #[derive(Debug)]
 pub(crate) enum RequestEvent {
+    /// A replica of this worker is to serve a read, although it may not lead.
+    ForFollower(Box<FollowerRead>),
     /// An attempt at the request has ended.
     AttemptEnded(Waiter, Outcome),
     /// The request has ended with this outcome.

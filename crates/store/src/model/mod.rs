@@ -10,6 +10,7 @@
 //! | `context`, `verdicts` | what a model gets, and what it returns |
 //! | `requests` | what the store asks about a request, wherever its shard is: its address, for example |
 //! | `rows`, `garbage` | a shard's rows of every kind, for snapshots, digests and removal |
+//! | `following` | the reads that a follower can serve |
 //! | `services`, `post` | what the models of a worker share, and how that reaches other stores |
 //! | `controller`, [`rsm`] | the controller's model, and the state machine behind it |
 //! | `redis` | Redis's model |
@@ -19,6 +20,7 @@
 mod context;
 mod controller;
 mod dispatch;
+mod following;
 pub(crate) mod garbage;
 mod ordered;
 mod post;
@@ -32,6 +34,7 @@ mod verdicts;
 
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, bound_memory};
+pub(crate) use following::{serve_as_follower, suits_follower};
 pub(crate) use post::Post;
 /// Redis's commands, for the crates above the store.
 pub use quorate_keyspace as kv;

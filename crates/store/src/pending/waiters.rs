@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_proto::{Op, Query, SessionWrite};
-use quorate_storage::StoreId;
+use quorate_storage::{ShardId, StoreId};
 
 use super::routed::{Routed, Ticket};
 
@@ -66,6 +66,20 @@ impl PendingRead {
             ..self
         }
     }
+}
+
+/// A read for a replica on this node that need not lead.
+#[derive(Clone, Debug)]
+pub(crate) struct FollowerRead {
+    /// The worker of its client.
+    pub(crate) worker: usize,
+    /// Its id among that worker's forwards.
+    pub(crate) id: u64,
+    pub(crate) shard: ShardId,
+    pub(crate) query: Query,
+    /// How long its answer may be.
+    pub(crate) bytes_max: Option<u32>,
+    pub(crate) may_be_stale: bool,
 }
 
 impl NewWrite {

@@ -113,6 +113,8 @@ pub(crate) struct Replica {
     /// Set while it catches up after its log was damaged: it does not vote (P3).
     untrusted: Option<Untrusted>,
     pub(crate) lease: Lease,
+    /// The last term in which it has given a read index to a follower (R5).
+    shares_reads_in: Term,
     /// The stores of replicas that this one does not know as members. A configuration takes effect when it is applied,
     /// and messages of new members may come earlier.
     addresses: BTreeMap<ReplicaId, StoreId>,
@@ -158,6 +160,7 @@ impl Replica {
             stage: Stage::Serving,
             untrusted: None,
             lease: Lease::default(),
+            shares_reads_in: Term(0),
             addresses: BTreeMap::new(),
 
             changing: Changing::default(),

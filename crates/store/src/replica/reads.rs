@@ -1,6 +1,6 @@
 //! Reads that wait for a quorum's confirmation, or for an index to be applied (rules R).
 
-use quorate_proto::Outcome;
+use quorate_proto::{Outcome, ReadIndex};
 use quorate_raft::Index;
 use quorate_storage::engine::Engine;
 
@@ -27,8 +27,15 @@ impl Replica {
             && self.holds_lease(lease_us, times.mono_us)
             // An earlier read may wait for a round.
             && !(in_order && self.raft.reads().awaits_round());
-        // The earlier requests: writes up to this index, and reads that wait for no more than that.
-        let after = if in_order { self.last_taken() } else { Index(0) };
+        let after = if in_order {
+            // The earlier requests: writes up to this index, and reads that wait for no more than that.
+            self.last_taken()
+        } else if self.shares_reads_in == self.applied.term {
+            // R5: a follower with a faster disk may have applied all that is committed, and shown it.
+            self.raft.commit()
+        } else {
+            Index(0)
+        };
         let by = if leased {
             &mut host.counters.reads_by_lease
         } else {
@@ -47,6 +54,21 @@ impl Replica {
             }
         }
         None
+    }
+
+    /// Answers a follower's question, which is confirmed like any read (R4).
+    pub(crate) fn give_read_index(&mut self, times: Times) -> ReadIndex {
+        self.shares_reads_in = self.applied.term;
+        ReadIndex {
+            index: self.applied.index,
+            term: self.applied.term,
+            wall_ms: times.wall_ms,
+        }
+    }
+
+    /// Whether it has a state of its shard that can be read, however old.
+    pub(crate) fn is_readable(&self) -> bool {
+        self.is_initialized() && self.takes_part() && !self.is_installing() && !self.is_being_rebuilt()
     }
 
     /// Sends back a read that this replica can no longer answer.

@@ -15,6 +15,7 @@ use quorate_proto::{
 use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
+use super::followers::follower_for;
 use super::lanes::{Lanes, Verdict};
 use super::own_sessions::OwnSessions;
 use super::spread;
@@ -171,6 +172,7 @@ impl Requests {
         };
         let ticket = routed.ticket();
         let to = self.store_to_ask(host, shards, place, &ticket);
+        let to = follower_for(host, shards, place, to, &routed.request).or(to);
         match self.lanes.arrive(&ticket, to) {
             Verdict::Wait => {
                 self.lanes.wait(routed);
@@ -266,6 +268,9 @@ impl Requests {
                 self.lanes.sent(&ticket, to);
                 return Some(ForLeader::new(at, in_order, routed));
             }
+        } else if follower_for(host, shards, Some(place), Some(to), &routed.request).is_some() {
+            self.send_to_follower(host, shards, (place, to), routed);
+            return None;
         } else if routed.request.mode == RouteMode::Redirect {
             let outcome = match routed.unsure {
                 Some(reason) => ClientOutcome::Unknown(reason),
@@ -293,8 +298,7 @@ impl Requests {
         routed: Routed,
     ) {
         self.lanes.sent(&routed.ticket(), to);
-        self.last_forward = self.last_forward.wrapping_add(WORKERS_MAX as u64);
-        let id = self.last_forward;
+        let id = self.next_forward();
         let Some((shard, epoch)) = shards.epoch_of(place) else {
             unreachable!("{place:?} was looked up in this turn")
         };
@@ -324,6 +328,12 @@ impl Requests {
             deposed: None,
         };
         self.forwards.insert(id, forward);
+    }
+
+    /// The id for another forward.
+    pub(super) fn next_forward(&mut self) -> u64 {
+        self.last_forward = self.last_forward.wrapping_add(WORKERS_MAX as u64);
+        self.last_forward
     }
 
     /// S6: gives a write a session before it is forwarded, so that it can be forwarded again.
@@ -375,6 +385,7 @@ impl Requests {
                 while let Some(first) = self.lanes.first(lane) {
                     let place = shards.place_for(&first.request);
                     let to = self.store_to_ask(host, shards, place, &first.ticket());
+                    let to = follower_for(host, shards, place, to, &first.request).or(to);
                     let Some((routed, verdict)) = self.lanes.take_first(lane, to) else {
                         break;
                     };

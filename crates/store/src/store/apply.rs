@@ -40,6 +40,9 @@ impl<E: Engine> Store<E> {
                 self.serve_applied(times, at)?;
             }
         }
+        if self.follower_reads.has_waiting() {
+            self.end_follower_reads(times)?;
+        }
         self.run_queues(times)
     }
 

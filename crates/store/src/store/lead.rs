@@ -188,8 +188,12 @@ impl<E: Engine> Store<E> {
             self.reroute_read(read, outcome);
             return Ok(());
         }
-        if matches!(read.query, Query::Barrier) {
-            self.host.answer(read.waiter, Outcome::Done(Answer::Ok));
+        if matches!(read.query, Query::Barrier | Query::ReadIndex) {
+            let answer = match read.query {
+                Query::ReadIndex => Answer::ReadIndex(self.shards[at].give_read_index(times)),
+                _ => Answer::Ok,
+            };
+            self.host.answer(read.waiter, Outcome::Done(answer));
             return Ok(());
         }
         let (model, mut context) = self.lend(times, at);

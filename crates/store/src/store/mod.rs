@@ -13,6 +13,7 @@
 //! | `peers` | handles messages of other nodes |
 //! | `workers`, `telling` | exchange messages with the other workers of the store |
 //! | `lead` | takes requests as a leader |
+//! | `follow` | serves reads as a follower |
 //! | `rounds` | takes what a model has held back, and has the driver run its rounds |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
 //! | `listeners` | tells publish/subscribe of the replicas and requests here |
@@ -23,6 +24,7 @@
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 
 mod apply;
+mod follow;
 mod lead;
 mod limited_reads;
 mod listeners;
@@ -69,6 +71,7 @@ use crate::replica::Replica;
 use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
+use crate::store::follow::FollowerReads;
 use crate::store::telling::Telling;
 use crate::time::{SteadyClock, Times};
 use crate::users::{self, UserCopy};
@@ -80,6 +83,7 @@ pub struct Store<E: Engine> {
     host: Host<E>,
     shards: Shards,
     requests: Requests,
+    follower_reads: FollowerReads,
     snapshots: Snapshots<E>,
     control: Control,
     users: UserCopy,
@@ -178,7 +182,7 @@ impl<E: Engine> Store<E> {
                     }
                 }
             } else if let Some(replies) = self.host.errands.take_own_replies() {
-                self.take_controller_answers(times, replies)?;
+                self.take_own_answers(times, replies)?;
             } else if let Some(instructions) = self.host.errands.take_instructions() {
                 for instruction in instructions {
                     let (host, shards) = (&mut self.host, &mut self.shards);
@@ -223,6 +227,7 @@ impl<E: Engine> Store<E> {
         match event {
             RequestEvent::AttemptEnded(waiter, outcome) => self.requests.ended(host, waiter, outcome),
             RequestEvent::Finished(ticket, outcome) => self.requests.finish(host, &ticket, outcome),
+            RequestEvent::ForFollower(read) => self.follower_reads.add(*read),
             RequestEvent::NotProposed(routed) => self.requests.not_proposed(*routed),
             RequestEvent::Moved { routed, reported, by } => {
                 for info in reported {
@@ -275,13 +280,17 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    /// Handles answers of the controller, and failed attempts to reach it.
-    fn take_controller_answers(
+    /// Handles the outcomes of the store's own requests, most of which were for the controller.
+    fn take_own_answers(
         &mut self,
         times: Times,
         replies: Vec<(RequestId, ClientOutcome)>,
     ) -> Result<(), StoreError> {
         for reply in replies {
+            if follow::QUESTIONS.contains(&reply.0.0) {
+                self.take_read_index(reply.0, &reply.1)?;
+                continue;
+            }
             if reply.0 == users::QUESTION {
                 self.update_users(|store| {
                     store
@@ -350,7 +359,10 @@ impl<E: Engine> Store<E> {
     /// Whether another [`Store::advance`] has work now.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        self.host.turn.has_work() || !self.to_apply.is_empty() || self.requests.has_ready()
+        self.host.turn.has_work()
+            || !self.to_apply.is_empty()
+            || self.requests.has_ready()
+            || self.follower_reads.has_new()
     }
 
     /// What the driver is to do. The driver takes it out.

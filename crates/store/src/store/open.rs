@@ -8,6 +8,7 @@ use quorate_storage::engine::Engine;
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 
 use super::Store;
+use super::follow::FollowerReads;
 use super::telling::Telling;
 use crate::control::Control;
 use crate::control::survey::Survey;
@@ -117,6 +118,7 @@ impl<E: Engine> Store<E> {
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),
                 telling: Telling::default(),
+                follower_reads: FollowerReads::default(),
                 to_apply: Vec::new(),
                 buffers: Buffers::new(),
             };

@@ -16,6 +16,9 @@ impl<E: Engine> Store<E> {
     /// Ends a turn: collects the messages and log writes of all replicas.
     pub fn advance(&mut self, times: Times) -> Result<(), StoreError> {
         self.dispatch_ready(times)?;
+        if self.follower_reads.has_new() {
+            self.begin_follower_reads(times)?;
+        }
         let mut writes = LogWrites::after(self.host.turn.last_token());
         for op in self.host.turn.take_log_ops() {
             match self.shards.find(op.shard()) {

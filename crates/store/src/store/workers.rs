@@ -76,6 +76,8 @@ impl<E: Engine> Store<E> {
             Note::Report(report) => self.control.take_report(host, message.from, *report),
             Note::Order(order) => host.errands.instruct(Instruction::Order(*order)),
             Note::Recover(recovery) => host.errands.instruct(Instruction::Recover(recovery)),
+            Note::FollowerRead(read) => self.follower_reads.add(*read),
+            Note::FollowerAnswer(id, outcome) => self.requests.follower_answered(host, id, outcome),
             Note::Birth(birth) => take_birth(host, &mut self.shards, *birth)?,
             Note::Users(lease) => self.update_users(|store| {
                 store.users.follow(*lease);

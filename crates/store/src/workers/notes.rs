@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_proto::{
-    Answer, Epoch, Order, PeerMessage, Recovery, SessionTotals, ShardHeartbeat, Survivor, Topic, Users,
+    Answer, Epoch, Order, Outcome, PeerMessage, Recovery, SessionTotals, ShardHeartbeat, Survivor, Topic,
+    Users,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::StoreId;
@@ -12,6 +13,7 @@ use quorate_storage::engine::BatchSeq;
 use super::neighbors::Change;
 use crate::api::{ClientOutcome, RequestId};
 use crate::io::{HEARTBEAT_EVERY_TICKS, LeaseTiming};
+use crate::pending::waiters::FollowerRead;
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// Ticks after which a [`Report`] is too old for a heartbeat. One comes after half as many.
@@ -52,6 +54,9 @@ pub(crate) enum Note {
     /// What the controller wants of a shard of the receiver.
     Order(Box<Order>),
     Recover(Box<Recovery>),
+    FollowerRead(Box<FollowerRead>),
+    /// The outcome of the read with this id; `None` if it is left to the leader.
+    FollowerAnswer(u64, Option<Outcome>),
     Birth(Box<Birth>),
     Users(Box<UserLease>),
     /// For the first worker: the controller has answered a change of the users.

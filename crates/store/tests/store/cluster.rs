@@ -193,7 +193,7 @@ impl Cluster {
     }
 
     /// Runs all stores until none has anything to do before the next tick.
-    fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         let mut messages: VecDeque<(usize, StoreId, PeerMessage)> = VecDeque::new();
         for _ in 0..100_000 {
             for (at, node) in self.nodes.iter_mut().enumerate() {
@@ -304,6 +304,11 @@ impl Cluster {
 
     /// A request of a client of the node. The stores run with the next tick.
     pub(crate) fn ask(&mut self, node: usize, stream: u64, body: ForwardBody) {
+        self.ask_from(ReadFrom::Leader, node, stream, body);
+    }
+
+    /// The same, if other replicas may answer.
+    pub(crate) fn ask_from(&mut self, read_from: ReadFrom, node: usize, stream: u64, body: ForwardBody) {
         self.last_request += 1;
         let request = ClientRequest {
             id: RequestId(self.last_request),
@@ -312,7 +317,7 @@ impl Cluster {
             body,
             session: None,
             mode: RouteMode::Proxy,
-            read_from: ReadFrom::Leader,
+            read_from,
             timeout_ms: 5_000,
         };
         let store = &mut self.nodes[node].store;

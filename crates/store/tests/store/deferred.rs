@@ -33,7 +33,7 @@ fn read_both(cluster: &mut Cluster, node: usize, bytes_max: u32) {
     }
 }
 
-fn cluster_of(version: u16) -> Cluster {
+pub(crate) fn cluster_of(version: u16) -> Cluster {
     let mut cluster = Cluster::with_versions(&[version; 3], &StoreOptions::default());
     cluster.delivers_responses = true;
     cluster.wait("the version", |cluster| {

@@ -10,6 +10,7 @@ mod creation;
 mod deadlines;
 mod deferred;
 mod epochs;
+mod followers;
 mod log_size;
 mod memory;
 mod order;

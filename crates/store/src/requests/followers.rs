@@ -1,0 +1,104 @@
+//! Sends reads to the replica on this node, and on to the leader if that cannot answer them.
+//!
+//! R7: to a lane, a follower is one more store. So a read goes there only when the earlier writes of its lane have ended,
+//! and its read index covers them. A follower answers in order, and the rules of `lanes` do the rest.
+
+use quorate_proto::{Feature, ForwardBody, Outcome};
+use quorate_storage::StoreId;
+use quorate_storage::engine::Engine;
+
+use super::gateway::{Forward, Requests};
+use crate::api::{ClientRequest, ReadFrom, RouteMode};
+use crate::host::Host;
+use crate::host::errands::RequestEvent;
+use crate::model;
+use crate::pending::routed::Routed;
+use crate::pending::waiters::FollowerRead;
+use crate::shards::Shards;
+use crate::shards::router::Place;
+use crate::workers::notes::Note;
+
+/// If the replica on this node is to get a request instead of `leader`: the id that stands for it in lanes.
+#[inline]
+pub(super) fn follower_for<E: Engine>(
+    host: &Host<E>,
+    shards: &Shards,
+    place: Option<Place>,
+    leader: Option<StoreId>,
+    request: &ClientRequest,
+) -> Option<StoreId> {
+    let is_wanted = match request.read_from {
+        ReadFrom::Leader => false,
+        ReadFrom::Follower => leader? != host.id() && host.knows(Feature::FollowerReads),
+        ReadFrom::Stale => true,
+    };
+    if !is_wanted || !model::suits_follower(&request.body) {
+        return None;
+    }
+    let (shard, _) = shards.epoch_of(place?)?;
+    // The two shards of a split know nothing of each other's reads, and stale reads would pass those that wait.
+    let queue = shard.0 << 1 | u64::from(request.read_from == ReadFrom::Stale);
+    shards.is_in_store(shard).then_some(StoreId(u64::MAX - queue))
+}
+
+impl Requests {
+    /// Passes a read to the worker that has its shard. It counts as forwarded, and ends like those if it is late.
+    pub(super) fn send_to_follower<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        shards: &Shards,
+        (place, follower): (Place, StoreId),
+        routed: Routed,
+    ) {
+        let (Some((shard, _)), ForwardBody::Read(query)) = (shards.epoch_of(place), &routed.request.body)
+        else {
+            unreachable!("a follower was chosen for a read of {place:?}")
+        };
+        self.lanes.sent(&routed.ticket(), follower);
+        let (id, worker) = (self.next_forward(), host.worker());
+        let read = Box::new(FollowerRead {
+            worker: worker.number,
+            id,
+            shard,
+            query: query.clone(),
+            bytes_max: routed.room.bytes_max(),
+            may_be_stale: routed.request.read_from == ReadFrom::Stale,
+        });
+        if worker.has(shard) {
+            host.errands.tell_requests(RequestEvent::ForFollower(read));
+        } else {
+            host.team.tell(worker.of(shard), Note::FollowerRead(read));
+        }
+        let forward = Forward {
+            to: host.id(),
+            shard,
+            routed,
+            deposed: None,
+        };
+        self.forwards.insert(id, forward);
+    }
+
+    /// Takes a follower's answer. Without one, the read goes to the leader at once.
+    pub(crate) fn follower_answered<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        id: u64,
+        outcome: Option<Outcome>,
+    ) {
+        // After the deadline the request was already answered.
+        let Some(Forward { mut routed, .. }) = self.forwards.remove(&id) else {
+            return;
+        };
+        // Rule 5 of `lanes`: if an earlier read has to go to the leader, this one follows it.
+        let is_in_turn = !self.is_premature(&routed) || self.follows_deferred(&routed);
+        if let Some(outcome) = outcome.filter(|_| is_in_turn) {
+            return self.attempt_ended_here(host, routed, outcome);
+        }
+        host.counters.reads_left_to_leader += 1;
+        // A cluster client has asked a right node. A redirect would make it read the map again.
+        (routed.request.read_from, routed.request.mode) = (ReadFrom::Leader, RouteMode::Proxy);
+        let ticket = routed.ticket();
+        self.lanes.wait(routed);
+        self.lanes.ended(&ticket, false);
+    }
+}

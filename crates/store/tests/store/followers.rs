@@ -1,0 +1,159 @@
+//! Reads from followers (rules R4 to R7).
+
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ExpireCondition, Expiry, Feature, ForwardBody, Op, Query};
+use quorate_store::{ClientOutcome, ReadFrom};
+
+use crate::cluster::{Cluster, put};
+use crate::deferred::cluster_of;
+
+const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
+
+fn value(text: &'static str) -> ClientOutcome {
+    ClientOutcome::Done(Answer::Bulk(text.into()))
+}
+
+fn get(key: &'static str) -> ForwardBody {
+    ForwardBody::Read(Query::Get { key: key.into() })
+}
+
+/// The replies that a pipeline gets while no time passes.
+fn at_once<const N: usize>(
+    cluster: &mut Cluster,
+    node: usize,
+    from: ReadFrom,
+    bodies: [ForwardBody; N],
+) -> Vec<ClientOutcome> {
+    for body in bodies {
+        cluster.ask_from(from, node, 1, body);
+    }
+    cluster.run();
+    std::mem::take(&mut cluster.nodes[node].replies)
+}
+
+/// A cluster in which `k` is `old`, its leader, and a follower.
+fn begin(version: u16) -> (Cluster, usize, usize) {
+    let mut cluster = cluster_of(version);
+    let leader = cluster.wait_leader();
+    assert_eq!(
+        at_once(&mut cluster, leader, ReadFrom::Leader, [put("k", "old")]),
+        [OK]
+    );
+    cluster.tick(4);
+    (cluster, leader, (leader + 1) % 3)
+}
+
+/// The reads that a node has served as a follower, and those that it has left to the leader.
+fn counted(cluster: &Cluster, node: usize) -> (u64, u64) {
+    let counters = cluster.nodes[node].store.counters();
+    (counters.reads_by_follower, counters.reads_left_to_leader)
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_shares_questions_and_waits_for_no_heartbeat() {
+    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    let leased = |cluster: &Cluster| cluster.nodes[leader].store.counters().reads_by_lease;
+    let before = leased(&cluster);
+    let pipeline = [get("k"), put("k", "new"), get("k"), get("k"), put("k", "last")];
+    assert_eq!(
+        at_once(&mut cluster, follower, ReadFrom::Follower, pipeline),
+        [value("old"), OK, value("new"), value("new"), OK]
+    );
+    assert_eq!(
+        (counted(&cluster, follower), leased(&cluster) - before),
+        ((3, 0), 2)
+    );
+}
+
+#[test]
+fn an_older_cluster_is_not_asked_for_a_read_index() {
+    let (mut cluster, _, follower) = begin(Feature::FollowerReads.since() - 1);
+    assert_eq!(
+        at_once(&mut cluster, follower, ReadFrom::Follower, [get("k")]),
+        [value("old")]
+    );
+    assert_eq!(counted(&cluster, follower), (0, 0));
+}
+
+#[test]
+fn a_leader_waits_for_what_followers_have_applied_only_once_they_serve_reads() {
+    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    cluster.nodes[leader].log_stalls = true;
+    cluster.ask(leader, 2, put("k", "new"));
+    cluster.tick(3);
+    assert_eq!(
+        at_once(&mut cluster, leader, ReadFrom::Leader, [get("k")]),
+        [value("old")]
+    );
+    assert_eq!(
+        at_once(&mut cluster, follower, ReadFrom::Follower, [get("k")]),
+        [value("new")]
+    );
+    assert_eq!(at_once(&mut cluster, leader, ReadFrom::Leader, [get("k")]), []);
+    cluster.nodes[leader].log_stalls = false;
+    cluster.run();
+    assert_eq!(cluster.nodes[leader].replies, [OK, value("new")]);
+}
+
+#[test]
+fn a_follower_with_a_stalled_disk_leaves_reads_to_the_leader() {
+    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    cluster.nodes[follower].log_stalls = true;
+    assert_eq!(
+        at_once(&mut cluster, leader, ReadFrom::Leader, [put("k", "new")]),
+        [OK]
+    );
+    assert_eq!(
+        at_once(&mut cluster, follower, ReadFrom::Follower, [get("k")]),
+        []
+    );
+    cluster.tick(3);
+    assert_eq!(cluster.nodes[follower].replies, [value("new")]);
+    assert_eq!(counted(&cluster, follower), (0, 1));
+}
+
+#[test]
+fn an_expired_key_goes_to_the_leader_with_the_reads_behind_it() {
+    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    let expire = Op::Expire {
+        key: "brief".into(),
+        expiry: Expiry::In(5),
+        condition: ExpireCondition::Always,
+    };
+    at_once(
+        &mut cluster,
+        leader,
+        ReadFrom::Leader,
+        [put("brief", "v"), ForwardBody::Write(expire)],
+    );
+    cluster.times.wall_ms += 10;
+    assert_eq!(
+        at_once(
+            &mut cluster,
+            follower,
+            ReadFrom::Follower,
+            [get("brief"), get("k")]
+        ),
+        [ClientOutcome::Done(Answer::Nil), value("old")]
+    );
+    assert_eq!(counted(&cluster, follower).1, 2);
+}
+
+#[test]
+fn a_follower_that_is_cut_off_answers_only_stale_reads() {
+    let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
+    cluster.cut(follower);
+    assert_eq!(
+        at_once(&mut cluster, leader, ReadFrom::Leader, [put("k", "new")]),
+        [OK]
+    );
+    cluster.ask_from(ReadFrom::Follower, follower, 1, get("k"));
+    cluster.wait("a refusal", |cluster| !cluster.nodes[follower].replies.is_empty());
+    assert!(matches!(
+        cluster.nodes[follower].replies.pop(),
+        Some(ClientOutcome::NotApplied(_))
+    ));
+    assert_eq!(
+        at_once(&mut cluster, follower, ReadFrom::Stale, [get("k")]),
+        [value("old")]
+    );
+}
