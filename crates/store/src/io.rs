@@ -193,6 +193,8 @@ pub struct StoreOptions {
     pub log_retention_store_bytes: u64,
     /// Log entries that a shard keeps.
     pub log_retention_entries: u64,
+    /// Whether those three bounds hold. If not, logs keep all their entries.
+    pub log_compaction: bool,
     /// Bytes that all shards may apply before the engine is made durable. A batch of the engine ends beyond so many, too.
     pub durable_every_bytes: u64,
     /// The most bytes of entries in one append message.
@@ -235,6 +237,7 @@ impl Default for StoreOptions {
             log_retention_bytes: 16 << 20,
             log_retention_store_bytes: 1 << 30,
             log_retention_entries: 1_000_000,
+            log_compaction: true,
             durable_every_bytes: 32 << 20,
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 64 << 10,

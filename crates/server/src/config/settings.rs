@@ -257,6 +257,10 @@ settings! {
         /// Size of the log that all shards of the store keep together.
         log_retention_bytes: Size as u64 = ByteSize::gib(1).max(ByteSize(2 * log_segment_bytes.0)),
             in ByteSize(2 * log_segment_bytes.0)..=ByteSize::gib(1 << 20) => "two segments";
+        /// Whether old entries are removed from the Raft log. Switch it off only for tests and debugging.
+        ///
+        /// The log then grows without bound, on disk and in memory, and each of its segments takes a file descriptor.
+        log_compaction: Switch as bool = Switch::On;
         /// Free disk space below which the store counts as full: it leads no shard, and writes that need the full disk are
         /// refused, except deletes. 0: never.
         ///

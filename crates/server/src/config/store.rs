@@ -15,6 +15,7 @@ impl Settings {
             clock_drift_max: self.clock_drift_max,
             log_retention_bytes: self.log_retention_bytes_per_shard,
             log_retention_store_bytes: self.log_retention_bytes,
+            log_compaction: self.log_compaction,
             low_space_bytes: self.low_space_bytes,
             session_ttl_ms: u64::from(self.session_ttl_s) * 1000,
             sessions_max: u64::from(self.sessions_max_per_shard),

@@ -158,6 +158,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         log_retention_bytes: retention(rng, [500, 5_000], [2_000, 200_000]),
         log_retention_store_bytes: rng.range_log(5_000, 1_000_000),
         log_retention_entries: retention(rng, [3, 60], [10, 2_000]),
+        log_compaction: true,
         durable_every_bytes: rng.range_log(500, 50_000),
         append_bytes_max: rng.range_log(200, 100_000),
         snapshot_chunk_bytes: rng.range_log(64, 8_192) as usize,

@@ -32,6 +32,9 @@ pub fn log_held_max(options: &StoreOptions) -> (u64, u64) {
 
 /// The bytes and entries that a shard's log may have, in a store with so many replicas.
 pub(crate) fn log_bounds(options: &StoreOptions, replicas: usize) -> (u64, u64) {
+    if !options.log_compaction {
+        return (u64::MAX, u64::MAX);
+    }
     // The number of replicas grows with splits.
     let share = options.log_retention_store_bytes / replicas.max(1) as u64;
     (

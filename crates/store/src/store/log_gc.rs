@@ -73,7 +73,7 @@ impl<E: Engine> Store<E> {
     /// durability would help.
     fn cut_log(&mut self, at: usize) -> bool {
         let (mut bytes, count) = log_bounds(&self.host.options, self.shards.len());
-        if self.shards[at].idle_ticks() >= IDLE_TICKS {
+        if self.shards[at].idle_ticks() >= IDLE_TICKS && self.host.options.log_compaction {
             bytes = bytes.min(IDLE_BYTES);
         }
         let log = self.shards[at].raft.log();

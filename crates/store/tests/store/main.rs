@@ -6,6 +6,7 @@
 mod backups;
 mod clocks;
 mod cluster;
+mod compaction;
 mod creation;
 mod deadlines;
 mod deferred;
