@@ -26,6 +26,7 @@ mod balance;
 mod history;
 mod key_spaces;
 mod liveness;
+mod named_groups;
 mod overview;
 mod placement;
 mod plan;

@@ -280,7 +280,9 @@ impl StateMachine for Controller {
             ControlCommand::Place(command) => self.precheck_placement(leadership, command),
             ControlCommand::Recover { lost, shards } => self.precheck_recovery(leadership, lost, shards),
             ControlCommand::NameSplit { shard, epoch, .. } => self.precheck_split(leadership, *shard, *epoch),
-            ControlCommand::Admit(_) => self.precheck_admission(leadership),
+            ControlCommand::Admit(record) => self
+                .precheck_admission(leadership)
+                .and(self.precheck_named_group(record)),
             ControlCommand::Bootstrap(_)
             | ControlCommand::AllocateIds { .. }
             | ControlCommand::Register(_)

@@ -56,8 +56,12 @@ impl Controller {
         }
         if known != Some(record) {
             let was_store = self.roles(record.store).store;
+            let named = self.named_group(record.store);
             self.put_record(record, rows);
-            if was_store != record.roles.store {
+            let names_another = self
+                .named_group(record.store)
+                .is_some_and(|group| Some(group) != named);
+            if was_store != record.roles.store || names_another {
                 self.regroup_by_role(record.store, rows);
             }
         }
@@ -114,8 +118,14 @@ impl Controller {
         Ok(Answer::Bulk(bytes.into()))
     }
 
-    /// Adjusts the groups after a node has got or lost the role `store`.
+    /// Adjusts the groups after a node has got or lost the role `store`, or has named a group.
     fn regroup_by_role(&mut self, store: StoreId, rows: &mut RowChanges) {
+        if let Some(group) = self.named_group(store) {
+            let Some(delta) = self.enter_group(store, group) else {
+                return;
+            };
+            self.push_config(delta, rows);
+        }
         let has_role = |store: StoreId| self.roles(store).store;
         if let Some(delta) = placement::by_role(self.history.newest(), store, has_role) {
             self.push_config(delta, rows);

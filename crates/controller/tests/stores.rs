@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use quorate_controller::{Controller, DEFAULT_GROUP, SETTLE_US};
 use quorate_proto::{
-    ADDRESS_BYTES_MAX, Admission, Answer, CommandError, ControlCommand, ControlQuery, GroupId, Groups,
-    Heartbeat, Labels, PlacementCommand, Service, ShardHeartbeat, StoreRecord, decode_admission,
-    decode_store_rows, decode_stores,
+    ADDRESS_BYTES_MAX, Admission, Answer, CommandError, ControlCommand, ControlQuery, Feature, GROUP,
+    GroupId, Groups, Heartbeat, Labels, PlacementCommand, Service, ShardHeartbeat, StoreRecord,
+    decode_admission, decode_store_rows, decode_stores,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::{ClusterId, Incarnation, StoreId};
@@ -77,6 +77,51 @@ fn a_new_store_is_in_the_only_group_and_in_none_if_there_are_several() {
         .values()
         .any(|stores| stores.contains(&other.store));
     assert!(!is_in_a_group, "an operator says where it belongs");
+}
+
+fn for_group(incarnation: u128, group: &'static str) -> StoreRecord {
+    StoreRecord {
+        labels: Labels::from([(GROUP.into(), group.into())]),
+        ..newcomer(incarnation, "a:1")
+    }
+}
+
+#[test]
+fn stores_that_name_a_group_form_it_once_they_are_enough() {
+    let mut hosted = Hosted::begun(4);
+    admit(&mut hosted, for_group(60, "2")).unwrap();
+    assert_eq!(group(&hosted), [1, 2, 5, 6], "older replicas know no such label");
+    hosted.apply(&ControlCommand::Switch {
+        version: Feature::NamedGroups.since(),
+    });
+    let before = hosted.newest().clone();
+    for (incarnation, group) in [(70, "2"), (80, "2"), (90, "22")] {
+        admit(&mut hosted, for_group(incarnation, group)).unwrap();
+    }
+    assert_eq!(*hosted.newest(), before);
+
+    // The third is started again, with the right number.
+    let corrected = StoreRecord {
+        store: StoreId(9),
+        ..for_group(90, "2")
+    };
+    hosted.apply(&ControlCommand::Register(corrected.clone()));
+    let places = hosted.newest().shards.values();
+    assert_eq!(places.filter(|place| place.group == Some(GroupId(2))).count(), 2);
+    admit(&mut hosted, for_group(100, "2")).unwrap();
+    assert_eq!(
+        hosted.newest().groups[&GroupId(2)],
+        [7, 8, 9, 10].map(StoreId).into()
+    );
+
+    hosted
+        .place(PlacementCommand::Leave([GroupId(2)].into()))
+        .unwrap();
+    hosted.apply(&ControlCommand::Register(StoreRecord {
+        peer: "b:1".into(),
+        ..corrected
+    }));
+    assert_eq!(hosted.newest().groups, before.groups, "a restart undoes nothing");
 }
 
 fn with_roles(record: StoreRecord, roles: &str) -> StoreRecord {

@@ -31,6 +31,8 @@ pub enum Feature {
     OrderedKeys,
     /// Leaders name read indexes, so that followers can serve reads.
     FollowerReads,
+    /// A new store can name the group that it is for.
+    NamedGroups,
     /// Fields of hashes have deadlines.
     FieldDeadlines,
     /// Some commands run in a corrected form.
@@ -64,6 +66,7 @@ impl Feature {
             | Feature::SessionOwners
             | Feature::OrderedKeys
             | Feature::FollowerReads
+            | Feature::NamedGroups
             | Feature::FieldDeadlines
             | Feature::Corrections
             | Feature::RestoredUsers

@@ -80,8 +80,8 @@ pub use quorate_request::KeySpace;
 pub use recovery::{Left, LossRow, RECOVERY_STRIDE, RUNS_MAX, Recovery, SURVIVORS_MAX, Survivor};
 pub use region::{FirstRegion, Region};
 pub use registration::{
-    ADDRESS_BYTES_MAX, Admission, LABEL_BYTES_MAX, LABELS_MAX, Labels, Registered, Service, StoreRecord,
-    ZONE, are_labels,
+    ADDRESS_BYTES_MAX, Admission, GROUP, LABEL_BYTES_MAX, LABELS_MAX, Labels, Registered, Service,
+    StoreRecord, ZONE, are_labels,
 };
 pub use reply::{OpenArray, Reply, ReplyWriter, Resp, Token, double};
 pub use roles::Roles;

@@ -69,6 +69,8 @@ pub type Labels = BTreeMap<Bytes, Bytes>;
 /// The label that names a store's zone. Stores of a zone are likely to fail together, so a shard's replicas are
 /// spread over zones.
 pub const ZONE: &[u8] = b"zone";
+/// The label with the number of the group that a store is for. Operators may use a plain `group` for other things.
+pub const GROUP: &[u8] = b"quorate/group";
 /// Labels of a store, at most.
 pub const LABELS_MAX: usize = 16;
 /// Bytes of a label's name, and of its value, at most.

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use quorate_proto::{GROUP, Labels, are_labels};
 use quorate_storage::StoreId;
 
 use super::settings::SETTINGS;
@@ -31,6 +32,15 @@ impl ServerConfig {
         if layer.store_id == Some(0) {
             return Err(invalid("store_id", 0, "store ids are counted from 1"));
         }
+        if let Some(group @ 2..) = layer.group
+            && bootstrap.is_some()
+        {
+            return Err(invalid(
+                "group",
+                group,
+                "the members of --bootstrap are group 1; stores of other groups use --join",
+            ));
+        }
         let is_alone = begins_alone(bootstrap.as_ref(), join.as_ref(), settings.new_cluster)?;
         check_distinct(&settings)?;
         check_sentinel_name(&settings.sentinel_name)?;
@@ -55,7 +65,7 @@ impl ServerConfig {
             store_id: layer.store_id.map(StoreId),
             bootstrap,
             join: join.map_or_else(Vec::new, |HostPorts(nodes)| nodes),
-            labels: layer.label.map(|LabelList(labels)| labels).unwrap_or_default(),
+            labels: labels(layer.label, layer.group)?,
             advertise_listen,
             advertise_peer,
             advertise_http,
@@ -73,6 +83,30 @@ impl ServerConfig {
             Some(&name) => Err(unreachable(name, "0.0.0.0")),
         }
     }
+}
+
+/// The group reaches the controller as a label.
+fn labels(given: Option<LabelList>, group: Option<u64>) -> Result<Labels, ConfigError> {
+    let mut labels = given.map(|LabelList(labels)| labels).unwrap_or_default();
+    let Some(group) = group else {
+        return Ok(labels);
+    };
+    if group == 0 || i64::try_from(group).is_err() {
+        return Err(invalid(
+            "group",
+            group,
+            "groups are counted from 1, and below 2^63",
+        ));
+    }
+    labels.insert(GROUP.into(), group.to_string().into());
+    if !are_labels(&labels) {
+        return Err(invalid(
+            "group",
+            group,
+            "it counts as a label, and the store has too many",
+        ));
+    }
+    Ok(labels)
 }
 
 fn bootstrap(
@@ -279,6 +313,7 @@ mod tests {
     fn values_out_of_range_say_what_would_be_right() {
         for (text, why) in [
             ("shards = 0", "from 1 to 1024"),
+            ("group = 0", "counted from 1"),
             ("tick_ms = 1", "from 5 to 1000"),
             ("replace_after_s = 5", "from 30 to 2592000"),
             ("election_ticks = 5", "from 6 (three heartbeats"),

@@ -86,6 +86,12 @@ settings! {
         /// A token from `quorate ctl token`. Required with `--join` if the cluster has a secret or a CA.
         #[arg(hide_env_values = true, hide_short_help = true)]
         join_token: Secret;
+        /// Number of the group that this store enters when it joins a cluster.
+        ///
+        /// A new [group](placement.md#groups) is formed once as many stores name it as a shard has replicas. Ignored if the
+        /// store is in a group already, as the first members of a cluster are.
+        #[arg(hide_short_help = true)]
+        group: Id = "the only group, else none", in "from 1";
         /// Start a new, empty cluster although the data directory held a store before.
         ///
         /// The flag needs no value. Not with `--bootstrap` or `--join`. Ignored while the directory holds a store. See
