@@ -36,6 +36,8 @@ counts! {
         snapshots: u64,
         /// Snapshots that a follower has sent for its leader.
         snapshots_by_followers: u64,
+        /// Reads that followers have served.
+        follower_reads: u64,
         /// Changes of leader.
         elections: u64,
         /// Digests compared.

@@ -15,6 +15,11 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
     }
     if summary.runs > 1 {
         assert_groups_are_judged(&summary);
+        let served = summary.counts.follower_reads;
+        assert!(
+            profile != Profile::Followers || served * 100 > summary.operations,
+            "followers served {served} reads"
+        );
         if matches!(profile, Profile::Queues | Profile::Everything) {
             assert_queues_are_judged(&summary);
         }
@@ -117,6 +122,11 @@ fn queues_seeds() {
     simulate(Profile::Queues, 0..40, &Options::short());
 }
 
+#[test]
+fn followers_seeds() {
+    simulate(Profile::Followers, 0..12, &Options::short());
+}
+
 /// A seed tells its story with the workers that it had.
 fn with_workers(count: u8, options: Options) -> Options {
     Options {
@@ -198,4 +208,5 @@ whole_seeds! {
     placement_whole_seeds Placement
     everything_whole_seeds Everything
     queues_whole_seeds Queues
+    followers_whole_seeds Followers
 }

@@ -4,6 +4,7 @@
 mod clients;
 mod consensus;
 mod fields;
+mod followers;
 mod listeners;
 mod persistence;
 mod placement;
@@ -78,6 +79,7 @@ pub fn mutants() -> Vec<Mutant> {
         listeners::MUTANTS,
         watches::MUTANTS,
         fields::MUTANTS,
+        followers::MUTANTS,
         workers::MUTANTS,
         zones::MUTANTS,
     ]

@@ -280,6 +280,7 @@ impl Node {
             .process
             .as_mut()?
             .turn(times, sim.plan.timing_of(self.at).tick_us);
+        sim.counts.follower_reads += turn.follower_reads;
         self.disks.wrote(&sim.plan, &turn.log);
         Some(turn)
     }

@@ -63,6 +63,8 @@ pub(crate) struct Turn {
     pub(crate) ticked: bool,
     /// It took a read under a lease.
     pub(crate) used_lease: bool,
+    /// Reads that it served as a follower.
+    pub(crate) follower_reads: u64,
     /// Requests of clients that it took.
     pub(crate) taken: Vec<RequestId>,
     pub(crate) sends: Vec<(StoreId, PeerMessage)>,

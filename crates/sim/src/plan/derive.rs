@@ -29,6 +29,8 @@ impl Plan {
         let shards = match profile {
             // Groups need something to share.
             Profile::Placement => Rng::new(seed ^ 0x5AAD).range(2, 9) as u16,
+            // Reads and writes are to meet on few keys.
+            Profile::Followers => 1,
             _ => shards,
         };
         let mut store = store_options(seed, profile, rng);
@@ -64,6 +66,10 @@ impl Plan {
         load.break_ppm = if uses(Fault::BreakLink) { 20_000 } else { 0 };
         load.clients = options.clients.unwrap_or(u64::MAX).min(load.clients);
         load.change_users_us_max = (profile == Profile::Users).then(|| apart.range_log(100_000, 4_000_000));
+        if profile == Profile::Followers {
+            (load.keys, load.read_percent, load.follower_percent) =
+                (1, apart.range(50, 80), apart.range(50, 90));
+        }
         let queues = queue_plan(seed, profile, is_full).filter(|_| load.clients > 0);
         if queues.is_some() {
             // Two waits would take all room.
@@ -129,6 +135,7 @@ fn workers(seed: u64, profile: Profile) -> Vec<usize> {
 /// How many stores a cluster may have.
 fn sizes(profile: Profile, is_full: bool) -> &'static [u64] {
     match profile {
+        Profile::Followers => &[3, 3, 3, 4, 5],
         _ if !is_full => &[1, 2, 3, 3, 3, 3, 3, 3, 4, 5],
         Profile::Everything | Profile::Moves | Profile::Splits | Profile::Queues => {
             &[3, 3, 3, 3, 4, 5, 5, 5, 6, 7]
@@ -293,6 +300,7 @@ fn operations_of(profile: Profile, placing: Vec<(Fault, u64)>, apart: &mut Rng) 
             (Fault::Split, apart.range(2, 8)),
             (Fault::Members, apart.range(2, 8)),
         ]),
+        Profile::Followers => used.extend([(Fault::Split, apart.range(2, 8)), (Fault::Members, 2)]),
         Profile::Splits => {
             used.push((Fault::Split, apart.range(4, 12)));
             if apart.one_in(2) {
@@ -373,6 +381,7 @@ fn load_plan(is_full: bool, rng: &mut Rng, apart: &mut Rng) -> LoadPlan {
         think_us_max: if is_full { wanted } else { short },
         keys: rng.range(1, 3),
         read_percent: rng.range(10, 80),
+        follower_percent: 0,
         timeout_ms_min,
         timeout_ms_max: timeout_ms_min + rng.range_log(100, 3_000) as u32,
         break_ppm: 0,

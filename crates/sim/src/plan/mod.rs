@@ -96,6 +96,8 @@ pub struct LoadPlan {
     pub keys: u64,
     /// Out of 100 operations, how many are reads.
     pub read_percent: u64,
+    /// Out of 100 requests, how many allow a follower to answer.
+    pub follower_percent: u64,
     /// Shortest deadline.
     pub timeout_ms_min: u32,
     /// Longest deadline.

@@ -31,6 +31,8 @@ pub enum Profile {
     Users,
     /// Scripts, waits, streams and messages under all faults, while shards are split and move (rules X, W, E).
     Queues,
+    /// Most reads may be served by followers, under all faults, while shards are split and move (rules R).
+    Followers,
 }
 
 const NETWORK: &[Fault] = &[
@@ -165,7 +167,7 @@ const PLACEMENT: &[Fault] = &[
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 11] = [
+    pub const ALL: [Profile; 12] = [
         Profile::Calm,
         Profile::Lossy,
         Profile::Crashy,
@@ -177,6 +179,7 @@ impl Profile {
         Profile::Everything,
         Profile::Users,
         Profile::Queues,
+        Profile::Followers,
     ];
 
     /// Its name on the command line.
@@ -194,6 +197,7 @@ impl Profile {
             Profile::Everything => "everything",
             Profile::Users => "users",
             Profile::Queues => "queues",
+            Profile::Followers => "followers",
         }
     }
 
@@ -215,7 +219,7 @@ impl Profile {
                 all.dedup();
                 all
             }
-            Profile::Everything | Profile::Queues => {
+            Profile::Everything | Profile::Queues | Profile::Followers => {
                 let mut all = [NETWORK, DEATH, DISK, CLOCK, MOVES, SPLITS, PLACEMENT].concat();
                 all.sort_unstable();
                 all.dedup();

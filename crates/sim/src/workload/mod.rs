@@ -420,7 +420,11 @@ impl Workload {
         self.send(ask.node, request, Sender::Plain { operation, stream });
     }
 
-    fn send(&mut self, node: usize, request: ClientRequest, sender: Sender) {
+    fn send(&mut self, node: usize, mut request: ClientRequest, sender: Sender) {
+        // It is judged like any other: clients are promised the same.
+        if mix(request.stream, request.id.0) % 100 < self.plan.follower_percent {
+            request.read_from = ReadFrom::Follower;
+        }
         let pending = Pending {
             node,
             deadline_us: None,
