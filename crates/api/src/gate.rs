@@ -1,5 +1,5 @@
-//! Logins and rights. Every request passes [`Access::admission`], has a login from [`Access::log_in`] or
-//! [`Login::without_password`], and then passes [`judge`].
+//! Logins and rights. Every request passes [`Access::admission`], has a login from [`Access::log_in`],
+//! [`Access::log_in_by_certificate`] or [`Login::without_password`], and then passes [`judge`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -58,6 +58,15 @@ impl Access {
             Standing::Current => Ok(Admission::Now),
             Standing::InDoubt => Ok(Admission::Later),
             Standing::CutOff => Err(Denied::CutOff),
+        }
+    }
+
+    /// The login of a client whose certificate has this name. Without such a user it is that of a client without one.
+    #[must_use]
+    pub fn log_in_by_certificate(&self, name: &[u8]) -> Option<Login> {
+        match self.users.get(name) {
+            Some(user) => user.accepts_certificate().then(|| Login::new(user)),
+            None => Login::without_password(&self.users),
         }
     }
 

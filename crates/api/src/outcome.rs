@@ -19,6 +19,10 @@ pub enum Done {
     Config(i64),
     /// What was asked for.
     Listed(Field),
+    /// What the store has answered to a [`Call`](crate::ordered::Call).
+    Answer(Answer),
+    /// The answer to a read is longer than its caller has room for.
+    TooLong,
 }
 
 /// A request that has no answer.
@@ -97,6 +101,10 @@ pub enum Expected {
     Change,
     /// A list from the controller.
     Listing(Listing),
+    /// Any answer to a read.
+    Read,
+    /// Any answer to a write.
+    Write,
 }
 
 impl Expected {
@@ -114,14 +122,21 @@ impl Expected {
             (_, ClientOutcome::Done(Answer::Error(error))) => Err(error.into()),
             (Self::Change, ClientOutcome::Done(Answer::Int(num))) => Ok(Done::Config(num)),
             (Self::Change, ClientOutcome::Done(_)) => Ok(Done::Ok),
-            (Self::Change, NotApplied(why)) => Err(fault(why).because(error_replies::not_applied(why))),
-            (Self::Change, Unknown(why)) => Err(Fault::Unknown.because(error_replies::unknown(why))),
+            (Self::Read | Self::Write, ClientOutcome::Done(answer)) => Ok(Done::Answer(answer)),
+            (Self::Change | Self::Write, NotApplied(why)) => {
+                Err(fault(why).because(error_replies::not_applied(why)))
+            }
+            (Self::Change | Self::Write, Unknown(why)) => {
+                Err(Fault::Unknown.because(error_replies::unknown(why)))
+            }
             (Self::Listing(listing), ClientOutcome::Done(Answer::Bulk(bytes))) => listing
                 .read(&bytes)
                 .map(Done::Listed)
                 .map_err(|text| Fault::Refused.because(text)),
-            (Self::Listing(_), NotApplied(why)) => Err(fault(why).because(error_replies::not_read(why))),
-            (Self::Listing(_), Unknown(why)) => {
+            (Self::Listing(_) | Self::Read, NotApplied(why)) => {
+                Err(fault(why).because(error_replies::not_read(why)))
+            }
+            (Self::Listing(_) | Self::Read, Unknown(why)) => {
                 Err(Fault::Unavailable
                     .because(error_replies::unavailable(error_replies::unknown_reason(why))))
             }
@@ -145,7 +160,12 @@ mod tests {
         let unknown = UnknownReason::ALL.iter().copied().map(ClientOutcome::Unknown);
         let refused = [Refusal::Busy, Refusal::DiskFull, Refusal::KeyTooLong].map(ClientOutcome::NotApplied);
         for outcome in errors.chain(unknown).chain(refused) {
-            for expected in [Expected::Change, Expected::Listing(Listing::Moves)] {
+            for expected in [
+                Expected::Change,
+                Expected::Read,
+                Expected::Write,
+                Expected::Listing(Listing::Moves),
+            ] {
                 let failed = expected.read(outcome.clone()).unwrap_err();
                 let fault = match failed.text.split(' ').next().unwrap() {
                     "BUSY" | "NOTAPPLIED" | "CLUSTERDOWN" => Fault::Unavailable,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_access::User;
 use quorate_proto::{
     ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query, Service,
     ShardLookup, Subject,
@@ -11,7 +12,9 @@ use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ShardRoute, Target};
 
 use crate::arguments::{self, Invalid};
+use crate::gate::{Forbidden, judge};
 use crate::listing::Listing;
+use crate::ordered::Call;
 use crate::outcome::Expected;
 use crate::survey::survey_right;
 
@@ -46,6 +49,8 @@ pub enum Request {
     Losses(BTreeSet<StoreId>),
     /// Removes these stores, and lets the shards go on whose tokens are given.
     Recover(BTreeSet<StoreId>, Vec<String>),
+    /// Concerns ordered keys, and has rights of its own.
+    Ordered(Call),
     /// A request like this one whose argument could not be read. As with a command, only who has the right to it is told so.
     Malformed(Box<Request>, Invalid),
 }
@@ -62,9 +67,11 @@ pub struct Prepared {
 }
 
 impl Request {
-    /// What a user's rules must allow.
-    #[must_use]
-    pub fn right(&self) -> quorate_access::Request<'_> {
+    /// Whether a user may make it.
+    ///
+    /// # Errors
+    /// What its rules forbid.
+    pub fn judge(&self, user: &User) -> Result<(), Forbidden> {
         let (command, first_argument) = match self {
             Self::Observe => ("info", "server"),
             Self::Survey(subject) => survey_right(*subject),
@@ -78,13 +85,15 @@ impl Request {
             Self::Transfer(..) => ("quorate|transfer", ""),
             Self::Split(..) | Self::SplitAt(..) => ("quorate|split", ""),
             Self::Losses(_) | Self::Recover(..) => ("quorate|recover", ""),
-            Self::Malformed(like, _) => return like.right(),
+            Self::Ordered(call) => return call.judge(user),
+            Self::Malformed(like, _) => return like.judge(user),
         };
-        quorate_access::Request {
+        let request = quorate_access::Request {
             command,
             first_argument: first_argument.as_bytes(),
             ..Default::default()
-        }
+        };
+        judge(user, &request)
     }
 
     /// The command that the audit shows for it, if it is audited.
@@ -97,6 +106,7 @@ impl Request {
             | Self::Shards(_)
             | Self::Config(_)
             | Self::Moves
+            | Self::Ordered(_)
             | Self::Plan(_) => return None,
             Self::Place(command) => format!("PLACE {}", placement_words(command).join(" ")),
             Self::SetStore(store, Service::Draining) => format!("STORE DRAIN {store}"),
@@ -164,6 +174,20 @@ impl Request {
                     lost,
                     shards: shards.collect::<Result<_, _>>()?,
                 })
+            }
+            Self::Ordered(call) => {
+                let Some((target, body)) = call.into_body() else {
+                    return Ok(None);
+                };
+                let expected = match body {
+                    ForwardBody::Read(_) => Expected::Read,
+                    _ => Expected::Write,
+                };
+                Prepared {
+                    target,
+                    body,
+                    expected,
+                }
             }
             Self::Malformed(_, invalid) => return Err(invalid),
         }))

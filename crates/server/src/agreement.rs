@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use quorate_proto::KeySpace;
 use quorate_resp::client::Findings;
 use quorate_storage::StoreId;
 use quorate_store::LeaseTiming;
 
-use crate::config::{ByteSize, RedisMode, Settings};
+use crate::config::{ByteSize, RedisMode, ServerConfig};
 
 /// How a fault begins among the lines of `QUORATE WARNINGS`. The setting's key and a colon follow.
 pub const DISAGREEMENT: &str = "nodes disagree on ";
 
+/// With a key space, the key of an address. Each node has its own, so these are told but not compared.
+const GRPC: &str = "grpc_";
 const NO_LEASES: &str = "no lease is used, so reads are slower";
 /// Differences that are faults, with what follows from them. Others are warnings.
 const FAULTS: [(&str, &str); 5] = [
@@ -30,15 +33,17 @@ pub(crate) struct Told(pub(crate) String);
 
 impl Told {
     /// A node that has yet to learn its numbering tells none.
-    pub(crate) fn of(settings: &Settings, knows_numbering: bool) -> Self {
+    pub(crate) fn of(settings: &ServerConfig, knows_numbering: bool) -> Self {
         let switch = |is_on| if is_on { "on" } else { "off" };
         let numbering = match settings.redis_mode {
             _ if !knows_numbering => "",
             RedisMode::Single => "redis_mode=single,",
             RedisMode::Proxy | RedisMode::Cluster => "redis_mode=not single,",
         };
+        let ports = settings.grpc.iter();
+        let grpc = String::from_iter(ports.map(|port| format!("{GRPC}{}={},", port.space, port.advertised)));
         Self(format!(
-            "{numbering}tick_ms={},election_ticks={},leases={},clock_drift_max={},frame_bytes_max={},schedule={},sentinel_name={}",
+            "{grpc}{numbering}tick_ms={},election_ticks={},leases={},clock_drift_max={},frame_bytes_max={},schedule={},sentinel_name={}",
             settings.tick_ms,
             settings.election_ticks,
             switch(settings.leases),
@@ -56,6 +61,10 @@ impl Told {
     fn get(&self, wanted: &str) -> Option<&str> {
         self.pairs()
             .find_map(|(key, value)| (key == wanted).then_some(value))
+    }
+
+    pub(crate) fn grpc_address(&self, space: KeySpace) -> Option<&str> {
+        self.get(&format!("{GRPC}{space}"))
     }
 
     pub(crate) fn is_single(&self) -> bool {
@@ -76,7 +85,7 @@ impl Told {
 pub(crate) fn compare(own: (&StoreId, &Told), peers: &BTreeMap<StoreId, Told>) -> Findings {
     let all: BTreeMap<_, _> = peers.iter().chain([own]).collect();
     let mut findings = Findings::default();
-    for (key, _) in own.1.pairs() {
+    for (key, _) in own.1.pairs().filter(|(key, _)| !key.starts_with(GRPC)) {
         let mut sides = BTreeMap::<&str, Vec<String>>::new();
         for (store, told) in &all {
             if let Some(value) = told.get(key) {

@@ -14,7 +14,7 @@ mod worker;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -26,12 +26,20 @@ use tokio::time::timeout;
 pub(crate) use self::worker::{Calls, FIRST_ID, Scene, Step, worker_of};
 use crate::users::logins::Guess;
 
-/// For whom a call is made. The worker finds out which user that is, so a front end cannot vouch for anybody.
+/// For whom a call is made. The worker finds out which user that is, and what it may do.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) address: SocketAddr,
     /// Without one it is the default user, if that needs no password.
-    pub(crate) login: Option<Guess>,
+    pub(crate) login: Option<Proof>,
+}
+
+/// How a caller shows who it is.
+#[derive(Clone)]
+pub(crate) enum Proof {
+    Password(Guess),
+    /// The name in a certificate of the clients' authority, which TLS has verified.
+    Certificate(Arc<str>),
 }
 
 /// A call on its way to a worker.
@@ -48,12 +56,16 @@ pub(crate) struct Inlet {
     /// The places of the lines bound it.
     queue: Sender<Call>,
     waker: Arc<Waker>,
+    /// The worker has been woken, and has yet to look. Further calls then save the system call.
+    is_woken: Arc<AtomicBool>,
 }
 
 impl Inlet {
     fn wake(&self) {
-        // If this fails, the call ends at its caller's time limit.
-        let _ = self.waker.wake();
+        if !self.is_woken.swap(true, Ordering::AcqRel) {
+            // If this fails, the call ends at its caller's time limit.
+            let _ = self.waker.wake();
+        }
     }
 }
 

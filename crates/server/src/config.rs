@@ -6,6 +6,7 @@
 //! here.
 
 use std::hash::Hasher as _;
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
@@ -65,6 +66,17 @@ impl Bootstrap {
     }
 }
 
+/// Where a key space is served by gRPC.
+#[derive(Clone, PartialEq, Debug)]
+pub struct GrpcPort {
+    /// The key space whose regions the scheduler's calls tell there.
+    pub space: quorate_proto::KeySpace,
+    /// The address that is bound.
+    pub listen: SocketAddr,
+    /// The address that clients are told.
+    pub advertised: HostPort,
+}
+
 /// Everything that a node needs to know before it opens its data directory. Checked: every value is in its range.
 ///
 /// The fields are what several settings say together; the others are in [`Settings`], and are read as `config.tick_ms`.
@@ -89,6 +101,8 @@ pub struct ServerConfig {
     pub advertise_http: HostPort,
     /// Which of the three have the name of this machine because nothing better was given: good for a node alone.
     pub guessed: Vec<&'static str>,
+    /// The ports for gRPC, if any.
+    pub grpc: Vec<GrpcPort>,
     /// The keys that were not left to their defaults.
     given: Vec<&'static str>,
     /// Certificates and passwords.

@@ -15,8 +15,12 @@ pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>
     let mut warnings = Vec::new();
     let needs_certificate = security.files.client_authority.is_some();
     let tls_only = security.tls_listen.filter(|address| *address != config.listen);
-    let ports = [config.listen, config.http].map(|address| (address, security.serves_plain()));
-    for (address, is_plain) in ports.into_iter().chain(tls_only.map(|address| (address, false))) {
+    let grpc = config.grpc.iter().map(|port| port.listen);
+    let ports = [config.listen, config.http]
+        .into_iter()
+        .chain(grpc)
+        .map(|address| (address, security.serves_plain()));
+    for (address, is_plain) in ports.chain(tls_only.map(|address| (address, false))) {
         if !is_exposed(&address) {
             continue;
         }
@@ -29,6 +33,10 @@ pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>
                 "{address} takes passwords and data unencrypted; see --tls-cert"
             ));
         }
+    }
+    if !config.grpc.is_empty() && !is_open && !needs_certificate {
+        warnings
+            .push("gRPC serves nobody: its clients log in by certificate; set --tls-client-ca".to_owned());
     }
     if security.locks_peers() && config.plain_peers {
         warnings.push(
@@ -65,6 +73,8 @@ mod tests {
     #[test]
     fn what_lies_open_beyond_loopback_is_named() {
         assert_eq!(told("", true, Some(NOTICE_S)), "");
+        assert!(told("grpc_raw = '192.0.2.1:2'", true, None).starts_with("192.0.2.1:2 serves anybody"));
+        assert!(told("grpc_txn = '127.0.0.1:2'", false, None).contains("--tls-client-ca"));
         let wide = "listen = '192.0.2.1:1'\n";
         assert!(told(wide, true, None).starts_with("192.0.2.1:1 serves anybody"));
         assert!(told(wide, false, None).contains("unencrypted"));

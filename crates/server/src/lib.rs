@@ -1,7 +1,7 @@
 //! The I/O around [`quorate_store`]: sockets, threads, files and clocks.
 //!
 //! [`run`] runs a node. Each of its workers is a reactor thread that owns some shards and sockets, and drives them in turns. It
-//! also writes their Raft log, except when the disk is slow: then a thread beside it does. Engine durability and HTTP
+//! also writes their Raft log, except when the disk is slow: then a thread beside it does. Engine durability, HTTP and gRPC
 //! have threads of their own. This crate decides nothing about consensus or data. It moves bytes, reads clocks and
 //! carries out the store's effects.
 //!
@@ -18,6 +18,7 @@
 //! | `reactor` | the turn: reads all input, hands it to the store, carries out its effects |
 //! | `post` | the queues between workers |
 //! | `calls` | typed calls into the workers, for front ends on other threads |
+//! | `grpc` | the ports and threads of the gRPC front end |
 //! | `connections` | client sockets with edge-triggered readiness |
 //! | `log_writer` | writes the Raft log, in the reactor or on a thread |
 //! | `engine_worker` | makes the state engine durable on a thread |
@@ -53,6 +54,7 @@ mod data_dir;
 mod descriptors;
 mod engine_worker;
 mod exposure;
+mod grpc;
 mod held_store;
 mod http;
 mod log_writer;

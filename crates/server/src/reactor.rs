@@ -50,6 +50,7 @@ pub(crate) use self::workers::{Letter, run_all};
 use crate::calls::Calls;
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::{Connections, PLACES};
+use crate::grpc::MapKeeper;
 use crate::post::{Look, Post};
 use crate::publish::{Publisher, Sources};
 use crate::run::RunError;
@@ -89,6 +90,7 @@ pub(crate) struct Parts {
     pub(crate) shared: Arc<Shared>,
     pub(crate) shutdown: Arc<AtomicBool>,
     pub(crate) view: ViewKeeper,
+    pub(crate) grpc_map: Option<MapKeeper>,
     /// Whether this process has formatted the store.
     pub(crate) is_new: bool,
 }
@@ -121,6 +123,7 @@ pub(crate) struct Reactor {
 
     // What is told of the node.
     view: ViewKeeper,
+    grpc_map: Option<MapKeeper>,
     counters: Counters,
     publisher: Publisher,
 }
@@ -149,6 +152,7 @@ impl Reactor {
             calls: parts.calls,
             users: parts.users,
             view: parts.view,
+            grpc_map: parts.grpc_map,
             counters: Counters::default(),
             publisher: Publisher::new(parts.shared, parts.is_new.then_some(times.mono_us)),
         }
@@ -265,6 +269,9 @@ impl Reactor {
 
     fn update_view(&mut self) {
         self.view.update_routes(&self.store);
+        if let Some(map) = &mut self.grpc_map {
+            map.update(&self.store);
+        }
         self.view.count_connections(self.tally());
     }
 

@@ -70,7 +70,7 @@ pub enum RunError {
     Bind {
         /// The address.
         addr: SocketAddr,
-        /// What would listen there: peers, clients or HTTP.
+        /// What would listen there: peers, clients, HTTP or gRPC.
         what: &'static str,
         /// The cause.
         #[source]

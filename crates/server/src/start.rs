@@ -25,7 +25,7 @@ use crate::status::Shared;
 use crate::users::Users;
 use crate::users::changes::Changes;
 use crate::view::ViewKeeper;
-use crate::{clock, http};
+use crate::{clock, grpc, http};
 
 /// What a node has before its workers.
 pub(crate) struct Node {
@@ -77,6 +77,9 @@ impl Node {
             .enumerate()
             .map(|(worker, waker)| Calls::new(worker, Arc::clone(waker)));
         let (inlets, calls): (Vec<_>, Vec<_>) = calls.unzip();
+        let grpc_map = grpc::MapKeeper::new(config, &stores[0]);
+        let serve_grpc = |map| grpc::spawn(config, &inlets, map, &shared, &self.certificates);
+        let _grpc = grpc_map.as_ref().map(serve_grpc).transpose()?;
         let door = http::Door {
             certificates: Arc::clone(&self.certificates),
             serves_plain: config.security.serves_plain(),
@@ -119,6 +122,7 @@ impl Node {
                 ports: Ports::none(Arc::clone(&self.certificates)),
                 calls,
                 links: None,
+                grpc_map: None,
                 users,
                 disk: Disk::new(log, engine),
                 scripts: ScriptWorkers::new(Arc::clone(&script_threads), wake),
@@ -140,6 +144,7 @@ impl Node {
         );
         let first = &mut workers[0];
         first.ports = ports;
+        first.grpc_map = grpc_map;
         first.links = Some(Links::new(peers, self.book, config, self.awaits_numbering));
         reactor::run_all(workers, started)
     }

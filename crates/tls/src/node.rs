@@ -161,6 +161,15 @@ impl NodeFiles {
     }
 }
 
+/// The common name in the certificate that a client has shown, if it has just one.
+#[must_use]
+pub fn client_name(connection: &rustls::ServerConnection) -> Option<String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(connection.peer_certificates()?.first()?).ok()?;
+    let mut names = parsed.subject().iter_common_name();
+    let name = names.next()?.as_str().ok()?;
+    names.next().is_none().then(|| name.to_owned())
+}
+
 /// From when and until when all certificates of a chain are valid, in seconds since the Unix epoch.
 fn validity(chain: &[CertificateDer<'_>]) -> io::Result<(u64, u64)> {
     let seconds = |time: x509_parser::time::ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);

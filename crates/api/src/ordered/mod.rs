@@ -1,5 +1,8 @@
 //! Calls on ordered keys, and the rights that they need.
 
+mod call;
 mod rights;
 
+pub use call::Call;
+pub use quorate_store::ReadFrom;
 pub use rights::{judge, judge_read, judge_write};

@@ -41,6 +41,7 @@ impl Worker {
             access: &self.access,
             routes: &[],
             replicas: None,
+            knows_ordered_keys: true,
             timeout_ms: 1,
             wall_ms: 0,
         })
@@ -88,7 +89,7 @@ impl Worker {
 async fn changes(line: &Line, user: Option<&str>, count: usize) -> Result<Outcomes, Failed> {
     let caller = Caller {
         address: "[::1]:5".parse().unwrap(),
-        login: user.map(|user| (user.into(), Digest::of(b"secret"))),
+        login: user.map(|user| super::Proof::Password((user.into(), Digest::of(b"secret")))),
     };
     line.stream(caller, vec![CHANGE; count]).await
 }

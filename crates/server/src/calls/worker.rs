@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 
 use mio::Waker;
 use quorate_access::{Login, SlowHash};
 use quorate_api::{
-    Access, Admission, Attempt, Audit, Denied, Done, Expected, Outcome, Refusal, Request, judge, who,
+    Access, Admission, Attempt, Audit, Denied, Done, Expected, Fault, Outcome, Refusal, Request, ordered, who,
 };
-use quorate_proto::Subject;
+use quorate_proto::{KeySpace, Subject};
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, ShardRoute};
 
-use super::{Call, Inlet};
+use super::{Call, Inlet, Proof};
 use crate::users::logins::Guess;
 
 /// No connection has the ids from here on. Those of calls have a worker in the low bits, and above it a number that wraps.
 pub(crate) const FIRST_ID: RequestId = RequestId(RequestId::DRIVER_MAX.0 - u32::MAX as u64);
+const OLD_NODES: &str = "NOTAPPLIED ordered keys are served once all nodes run a version that has them";
 const WORKER_BITS: u32 = 8;
 const NUMBERS: u64 = 1 << (31 - WORKER_BITS);
 
@@ -29,6 +31,7 @@ pub(crate) fn worker_of(id: RequestId) -> Option<usize> {
 /// Each call is in one of the five collections.
 pub(crate) struct Calls {
     queue: Receiver<Call>,
+    is_woken: Arc<AtomicBool>,
     /// They can go on, or wait for the users to be confirmed or for their caller to take an outcome.
     waiting: Vec<Taken>,
     hashing: BTreeMap<RequestId, Taken>,
@@ -43,6 +46,7 @@ pub(crate) struct Scene<'a> {
     pub(crate) access: &'a Access,
     pub(crate) routes: &'a [ShardRoute],
     pub(crate) replicas: Option<u8>,
+    pub(crate) knows_ordered_keys: bool,
     pub(crate) timeout_ms: u32,
     pub(crate) wall_ms: u64,
 }
@@ -61,14 +65,20 @@ pub(crate) enum Step {
     Survey { id: RequestId, subject: Subject },
     /// Hand it to the store, and call [`Calls::complete`].
     Submit(Box<ClientRequest>),
+    /// The same for a read whose answer may have so many bytes, or else [`Calls::too_long`].
+    ReadWithin(Box<ClientRequest>, u32),
+    /// Have the key space made.
+    Want(KeySpace),
 }
 
 impl Calls {
     pub(crate) fn new(worker: usize, waker: Arc<Waker>) -> (Inlet, Self) {
         assert!(worker < 1 << WORKER_BITS, "worker {worker} fits into an id");
         let (sender, queue) = channel();
+        let is_woken = Arc::<AtomicBool>::default();
         let calls = Self {
             queue,
+            is_woken: Arc::clone(&is_woken),
             waiting: Vec::new(),
             hashing: BTreeMap::new(),
             in_store: BTreeMap::new(),
@@ -76,11 +86,19 @@ impl Calls {
             worker: worker as u64,
             last_number: 0,
         };
-        (Inlet { queue: sender, waker }, calls)
+        (
+            Inlet {
+                queue: sender,
+                waker,
+                is_woken,
+            },
+            calls,
+        )
     }
 
     /// Takes new calls. Like the reading of sockets, it comes before that of the clock (L1, U1).
     pub(crate) fn receive(&mut self) {
+        self.is_woken.swap(false, Ordering::AcqRel);
         while let Ok(call) = self.queue.try_recv() {
             self.waiting.push(Taken {
                 call,
@@ -143,11 +161,28 @@ impl Calls {
         taken.audit = request
             .audited()
             .map(|command| Audit::new(by(), command.split(' ').map(str::as_bytes)));
+        let (mut read_from, mut room, mut wanted) = (ReadFrom::Leader, None, None);
+        if let Request::Ordered(call) = &request {
+            let checked = if scene.knows_ordered_keys {
+                call.check()
+            } else {
+                Err(Fault::Unavailable.because(OLD_NODES))
+            };
+            if let Err(failed) = checked {
+                self.answer(taken, Err(failed));
+                return None;
+            }
+            match *call {
+                ordered::Call::Read { from, bytes_max, .. } => (read_from, room) = (from, bytes_max),
+                ordered::Call::Locate(space) => wanted = space,
+                _ => {}
+            }
+        }
         let prepared = match request.prepare(scene.routes, scene.replicas) {
             Ok(Some(prepared)) => prepared,
             ended => {
                 self.answer(taken, ended.map(|_| Done::Ok).map_err(Into::into));
-                return None;
+                return wanted.map(Step::Want);
             }
         };
         // It may take effect although this node dies.
@@ -156,16 +191,20 @@ impl Calls {
         }
         let id = self.next_id();
         self.in_store.insert(id, (taken, prepared.expected));
-        Some(Step::Submit(Box::new(ClientRequest {
+        let request = Box::new(ClientRequest {
             id,
             stream: id.0,
             target: prepared.target,
             body: prepared.body,
             session: None,
             mode: RouteMode::Proxy,
-            read_from: ReadFrom::Leader,
+            read_from,
             timeout_ms: scene.timeout_ms,
-        })))
+        });
+        Some(match room {
+            Some(bytes_max) => Step::ReadWithin(request, bytes_max),
+            None => Step::Submit(request),
+        })
     }
 
     /// Goes on with a login. `None`: the node will not hash its password.
@@ -191,6 +230,13 @@ impl Calls {
     pub(crate) fn surveyed(&mut self, id: RequestId, outcome: Outcome) {
         if let Some(taken) = self.surveying.remove(&id) {
             self.answer(taken, outcome);
+        }
+    }
+
+    /// Ends a read that the store has deferred. The store drops it at its next tick, since no connection wants it.
+    pub(crate) fn too_long(&mut self, id: RequestId) {
+        if let Some((taken, _)) = self.in_store.remove(&id) {
+            self.answer(taken, Ok(Done::TooLong));
         }
     }
 
@@ -246,16 +292,25 @@ impl Taken {
         }
         let login = match &self.call.caller.login {
             None => Login::without_password(&scene.access.users).ok_or(Denied::NoLogin)?,
-            Some(guess @ (name, _)) => match scene.access.log_in(name, self.hash, scene.wall_ms) {
-                Attempt::Accepted(login) => login,
-                Attempt::NeedsHash => return Ok(Verdict::NeedsHash(guess.clone())),
-                Attempt::Rejected => {
-                    steps.push(self.refused("auth", b"AUTH", name));
-                    return Err(Denied::WrongPassword);
+            Some(Proof::Certificate(name)) => scene
+                .access
+                .log_in_by_certificate(name.as_bytes())
+                .ok_or_else(|| {
+                    steps.push(self.refused("auth", b"AUTH", name.as_bytes()));
+                    Denied::WrongPassword
+                })?,
+            Some(Proof::Password(guess @ (name, _))) => {
+                match scene.access.log_in(name, self.hash, scene.wall_ms) {
+                    Attempt::Accepted(login) => login,
+                    Attempt::NeedsHash => return Ok(Verdict::NeedsHash(guess.clone())),
+                    Attempt::Rejected => {
+                        steps.push(self.refused("auth", b"AUTH", name));
+                        return Err(Denied::WrongPassword);
+                    }
                 }
-            },
+            }
         };
-        if let Err(forbidden) = judge(login.user(), &request.right()) {
+        if let Err(forbidden) = request.judge(login.user()) {
             steps.push(self.refused(forbidden.reason(), &forbidden.object, login.user().name()));
             return Err(Denied::Forbidden(forbidden));
         }

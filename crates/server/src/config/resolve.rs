@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use quorate_proto::{GROUP, Labels, are_labels};
+use quorate_proto::{GROUP, KeySpace, Labels, are_labels};
 use quorate_storage::StoreId;
 
 use super::settings::SETTINGS;
 use super::{
-    Bootstrap, ConfigError, ConfigLayer, HostPort, HostPorts, LabelList, Members, Security, ServerConfig,
-    Settings,
+    Bootstrap, ConfigError, ConfigLayer, GrpcPort, HostPort, HostPorts, LabelList, Members, Security,
+    ServerConfig, Settings,
 };
 
 impl ServerConfig {
@@ -59,6 +59,22 @@ impl ServerConfig {
         let advertise_listen = advertised("advertise_listen", layer.advertise_listen, settings.listen)?;
         let advertise_peer = advertised("advertise_peer", layer.advertise_peer.or(own_peer), settings.peer)?;
         let advertise_http = advertised("advertise_http", layer.advertise_http, settings.http)?;
+        let grpc = [
+            grpc_port(
+                KeySpace::Raw,
+                layer.grpc_raw,
+                layer.advertise_grpc_raw,
+                &advertise_listen,
+            )?,
+            grpc_port(
+                KeySpace::Txn,
+                layer.grpc_txn,
+                layer.advertise_grpc_txn,
+                &advertise_listen,
+            )?,
+        ];
+        let grpc = Vec::from_iter(grpc.into_iter().flatten());
+        check_distinct_grpc(&settings, &grpc)?;
 
         Ok(Self {
             data,
@@ -70,6 +86,7 @@ impl ServerConfig {
             advertise_peer,
             advertise_http,
             guessed,
+            grpc,
             given,
             security,
             settings,
@@ -199,6 +216,53 @@ fn check_distinct(settings: &Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
+fn grpc_settings(space: KeySpace) -> [&'static str; 2] {
+    match space {
+        KeySpace::Raw => ["grpc_raw", "advertise_grpc_raw"],
+        KeySpace::Txn => ["grpc_txn", "advertise_grpc_txn"],
+    }
+}
+
+fn grpc_port(
+    space: KeySpace,
+    listen: Option<HostPort>,
+    told: Option<HostPort>,
+    for_redis: &HostPort,
+) -> Result<Option<GrpcPort>, ConfigError> {
+    let [name, told_name] = grpc_settings(space);
+    let listen: SocketAddr = match (listen, &told) {
+        (Some(listen), _) => super::declare::held(name, listen)?,
+        (None, Some(told)) => return Err(invalid(told_name, told, &format!("it needs {name}"))),
+        (None, None) => return Ok(None),
+    };
+    let usual = listen.ip().is_unspecified().then(|| HostPort {
+        host: for_redis.host.clone(),
+        port: listen.port(),
+    });
+    let advertised = advertised(told_name, told.or(usual), listen, false)?.address;
+    Ok(Some(GrpcPort {
+        space,
+        listen,
+        advertised,
+    }))
+}
+
+fn check_distinct_grpc(settings: &Settings, ports: &[GrpcPort]) -> Result<(), ConfigError> {
+    let mut taken = vec![settings.listen, settings.peer, settings.http];
+    for port in ports {
+        if taken.contains(&port.listen) {
+            let [name, _] = grpc_settings(port.space);
+            return Err(invalid(
+                name,
+                port.listen,
+                "each key space needs an address of its own",
+            ));
+        }
+        taken.push(port.listen);
+    }
+    Ok(())
+}
+
 /// An address that others are told.
 struct Told {
     address: HostPort,
@@ -283,6 +347,18 @@ mod tests {
         assert_eq!(config.advertise_http.to_string(), "127.0.0.1:7201");
         assert_eq!(config.frame_bytes_max, 64 << 20);
         assert!(config.leases);
+    }
+
+    #[test]
+    fn grpc_addresses_are_distinct_and_can_be_reached() {
+        let config = from_toml("grpc_txn = '0.0.0.0:9'\nadvertise_listen = 'kv:1'").unwrap();
+        assert_eq!(config.grpc[0].advertised.to_string(), "kv:9");
+        for (text, why) in [
+            ("grpc_raw = '127.0.0.1:9'\ngrpc_txn = '127.0.0.1:9'", "of its own"),
+            ("advertise_grpc_raw = 'kv:9'", "needs grpc_raw"),
+        ] {
+            assert!(from_toml(text).unwrap_err().contains(why), "{text}");
+        }
     }
 
     #[test]

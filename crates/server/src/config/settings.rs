@@ -132,6 +132,17 @@ settings! {
         advertise_http: Address = "`--http`";
     }
 
+    "gRPC" {
+        /// Address for the raw clients of TiKV and TinyKV; see [grpc.md](grpc.md).
+        grpc_raw: Address;
+        /// Address for their transactional clients.
+        grpc_txn: Address;
+        /// Address that raw clients are told. If `--grpc-raw` is `0.0.0.0`, the default has the host of `--advertise-listen`.
+        advertise_grpc_raw: Address = "`--grpc-raw`";
+        /// The same for transactional clients.
+        advertise_grpc_txn: Address = "`--grpc-txn`";
+    }
+
     "Security" {
         /// File with the password of the default user. Others must not be able to read it.
         ///
@@ -153,7 +164,8 @@ settings! {
         tls_listen: Address;
         /// Certificate authority (CA) of the nodes' certificates. Enables mutual TLS between nodes.
         tls_ca: File;
-        /// CA from which TLS clients must present a certificate (mutual TLS). They still log in as usual.
+        /// CA from which TLS clients must present a certificate (mutual TLS). They still log in as usual, except by gRPC, where
+        /// the certificate names the user.
         tls_client_ca: File;
         /// File with a secret that all nodes share. With it, they encrypt and prove to each other that they have it, and
         /// need no certificates for that.

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::node::{ApiError, Node};
-use crate::calls::{Caller, Line};
+use crate::calls::{Caller, Line, Proof};
 use crate::certificates::Certificates;
 use crate::status::Shared;
 use crate::users::logins::Guess;
@@ -136,7 +136,9 @@ async fn guard(
     let is_open = anybody.is_some_and(|login| login.allows_all());
     // A node without users ignores a login, which may be meant for a proxy.
     let has_users = !is_open || users.is_some_and(|users| users.users().len() > 1);
-    let login = login(request.headers()).filter(|_| has_users);
+    let login = login(request.headers())
+        .filter(|_| has_users)
+        .map(Proof::Password);
     let is_call = path.strip_prefix("/v1/").is_some_and(|rest| !rest.is_empty());
     let needs_right = !is_call && (!is_open || login.is_some());
     let node = Node::new(Arc::clone(&door.line), Caller { address, login });

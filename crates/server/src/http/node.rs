@@ -44,6 +44,7 @@ impl Node {
             Done::Ok => json!({ "result": "ok" }),
             Done::Config(num) => json!({ "config": num }),
             Done::Listed(field) => value(field),
+            Done::Answer(_) | Done::TooLong => unreachable!("no route concerns ordered keys"),
         }))
     }
 

@@ -1,6 +1,6 @@
 //! Carries out what typed calls need of the store and of the users.
 
-use quorate_proto::ClientsQuery;
+use quorate_proto::{ClientsQuery, Feature};
 use quorate_store::Input;
 
 use super::Reactor;
@@ -18,6 +18,7 @@ impl Reactor {
             access: &view.access,
             routes: self.view.all_routes(),
             replicas: self.store.replicas(),
+            knows_ordered_keys: self.store.knows(Feature::OrderedKeys),
             timeout_ms: self.config.request_timeout_ms,
             wall_ms: self.times.wall_ms,
         };
@@ -27,6 +28,10 @@ impl Reactor {
                 Step::Refused { refusal, peer } => self.note_refusal(refusal, peer)?,
                 Step::Survey { id, subject } => {
                     self.ask_about_clients(id, ClientsQuery::Survey(subject), true)?
+                }
+                Step::Want(space) => self.store.want_key_space(space),
+                Step::ReadWithin(request, bytes_max) => {
+                    self.store.read_within(self.times, *request, bytes_max)?
                 }
                 Step::Submit(request) => self.store.handle(self.times, Input::Client(*request))?,
             }

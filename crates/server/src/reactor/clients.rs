@@ -261,7 +261,11 @@ impl Reactor {
             // Before the replies, among which theirs may be.
             if !self.store.effects().deferred.is_empty() {
                 for read in std::mem::take(&mut self.store.effects().deferred) {
-                    self.complete(read.id, |session, _| session.defer(read));
+                    if read.id >= calls::FIRST_ID {
+                        self.calls.too_long(read.id);
+                    } else {
+                        self.complete(read.id, |session, _| session.defer(read));
+                    }
                 }
             }
             if slice.is_over() {

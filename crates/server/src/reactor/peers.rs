@@ -12,7 +12,7 @@ use super::Reactor;
 use super::settings::Comparison;
 use crate::address_book::AddressBook;
 use crate::agreement::Told;
-use crate::config::Settings;
+use crate::config::ServerConfig;
 use crate::run::RunError;
 use crate::view::ViewKeeper;
 
@@ -66,6 +66,9 @@ impl Reactor {
                     links.learn_address(store, &mut self.view)?;
                     let told = Told(settings);
                     let timing = told.timing();
+                    if let Some(map) = &mut self.grpc_map {
+                        map.peer_up(store, &told);
+                    }
                     links.comparison.peer_up(store, told);
                     self.store.handle(
                         self.times,
@@ -79,6 +82,9 @@ impl Reactor {
                 PeerEvent::Down { store } => {
                     has_changed = true;
                     self.view.peer_down(store);
+                    if let Some(map) = &mut self.grpc_map {
+                        map.peer_down(store);
+                    }
                     links.comparison.peer_down(store);
                     self.store.handle(self.times, Input::PeerDown { store })?;
                 }
@@ -167,7 +173,7 @@ impl Links {
     pub(crate) fn new(
         mut peers: Peers,
         book: AddressBook,
-        settings: &Settings,
+        settings: &ServerConfig,
         awaits_numbering: bool,
     ) -> Self {
         peers.tell_settings(Told::of(settings, !awaits_numbering).0);

@@ -1,0 +1,122 @@
+//! `BatchCommands`: many calls in one stream. They run side by side, and are answered as they end.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::encoding::{self, DecodeContext, WireType, encode_key, encode_varint, encoded_len_varint};
+use tokio::task::JoinSet;
+
+use crate::framing::{Inbox, Outbox, PREFIX_BYTES, decode, frame};
+use crate::methods;
+use crate::session::Session;
+use crate::status::{Code, Status};
+
+/// Calls of a stream at a time.
+const RUNNING_MAX: usize = 256;
+/// A batch takes no more responses once it has so many bytes.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// `BatchCommandsRequest`. Each call is a message with one field, whose number names the method.
+#[derive(prost::Message)]
+struct Requests {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    calls: Vec<Bytes>,
+    #[prost(uint64, repeated, tag = "2")]
+    ids: Vec<u64>,
+}
+
+struct Ended {
+    id: u64,
+    /// The number of the method, and its response. A call has no status of its own: without a response, clients take its
+    /// outcome as unknown.
+    response: Option<(u32, Bytes)>,
+}
+
+pub(crate) async fn serve(
+    session: &Arc<Session>,
+    inbox: &mut Inbox,
+    outbox: &mut Outbox,
+) -> Result<(), Status> {
+    session.admit().await?;
+    outbox.open()?;
+    // Dropping the set cancels its calls.
+    let (mut waiting, mut running, mut is_open) = (VecDeque::new(), JoinSet::new(), true);
+    loop {
+        for (id, call) in waiting.drain(..waiting.len().min(RUNNING_MAX - running.len())) {
+            running.spawn(run(Arc::clone(session), id, call));
+        }
+        if !is_open && running.is_empty() {
+            return Ok(());
+        }
+        tokio::select! {
+            status = outbox.cancelled() => return Err(status),
+            message = inbox.next(), if is_open && waiting.is_empty() => match message? {
+                Some(message) => waiting = calls(message)?,
+                None => is_open = false,
+            },
+            Some(first) = running.join_next() => {
+                let (mut batch, mut bytes, mut next) = (Vec::new(), 0, Some(first));
+                while let Some(joined) = next {
+                    let ended = joined.map_err(|error| Code::Internal.because(error.to_string()))??;
+                    bytes += ended.bytes();
+                    batch.push(ended);
+                    next = if bytes < BATCH_BYTES { running.try_join_next() } else { None };
+                }
+                let message = frame(&session.budget, bytes, &move |out| batch.iter().for_each(|ended| ended.write(out)))?;
+                outbox.send(message).await?;
+            }
+        }
+    }
+}
+
+fn calls(message: Bytes) -> Result<VecDeque<(u64, Bytes)>, Status> {
+    let Requests { calls, ids } = decode(message)?;
+    if calls.len() != ids.len() {
+        return Err(Code::InvalidArgument.because("a batch needs one id for each request"));
+    }
+    Ok(ids.into_iter().zip(calls).collect())
+}
+
+/// An error ends the stream, which is the only way to tell the client its cause.
+async fn run(session: Arc<Session>, id: u64, mut call: Bytes) -> Result<Ended, Status> {
+    let ((number, kind), mut request) = (encoding::decode_key(&mut call)?, Bytes::new());
+    encoding::bytes::merge(kind, &mut request, &mut call, DecodeContext::default())?;
+    let response = match methods::in_batch(number) {
+        None => None,
+        Some(method) => match method.run(&session, request).await {
+            Ok(response) => Some((number, response.slice(PREFIX_BYTES..))),
+            Err(status) if matches!(status.code, Code::Unauthenticated | Code::PermissionDenied) => {
+                return Err(status);
+            }
+            Err(_) => None,
+        },
+    };
+    Ok(Ended { id, response })
+}
+
+/// Its part of a `BatchCommandsResponse`.
+impl Ended {
+    fn response_bytes(&self) -> usize {
+        self.response.as_ref().map_or(0, |(number, response)| {
+            encoding::bytes::encoded_len(*number, response)
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        let response = self.response_bytes();
+        encoding::key_len(1)
+            + encoded_len_varint(response as u64)
+            + response
+            + encoding::uint64::encoded_len(2, &self.id)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        encode_key(1, WireType::LengthDelimited, out);
+        encode_varint(self.response_bytes() as u64, out);
+        if let Some((number, response)) = &self.response {
+            encoding::bytes::encode(*number, response, out);
+        }
+        encoding::uint64::encode(2, &self.id, out);
+    }
+}

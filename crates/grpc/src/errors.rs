@@ -1,0 +1,160 @@
+//! Why a call fails, and where its response says so.
+//!
+//! Clients take an error in a response as "not applied", and a gRPC status as "unknown". So an unknown outcome is always a
+//! status (O1).
+
+use bytes::Bytes;
+use prost::encoding::{message, string};
+use quorate_api::{Failed, Fault};
+use quorate_proto::ordered::{LockInfo, LockKind, OrderedError};
+
+use crate::messages::errorpb;
+use crate::messages::kvrpcpb::{self as pb, KeyError, Op};
+use crate::status::{Code, Status};
+
+pub(crate) enum Error {
+    /// The client is to retry, perhaps elsewhere.
+    Region(Box<errorpb::Error>),
+    /// The call was refused.
+    Keys(Vec<KeyError>),
+    Status(Status),
+}
+
+/// What the second field of a response is. The first is its region error.
+#[derive(Clone, Copy)]
+pub(crate) enum Refusals {
+    Text,
+    /// One key error, or several.
+    Keys,
+    /// Pairs, which can have a key error. Older clients would miss one beside them, and see an empty range.
+    Pairs,
+    /// It has no place for them.
+    Status,
+}
+
+impl Error {
+    /// A call that can never succeed.
+    pub(crate) fn invalid(why: impl Into<String>) -> Self {
+        Self::Keys(vec![KeyError {
+            abort: why.into(),
+            ..KeyError::default()
+        }])
+    }
+
+    /// A region error, to which `cure` adds what the client needs.
+    pub(crate) fn region(why: &str, cure: impl FnOnce(&mut errorpb::Error)) -> Self {
+        let mut error = Box::<errorpb::Error>::default();
+        error.message = why.to_owned();
+        cure(&mut error);
+        Self::Region(error)
+    }
+
+    /// The response that reports it.
+    pub(crate) fn response(self, refusals: Refusals) -> Result<Vec<u8>, Status> {
+        let mut out = Vec::new();
+        match self {
+            Self::Status(status) => return Err(status),
+            Self::Region(error) => message::encode(1, &error, &mut out),
+            Self::Keys(errors) => {
+                for error in errors {
+                    match refusals {
+                        Refusals::Text => string::encode(2, &error.abort, &mut out),
+                        Refusals::Keys => message::encode(2, &error, &mut out),
+                        Refusals::Pairs => {
+                            let pair = pb::KvPair {
+                                error: Some(error.into()),
+                                ..Default::default()
+                            };
+                            message::encode(2, &pair, &mut out);
+                        }
+                        Refusals::Status => return Err(Code::InvalidArgument.because(error.abort)),
+                    }
+                }
+            }
+        }
+        Ok(out)
+    }
+}
+
+impl From<Status> for Error {
+    fn from(status: Status) -> Self {
+        Self::Status(status)
+    }
+}
+
+impl From<Failed> for Error {
+    fn from(failed: Failed) -> Self {
+        match failed.fault {
+            Fault::Unavailable => Self::region(&failed.text, |_| ()),
+            Fault::Refused => Self::invalid(failed.text),
+            Fault::Unauthenticated | Fault::Forbidden | Fault::Unknown => Self::Status(failed.into()),
+        }
+    }
+}
+
+/// The transaction that a call is about, for the errors that repeat it.
+#[derive(Default)]
+pub(crate) struct Subject {
+    pub(crate) start_ts: u64,
+    pub(crate) primary: Bytes,
+}
+
+pub(crate) fn key_error(error: OrderedError, subject: &Subject) -> KeyError {
+    let (start_ts, primary) = (subject.start_ts, subject.primary.clone());
+    let mut out = KeyError::default();
+    match error {
+        OrderedError::Locked(lock) => out.locked = Some(lock_info(lock)),
+        OrderedError::Conflict {
+            key,
+            start_ts: conflict_ts,
+            commit_ts: conflict_commit_ts,
+        } => {
+            out.conflict = Some(pb::WriteConflict {
+                start_ts,
+                conflict_ts,
+                key,
+                primary,
+                conflict_commit_ts,
+            });
+        }
+        OrderedError::AlreadyExists { key } => out.already_exist = Some(pb::AlreadyExist { key }),
+        // Programs look for this word to decide whether to run the transaction again.
+        OrderedError::LockNotFound { .. } => out.retryable = format!("TxnLockNotFound: {error}"),
+        OrderedError::TxnNotFound => {
+            out.txn_not_found = Some(pb::TxnNotFound {
+                start_ts,
+                primary_key: primary,
+            })
+        }
+        OrderedError::PrimaryMismatch(lock) => {
+            out.primary_mismatch = Some(pb::PrimaryMismatch {
+                lock_info: Some(lock_info(lock)),
+            });
+        }
+        other => out.abort = other.to_string(),
+    }
+    out
+}
+
+pub(crate) fn locked(lock: LockInfo) -> Box<KeyError> {
+    Box::new(KeyError {
+        locked: Some(lock_info(lock)),
+        ..KeyError::default()
+    })
+}
+
+pub(crate) fn lock_info(lock: LockInfo) -> pb::LockInfo {
+    pb::LockInfo {
+        primary_lock: lock.primary,
+        lock_version: lock.start_ts,
+        key: lock.key,
+        lock_ttl: lock.ttl_ms,
+        lock_type: match lock.kind {
+            LockKind::Put => Op::Put,
+            LockKind::Delete => Op::Del,
+            LockKind::Lock => Op::Lock,
+            LockKind::Pessimistic => Op::PessimisticLock,
+        },
+        lock_for_update_ts: lock.for_update_ts,
+    }
+}

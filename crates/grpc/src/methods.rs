@@ -1,0 +1,152 @@
+//! The table of calls. A function that returns `()` gives the empty response, which means success.
+
+use bytes::Bytes;
+use quorate_api::ordered::Call;
+
+use crate::errors::{Error, Refusals};
+use crate::framing::{decode, encode, frame};
+use crate::session::{Pending, Session};
+use crate::status::Status;
+use crate::{raw, scheduler, tinykv, txn};
+
+pub(crate) enum Route {
+    Unary(&'static Method),
+    Batch,
+    Timestamps,
+    HealthCheck,
+    HealthWatch,
+    Unknown,
+}
+
+/// A call with one request and one response.
+pub(crate) struct Method {
+    name: &'static str,
+    /// Its field in `BatchCommands`; 0 if it has none.
+    number: u32,
+    refusals: Refusals,
+    handler: fn(&Session, Bytes) -> Pending<'_, Result<Bytes, Error>>,
+}
+
+macro_rules! methods {
+    ($($name:ident, $number:literal, $refusals:ident, $handler:path;)*) => {
+        &[$(Method {
+            name: stringify!($name),
+            number: $number,
+            refusals: Refusals::$refusals,
+            handler: |session, request| Box::pin(async move {
+                Ok(encode(&session.budget, &$handler(session, decode(request)?).await?)?)
+            }),
+        }),*]
+    };
+}
+
+/// Of both store services.
+static STORE: &[Method] = methods! {
+    RawGet, 13, Text, raw::get;
+    RawPut, 15, Text, raw::put;
+    RawDelete, 17, Text, raw::delete;
+    KvGet, 1, Keys, txn::get;
+    KvScan, 2, Pairs, txn::scan;
+    KvCommit, 4, Keys, txn::commit;
+    KvBatchRollback, 8, Keys, txn::rollback;
+    KvResolveLock, 10, Keys, txn::resolve;
+};
+
+static TINYKV: &[Method] = methods! {
+    RawScan, 0, Text, tinykv::raw_scan;
+    KvPrewrite, 0, Keys, tinykv::prewrite;
+    KvCheckTxnStatus, 0, Status, tinykv::check_status;
+};
+
+static TIKV: &[Method] = methods! {
+    RawBatchGet, 14, Status, raw::batch_get;
+    RawBatchPut, 16, Text, raw::batch_put;
+    RawBatchDelete, 18, Text, raw::batch_delete;
+    RawScan, 19, Status, raw::scan;
+    RawDeleteRange, 20, Text, raw::delete_range;
+    RawBatchScan, 21, Status, raw::batch_scan;
+    RawCompareAndSwap, 0, Text, raw::compare_and_swap;
+    KvPrewrite, 3, Keys, txn::prewrite;
+    KvCleanup, 6, Keys, txn::cleanup;
+    KvBatchGet, 7, Pairs, txn::batch_get;
+    KvScanLock, 9, Keys, txn::scan_locks;
+    KvDeleteRange, 12, Text, txn::delete_range;
+    KvPessimisticLock, 23, Keys, txn::pessimistic_lock;
+    KVPessimisticRollback, 24, Keys, txn::pessimistic_rollback;
+    KvCheckTxnStatus, 25, Keys, txn::check_status;
+    KvTxnHeartBeat, 26, Keys, txn::heartbeat;
+};
+
+/// Of both schedulers.
+static SCHEDULER: &[Method] = methods! {
+    GetMembers, 0, Status, scheduler::members;
+    GetRegion, 0, Status, scheduler::region;
+    GetPrevRegion, 0, Status, scheduler::previous_region;
+    GetRegionByID, 0, Status, scheduler::region_by_id;
+    GetStore, 0, Status, scheduler::store;
+    GetAllStores, 0, Status, scheduler::all_stores;
+    IsBootstrapped, 0, Status, scheduler::is_bootstrapped;
+    Bootstrap, 0, Status, scheduler::bootstrap;
+    AllocID, 0, Status, scheduler::allocate_id;
+};
+
+static TINYKV_SCHEDULER: &[Method] = methods! {
+    ScanRegions, 0, Status, tinykv::scan_regions;
+};
+
+static PD: &[Method] = methods! {
+    ScanRegions, 0, Status, scheduler::scan_regions;
+    GetGCSafePoint, 0, Status, scheduler::safe_point;
+    UpdateGCSafePoint, 0, Status, scheduler::set_safe_point;
+    UpdateServiceGCSafePoint, 0, Status, scheduler::hold_safe_point;
+};
+
+static ETCD: &[Method] = methods! {
+    Range, 0, Status, scheduler::etcd_range;
+    MemberList, 0, Status, scheduler::etcd_members;
+};
+
+pub(crate) fn route(path: &str) -> Route {
+    let (service, name) = path.rsplit_once('/').unwrap_or_default();
+    let tables = match (service, name) {
+        ("/tikvpb.Tikv", "BatchCommands") => return Route::Batch,
+        ("/pdpb.PD" | "/schedulerpb.Scheduler", "Tso") => return Route::Timestamps,
+        ("/grpc.health.v1.Health", "Check") => return Route::HealthCheck,
+        ("/grpc.health.v1.Health", "Watch") => return Route::HealthWatch,
+        ("/tikvpb.Tikv", _) => [STORE, TIKV],
+        ("/tinykvpb.TinyKv", _) => [STORE, TINYKV],
+        ("/pdpb.PD", _) => [SCHEDULER, PD],
+        ("/schedulerpb.Scheduler", _) => [SCHEDULER, TINYKV_SCHEDULER],
+        ("/etcdserverpb.KV", "Range") | ("/etcdserverpb.Cluster", "MemberList") => [ETCD, &[]],
+        _ => return Route::Unknown,
+    };
+    tables
+        .into_iter()
+        .flatten()
+        .find(|method| method.name == name)
+        .map_or(Route::Unknown, Route::Unary)
+}
+
+pub(crate) fn in_batch(number: u32) -> Option<&'static Method> {
+    STORE.iter().chain(TIKV).find(|method| method.number == number)
+}
+
+impl Method {
+    /// The response, with its prefix.
+    pub(crate) async fn run(&self, session: &Session, request: Bytes) -> Result<Bytes, Status> {
+        let mut error = match (self.handler)(session, request).await {
+            Ok(response) => return Ok(response),
+            Err(error) => error,
+        };
+        // A region error shows a part of the map, and perhaps no worker has judged the call yet.
+        if matches!(error, Error::Region(_))
+            && let Err(failed) = session.node.call(Call::Locate(None)).await
+        {
+            error = failed.into();
+        }
+        let response = error.response(self.refusals)?;
+        frame(&session.budget, response.len(), &|out| {
+            out.extend_from_slice(&response)
+        })
+    }
+}

@@ -1,0 +1,332 @@
+//! What clients ask of TiKV's placement driver and TinyKV's scheduler. Every node answers as its leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::Done;
+use quorate_api::ordered::Call;
+use quorate_proto::{Answer, SafePointCommand, Service, decode_store_rows};
+use quorate_storage::StoreId;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::map::{Located, Map};
+use crate::messages::metapb::{Store, StoreState};
+use crate::messages::{etcdserverpb as etcd, pdpb as pb};
+use crate::session::Session;
+use crate::status::{Code, Status};
+
+/// How long a look-up waits for a new key space, or for the other half of a split. Clients wait two seconds or more.
+const REGION_WAIT: Duration = Duration::from_millis(1500);
+/// After this, stores are listed without the controller: clients must find them also while it is down.
+const CONTROLLER_WAIT: Duration = Duration::from_millis(500);
+
+pub(crate) fn header(map: &Map) -> Option<pb::ResponseHeader> {
+    Some(pb::ResponseHeader {
+        cluster_id: map.cluster,
+        error: None,
+    })
+}
+
+pub(crate) fn check_cluster(map: &Map, header: Option<pb::RequestHeader>) -> Result<(), Status> {
+    match header.unwrap_or_default().cluster_id {
+        id if id == map.cluster => Ok(()),
+        // Clients know these words.
+        id => Err(Code::FailedPrecondition
+            .because(format!("mismatch cluster id, need {} but got {id}", map.cluster))),
+    }
+}
+
+/// The map, if the client may see it.
+async fn look(session: &Session) -> Result<Arc<Map>, Status> {
+    session.node.call(Call::Locate(Some(session.space))).await?;
+    Ok(session.node.map())
+}
+
+async fn enter(session: &Session, header: Option<pb::RequestHeader>) -> Result<Arc<Map>, Status> {
+    let map = look(session).await?;
+    check_cluster(&map, header)?;
+    Ok(map)
+}
+
+/// The same, when the map has a region for the key or that takes too long.
+async fn enter_at(
+    session: &Session,
+    header: Option<pb::RequestHeader>,
+    key: &[u8],
+) -> Result<Arc<Map>, Status> {
+    let (mut map, deadline) = (enter(session, header).await?, Instant::now() + REGION_WAIT);
+    while map.region_at(session.space, key).is_none() && Instant::now() < deadline {
+        sleep(Duration::from_millis(10)).await;
+        map = session.node.map();
+    }
+    Ok(map)
+}
+
+fn member(session: &Session, map: &Map, store: StoreId) -> Option<pb::Member> {
+    let scheme = if session.node.is_encrypted() {
+        "https"
+    } else {
+        "http"
+    };
+    Some(pb::Member {
+        name: format!("store-{store}"),
+        member_id: store.0,
+        peer_urls: Vec::new(),
+        client_urls: vec![format!("{scheme}://{}", map.address(store, session.space)?)],
+    })
+}
+
+pub(crate) async fn members(
+    session: &Session,
+    _: pb::GetMembersRequest,
+) -> Result<pb::GetMembersResponse, Status> {
+    let map = look(session).await?;
+    Ok(pb::GetMembersResponse {
+        header: header(&map),
+        members: map
+            .stores
+            .keys()
+            .filter_map(|store| member(session, &map, *store))
+            .collect(),
+        leader: member(session, &map, map.own),
+        etcd_leader: member(session, &map, map.own),
+    })
+}
+
+fn found(map: &Map, located: Option<&Located>) -> pb::GetRegionResponse {
+    pb::GetRegionResponse {
+        header: header(map),
+        region: located.map(|located| map.describe(located)),
+        leader: located.map(|located| map.leader(located)),
+    }
+}
+
+pub(crate) async fn region(
+    session: &Session,
+    request: pb::GetRegionRequest,
+) -> Result<pb::GetRegionResponse, Status> {
+    let map = enter_at(session, request.header, &request.region_key).await?;
+    Ok(found(&map, map.region_at(session.space, &request.region_key)))
+}
+
+pub(crate) async fn previous_region(
+    session: &Session,
+    request: pb::GetRegionRequest,
+) -> Result<pb::GetRegionResponse, Status> {
+    let map = enter_at(session, request.header, &request.region_key).await?;
+    let is_meant = |pair: &&[Located]| {
+        pair[1].borders.contains(&request.region_key) && pair[0].keys.end == pair[1].keys.start
+    };
+    Ok(found(
+        &map,
+        map.regions(session.space)
+            .windows(2)
+            .find(is_meant)
+            .map(|pair| &pair[0]),
+    ))
+}
+
+pub(crate) async fn region_by_id(
+    session: &Session,
+    request: pb::GetRegionByIDRequest,
+) -> Result<pb::GetRegionResponse, Status> {
+    let map = enter(session, request.header).await?;
+    Ok(found(
+        &map,
+        map.by_id(request.region_id)
+            .filter(|located| located.space == session.space),
+    ))
+}
+
+pub(crate) async fn scan_regions(
+    session: &Session,
+    request: pb::ScanRegionsRequest,
+) -> Result<pb::ScanRegionsResponse, Status> {
+    let map = enter_at(session, request.header, &request.start_key).await?;
+    let (region_metas, leaders) = map
+        .regions_from(session.space, &request.start_key)
+        .iter()
+        .take_while(|located| request.end_key.is_empty() || located.borders.start < request.end_key)
+        .take(if request.limit > 0 {
+            request.limit as usize
+        } else {
+            usize::MAX
+        })
+        .map(|located| (map.describe(located), map.leader(located)))
+        .unzip();
+    Ok(pb::ScanRegionsResponse {
+        header: header(&map),
+        region_metas,
+        leaders,
+    })
+}
+
+/// A store whose address is not known has an empty one.
+async fn stores(session: &Session, map: &Map) -> Vec<Store> {
+    let rows = match timeout(CONTROLLER_WAIT, session.node.call(Call::Stores)).await {
+        Ok(Ok(Done::Answer(Answer::Bulk(rows)))) => decode_store_rows(&rows).unwrap_or_default(),
+        _ => Vec::new(),
+    };
+    let mut services = BTreeMap::from_iter(map.stores.keys().map(|store| (*store, Service::Active)));
+    services.extend(rows.iter().map(|row| (row.record.store, row.service)));
+    let describe = |(store, service): (StoreId, Service)| Store {
+        id: store.0,
+        address: map.address(store, session.space).cloned().unwrap_or_default(),
+        state: match service {
+            Service::Active => StoreState::Up,
+            Service::Draining => StoreState::Offline,
+            Service::Removed => StoreState::Tombstone,
+        },
+    };
+    services.into_iter().map(describe).collect()
+}
+
+pub(crate) async fn store(
+    session: &Session,
+    request: pb::GetStoreRequest,
+) -> Result<pb::GetStoreResponse, Status> {
+    let (map, id) = (enter(session, request.header).await?, request.store_id);
+    match stores(session, &map)
+        .await
+        .into_iter()
+        .find(|store| store.id == id)
+    {
+        // Not in PD's words, after which the Go client never asks for the store again.
+        None => Err(Code::Unknown.because(format!("this node knows no store {id}"))),
+        store => Ok(pb::GetStoreResponse {
+            header: header(&map),
+            store,
+        }),
+    }
+}
+
+pub(crate) async fn all_stores(
+    session: &Session,
+    request: pb::GetAllStoresRequest,
+) -> Result<pb::GetAllStoresResponse, Status> {
+    let map = enter(session, request.header).await?;
+    let mut stores = stores(session, &map).await;
+    stores.retain(|store| match store.state {
+        StoreState::Tombstone => !request.exclude_tombstone_stores,
+        _ => !store.address.is_empty(),
+    });
+    Ok(pb::GetAllStoresResponse {
+        header: header(&map),
+        stores,
+    })
+}
+
+pub(crate) async fn is_bootstrapped(
+    session: &Session,
+    request: pb::IsBootstrappedRequest,
+) -> Result<pb::IsBootstrappedResponse, Status> {
+    let map = enter(session, request.header).await?;
+    Ok(pb::IsBootstrappedResponse {
+        header: header(&map),
+        bootstrapped: true,
+    })
+}
+
+pub(crate) async fn bootstrap(
+    session: &Session,
+    request: pb::BootstrapRequest,
+) -> Result<pb::BootstrapResponse, Status> {
+    let cluster_id = enter(session, request.header).await?.cluster;
+    let error = Some(pb::Error {
+        r#type: pb::ErrorType::ALREADY_BOOTSTRAPPED,
+        message: "the cluster is bootstrapped already".to_owned(),
+    });
+    Ok(pb::BootstrapResponse {
+        header: Some(pb::ResponseHeader { cluster_id, error }),
+    })
+}
+
+pub(crate) async fn allocate_id(
+    session: &Session,
+    request: pb::AllocIDRequest,
+) -> Result<pb::AllocIDResponse, Status> {
+    let map = enter(session, request.header).await?;
+    Ok(pb::AllocIDResponse {
+        header: header(&map),
+        id: session.number(Call::AllocateId).await?,
+    })
+}
+
+pub(crate) async fn safe_point(
+    session: &Session,
+    request: pb::GetGCSafePointRequest,
+) -> Result<pb::GetGCSafePointResponse, Status> {
+    let map = enter(session, request.header).await?;
+    Ok(pb::GetGCSafePointResponse {
+        header: header(&map),
+        safe_point: session.number(Call::SafePoint).await?,
+    })
+}
+
+pub(crate) async fn set_safe_point(
+    session: &Session,
+    request: pb::UpdateGCSafePointRequest,
+) -> Result<pb::UpdateGCSafePointResponse, Status> {
+    let map = enter(session, request.header).await?;
+    let call = Call::ChangeSafePoint(SafePointCommand::Set {
+        to: request.safe_point,
+    });
+    Ok(pb::UpdateGCSafePointResponse {
+        header: header(&map),
+        new_safe_point: session.number(call).await?,
+    })
+}
+
+pub(crate) async fn hold_safe_point(
+    session: &Session,
+    request: pb::UpdateServiceGCSafePointRequest,
+) -> Result<pb::UpdateServiceGCSafePointResponse, Status> {
+    let map = enter(session, request.header).await?;
+    let call = Call::ChangeSafePoint(SafePointCommand::Hold {
+        service: request.service_id,
+        at: request.safe_point,
+        ttl_ms: (request.TTL.max(0) as u64).saturating_mul(1000),
+    });
+    Ok(pb::UpdateServiceGCSafePointResponse {
+        header: header(&map),
+        min_safe_point: session.number(call).await?,
+    })
+}
+
+/// The Go client stops reading unless it can look here for a safe point. It needs none, since shards refuse older reads.
+pub(crate) async fn etcd_range(
+    session: &Session,
+    request: etcd::RangeRequest,
+) -> Result<etcd::RangeResponse, Status> {
+    if !request.key.ends_with(b"/tidb/store/gcworker/saved_safe_point") {
+        return Err(Code::Unimplemented.because("Quorate does not serve etcd's keys"));
+    }
+    let cluster_id = look(session).await?.cluster;
+    Ok(etcd::RangeResponse {
+        header: Some(etcd::ResponseHeader { cluster_id }),
+    })
+}
+
+pub(crate) async fn etcd_members(
+    session: &Session,
+    _: etcd::MemberListRequest,
+) -> Result<etcd::MemberListResponse, Status> {
+    let map = look(session).await?;
+    let members = map
+        .stores
+        .keys()
+        .filter_map(|store| member(session, &map, *store));
+    Ok(etcd::MemberListResponse {
+        header: Some(etcd::ResponseHeader {
+            cluster_id: map.cluster,
+        }),
+        members: members
+            .map(|member| etcd::Member {
+                ID: member.member_id,
+                name: member.name,
+                clientURLs: member.client_urls,
+            })
+            .collect(),
+    })
+}

@@ -1,0 +1,78 @@
+//! The scheduler's stream of timestamps. Requests that have arrived together share one round to the controller.
+
+use bytes::Bytes;
+use quorate_api::ordered::Call;
+use quorate_proto::{TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX};
+
+use crate::framing::{Inbox, Outbox, decode, encode};
+use crate::map::Map;
+use crate::messages::pdpb::{Timestamp, TsoRequest, TsoResponse};
+use crate::scheduler::{check_cluster, header};
+use crate::session::Session;
+use crate::status::{Code, Status};
+
+const COUNT_MAX: u32 = TIMESTAMPS_MAX / 4;
+/// A round takes no more requests once it has so many timestamps.
+const ROUND_MAX: u32 = 1024;
+const PER_MILLISECOND: u64 = 1 << TIMESTAMP_COUNT_BITS;
+
+pub(crate) async fn serve(session: &Session, inbox: &mut Inbox, outbox: &mut Outbox) -> Result<(), Status> {
+    session.admit().await?;
+    outbox.open()?;
+    while let Some(request) = inbox.next().await? {
+        let map = session.node.map();
+        let (mut counts, mut total, mut arrived) = (Vec::new(), 0, Some(request));
+        while let Some(request) = arrived {
+            let count = count(&map, request)?;
+            counts.push(count);
+            total += count;
+            arrived = tokio::select! {
+                biased;
+                next = inbox.next(), if total < ROUND_MAX => next?,
+                () = async {} => None,
+            };
+        }
+        let mut next = within_a_millisecond(session.number(Call::Timestamps(2 * total - 1)).await?, total);
+        for count in counts {
+            next += u64::from(count);
+            let last = Timestamp {
+                physical: ((next - 1) / PER_MILLISECOND) as i64,
+                logical: ((next - 1) % PER_MILLISECOND) as i64,
+            };
+            let response = TsoResponse {
+                header: header(&map),
+                count,
+                timestamp: Some(last),
+            };
+            outbox.send(encode(&session.budget, &response)?).await?;
+        }
+    }
+    Ok(())
+}
+
+fn count(map: &Map, request: Bytes) -> Result<u32, Status> {
+    let request: TsoRequest = decode(request)?;
+    check_cluster(map, request.header)?;
+    if !(1..=COUNT_MAX).contains(&request.count) {
+        return Err(Code::InvalidArgument.because(format!("count must be 1 to {COUNT_MAX}")));
+    }
+    Ok(request.count)
+}
+
+/// Of `2 * count - 1` timestamps from `first` on, the first of `count` with the same physical part. Clients count back from the
+/// last one in the logical part alone.
+fn within_a_millisecond(first: u64, count: u32) -> u64 {
+    first.max((first + u64::from(count) - 1) / PER_MILLISECOND * PER_MILLISECOND)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_that_would_cross_a_millisecond_begins_with_the_next() {
+        let border = 7 * PER_MILLISECOND;
+        let firsts = [3, 2, 1, 0].map(|before| within_a_millisecond(border - before, 3));
+        assert_eq!(firsts, [border - 3, border, border, border]);
+    }
+}

@@ -1,0 +1,358 @@
+//! TiKV's transactional calls.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_proto::KeySpace::Txn;
+use quorate_proto::ordered::{
+    Change, CheckStatus, Found, Guard, KeyRange, Mutation, OrderedAnswer, OrderedRead, OrderedWrite,
+    PessimisticLock, Prewrite, Scan, TxnStatus,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::errors::{Error, lock_info, locked};
+use crate::messages::kvrpcpb::{self as pb, Action, Assertion, Op, PessimisticAction};
+use crate::scope::Scope;
+use crate::session::Session;
+use crate::status::misfit;
+
+/// The longest that a pessimistic lock waits for another. Then its client looks whether the holder lives, and asks again.
+const LOCK_WAIT_MS_MAX: i64 = 1000;
+
+pub(crate) async fn get(session: &Session, request: pb::GetRequest) -> Result<pb::GetResponse, Error> {
+    let scope = Scope::new(session, Txn, request.context)?;
+    let read = OrderedRead::Get {
+        at: scope.snapshot(request.version),
+        keys: vec![request.key],
+    };
+    let pair = scope.get(read).await?.pop();
+    let (not_found, pb::KvPair { error, value, .. }) = (pair.is_none(), pair.unwrap_or_default());
+    Ok(pb::GetResponse {
+        error,
+        value,
+        not_found,
+        region_error: None,
+    })
+}
+
+pub(crate) async fn batch_get(
+    session: &Session,
+    request: pb::BatchGetRequest,
+) -> Result<pb::BatchGetResponse, Error> {
+    let scope = Scope::new(session, Txn, request.context)?;
+    let read = OrderedRead::Get {
+        at: scope.snapshot(request.version),
+        keys: request.keys,
+    };
+    Ok(pb::BatchGetResponse {
+        pairs: scope.get(read).await?,
+        region_error: None,
+    })
+}
+
+pub(crate) async fn scan(session: &Session, request: pb::ScanRequest) -> Result<pb::ScanResponse, Error> {
+    let mut scope = Scope::new(session, Txn, request.context)?;
+    let (at, range) = (
+        scope.snapshot(request.version),
+        KeyRange::new(request.start_key, request.end_key),
+    );
+    let scan = Scan {
+        is_reverse: request.reverse,
+        keys_only: request.key_only,
+        ..Scan::new(range, request.limit)
+    };
+    let pairs = scope
+        .scan(scan, &|scan| OrderedRead::Scan { at: at.clone(), scan })
+        .await?;
+    Ok(pb::ScanResponse {
+        pairs,
+        region_error: None,
+    })
+}
+
+pub(crate) async fn prewrite(session: &Session, request: pb::PrewriteRequest) -> Result<(), Error> {
+    // The Go client, which sets min_commit_ts, falls back to two phases when the response has no timestamps. The Rust client
+    // would report a commit that has not happened.
+    if (request.use_async_commit || request.try_one_pc) && request.min_commit_ts == 0 {
+        return Err(Error::invalid(
+            "async commit and one-phase commit are not supported: switch them off",
+        ));
+    }
+    let mut mutations = Vec::with_capacity(request.mutations.len());
+    for (at, pb::Mutation { op, key, value, .. }) in request.mutations.into_iter().enumerate() {
+        let change = match op {
+            Op::Put => Change::Put(value),
+            Op::Del => Change::Delete,
+            Op::Lock => Change::Lock,
+            Op::Insert => Change::Insert(value),
+            Op::CheckNotExists => Change::CheckAbsent,
+            _ => return Err(Error::invalid("a mutation has an op that cannot be prewritten")),
+        };
+        let guard = match request.pessimistic_actions.get(at).copied() {
+            _ if request.for_update_ts == 0 => Guard::SinceStart,
+            Some(PessimisticAction::DO_PESSIMISTIC_CHECK) => Guard::Locked,
+            Some(PessimisticAction::SKIP_PESSIMISTIC_CHECK) => Guard::SinceForUpdate,
+            _ => Guard::SinceStart,
+        };
+        mutations.push(Mutation { key, change, guard });
+    }
+    let prewrite = Prewrite {
+        start_ts: request.start_version,
+        primary: request.primary_lock,
+        ttl_ms: request.lock_ttl,
+        for_update_ts: request.for_update_ts,
+        mutations,
+    };
+    write(session, request.context, OrderedWrite::Prewrite(prewrite)).await
+}
+
+pub(crate) async fn commit(session: &Session, request: pb::CommitRequest) -> Result<(), Error> {
+    let commit = OrderedWrite::Commit {
+        start_ts: request.start_version,
+        commit_ts: request.commit_version,
+        keys: request.keys,
+    };
+    write(session, request.context, commit).await
+}
+
+pub(crate) async fn rollback(session: &Session, request: pb::BatchRollbackRequest) -> Result<(), Error> {
+    let rollback = OrderedWrite::Rollback {
+        start_ts: request.start_version,
+        keys: request.keys,
+    };
+    write(session, request.context, rollback).await
+}
+
+pub(crate) async fn check_status(
+    session: &Session,
+    request: pb::CheckTxnStatusRequest,
+) -> Result<pb::CheckTxnStatusResponse, Error> {
+    let check = OrderedWrite::CheckStatus(CheckStatus {
+        primary: request.primary_key,
+        start_ts: request.lock_ts,
+        current_ts: request.current_ts,
+        rolls_back_missing: request.rollback_if_not_exist,
+        met_pessimistic_lock: request.resolving_pessimistic_lock,
+    });
+    let mut response = pb::CheckTxnStatusResponse::default();
+    match status(session, request.context, check).await? {
+        TxnStatus::Locked(lock) => {
+            (response.lock_ttl, response.lock_info) = (lock.ttl_ms, Some(lock_info(lock)))
+        }
+        TxnStatus::Committed(commit_ts) => response.commit_version = commit_ts,
+        TxnStatus::RolledBack | TxnStatus::Forgotten => {}
+        TxnStatus::RolledBackExpired => response.action = Action::TTLExpireRollback,
+        TxnStatus::RolledBackMissing => response.action = Action::LockNotExistRollback,
+        TxnStatus::PessimisticExpired => response.action = Action::TTLExpirePessimisticRollback,
+        TxnStatus::PessimisticMissing => response.action = Action::LockNotExistDoNothing,
+    }
+    Ok(response)
+}
+
+/// What older clients use in place of [`check_status`].
+pub(crate) async fn cleanup(
+    session: &Session,
+    request: pb::CleanupRequest,
+) -> Result<pb::CleanupResponse, Error> {
+    let check = OrderedWrite::CheckStatus(CheckStatus {
+        primary: request.key,
+        start_ts: request.start_version,
+        current_ts: nonzero(request.current_ts).unwrap_or(u64::MAX),
+        rolls_back_missing: true,
+        met_pessimistic_lock: false,
+    });
+    let mut response = pb::CleanupResponse::default();
+    match status(session, request.context, check).await? {
+        TxnStatus::Locked(lock) => response.error = Some(locked(lock)),
+        TxnStatus::Committed(commit_ts) => response.commit_version = commit_ts,
+        _ => {}
+    }
+    Ok(response)
+}
+
+pub(crate) async fn heartbeat(
+    session: &Session,
+    request: pb::TxnHeartBeatRequest,
+) -> Result<pb::TxnHeartBeatResponse, Error> {
+    let heartbeat = OrderedWrite::Heartbeat {
+        primary: request.primary_lock,
+        start_ts: request.start_version,
+        ttl_ms: request.advise_lock_ttl,
+    };
+    let TxnStatus::Locked(lock) = status(session, request.context, heartbeat).await? else {
+        return Err(misfit().into());
+    };
+    Ok(pb::TxnHeartBeatResponse {
+        lock_ttl: lock.ttl_ms,
+        ..Default::default()
+    })
+}
+
+pub(crate) async fn resolve(session: &Session, request: pb::ResolveLockRequest) -> Result<(), Error> {
+    let scope = Scope::new(session, Txn, request.context)?;
+    let (start_ts, commit_ts, keys) = (
+        request.start_version,
+        nonzero(request.commit_version),
+        request.keys,
+    );
+    if start_ts != 0 && !keys.is_empty() {
+        return scope
+            .write(OrderedWrite::ResolveKeys {
+                start_ts,
+                commit_ts,
+                keys,
+            })
+            .await
+            .map(drop);
+    }
+    let outcomes = match start_ts {
+        0 => request
+            .txn_infos
+            .iter()
+            .map(|info| (info.txn, nonzero(info.status)))
+            .collect(),
+        _ => BTreeMap::from([(start_ts, commit_ts)]),
+    };
+    scope
+        .write_range(KeyRange::default(), &|range| OrderedWrite::Resolve {
+            range,
+            outcomes: outcomes.clone(),
+        })
+        .await
+}
+
+pub(crate) async fn scan_locks(
+    session: &Session,
+    request: pb::ScanLockRequest,
+) -> Result<pb::ScanLockResponse, Error> {
+    let mut scope = Scope::new(session, Txn, request.context)?;
+    let mut response = pb::ScanLockResponse::default();
+    let mut left = scope.clamp(KeyRange::new(request.start_key, request.end_key));
+    let mut limit = if request.limit == 0 {
+        u32::MAX
+    } else {
+        request.limit
+    };
+    while let Some(range) = left.filter(|_| limit > 0) {
+        let read = OrderedRead::ScanLocks {
+            range,
+            max_ts: request.max_version,
+            limit,
+        };
+        let OrderedAnswer::Locks { locks, rest } = scope.read(read).await? else {
+            return Err(misfit().into());
+        };
+        scope.keep(
+            locks
+                .iter()
+                .map(|lock| lock.bytes() + size_of::<pb::LockInfo>())
+                .sum(),
+        )?;
+        (limit, left) = (limit.saturating_sub(locks.len() as u32), rest);
+        response.locks.extend(locks.into_iter().map(lock_info));
+    }
+    Ok(response)
+}
+
+pub(crate) async fn pessimistic_lock(
+    session: &Session,
+    request: pb::PessimisticLockRequest,
+) -> Result<pb::PessimisticLockResponse, Error> {
+    if request.lock_only_if_exists || request.wake_up_mode != pb::PessimisticLockWakeUpMode::WakeUpModeNormal
+    {
+        return Err(Error::invalid(
+            "lock_only_if_exists and fair locking are not supported",
+        ));
+    }
+    let scope = Scope::new(session, Txn, request.context)?;
+    let lock = PessimisticLock {
+        start_ts: request.start_version,
+        primary: request.primary_lock,
+        ttl_ms: request.lock_ttl,
+        for_update_ts: request.for_update_ts,
+        keys: request
+            .mutations
+            .into_iter()
+            .map(|mutation| (mutation.key, mutation.assertion == Assertion::NotExist))
+            .collect(),
+        returns_values: request.return_values,
+    };
+    let wait_ms = match request.wait_timeout {
+        0 => LOCK_WAIT_MS_MAX,
+        asked => asked.clamp(0, LOCK_WAIT_MS_MAX),
+    };
+    let mut response = pb::PessimisticLockResponse::default();
+    for found in lock_within(&scope, lock, Duration::from_millis(wait_ms as u64)).await? {
+        let value = if let Found::Value(value) = found {
+            Some(value)
+        } else {
+            None
+        };
+        if request.return_values || request.check_existence {
+            response.not_founds.push(value.is_none());
+        }
+        if request.return_values {
+            response.values.push(value.unwrap_or_default());
+        }
+    }
+    Ok(response)
+}
+
+/// Shards keep no queue of waiters, so this tries again after pauses that double.
+async fn lock_within(scope: &Scope<'_>, lock: PessimisticLock, wait: Duration) -> Result<Vec<Found>, Error> {
+    let (deadline, mut pause) = (Instant::now() + wait, Duration::from_millis(2));
+    loop {
+        let left = deadline.saturating_duration_since(Instant::now());
+        match scope.write(OrderedWrite::PessimisticLock(lock.clone())).await {
+            Ok(OrderedAnswer::Values(values)) => return Ok(values),
+            Ok(_) => return Err(misfit().into()),
+            Err(Error::Keys(errors))
+                if !left.is_zero() && errors.iter().all(|error| error.locked.is_some()) => {}
+            Err(error) => return Err(error),
+        }
+        sleep(pause.min(left)).await;
+        pause *= 2;
+    }
+}
+
+pub(crate) async fn pessimistic_rollback(
+    session: &Session,
+    request: pb::PessimisticRollbackRequest,
+) -> Result<(), Error> {
+    let rollback = OrderedWrite::PessimisticRollback {
+        start_ts: request.start_version,
+        for_update_ts: request.for_update_ts,
+        keys: request.keys,
+    };
+    write(session, request.context, rollback).await
+}
+
+pub(crate) async fn delete_range(session: &Session, request: pb::DeleteRangeRequest) -> Result<(), Error> {
+    let scope = Scope::new(session, Txn, request.context)?;
+    if request.notify_only {
+        return Ok(());
+    }
+    let range = KeyRange::new(request.start_key, request.end_key);
+    scope
+        .write_range(range, &|range| OrderedWrite::DestroyRange { range })
+        .await
+}
+
+async fn write(session: &Session, context: Option<pb::Context>, write: OrderedWrite) -> Result<(), Error> {
+    Scope::new(session, Txn, context)?.write(write).await.map(drop)
+}
+
+async fn status(
+    session: &Session,
+    context: Option<pb::Context>,
+    write: OrderedWrite,
+) -> Result<TxnStatus, Error> {
+    match Scope::new(session, Txn, context)?.write(write).await? {
+        OrderedAnswer::Status(status) => Ok(status),
+        _ => Err(misfit().into()),
+    }
+}
+
+fn nonzero(ts: u64) -> Option<u64> {
+    (ts != 0).then_some(ts)
+}

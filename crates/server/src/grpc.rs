@@ -1,0 +1,190 @@
+//! The gRPC ports: their sockets, TLS and threads. The protocol is in [`quorate_grpc`].
+//!
+//! There is a thread for each worker, and each takes connections from all ports. Its runtime runs tasks in the order in which
+//! they become ready, so the responses of one turn share a write.
+
+mod map;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use quorate_api::ordered::Call;
+use quorate_api::{Outcome, Request};
+use quorate_grpc::{Map, Memory, Node, Pending, Socket};
+use quorate_proto::KeySpace;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+
+pub(crate) use self::map::MapKeeper;
+use crate::calls::{Caller, Inlet, Line, Proof};
+use crate::certificates::Certificates;
+use crate::config::ServerConfig;
+use crate::descriptors;
+use crate::run::RunError;
+use crate::status::Shared;
+
+/// Connections at a time. Under a low limit of open files they take at most a sixteenth of it.
+const CONNECTIONS_MAX: usize = 2048;
+/// The most typed calls under way. More must wait.
+const UNDER_WAY_MAX: usize = 512;
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+/// The threads, each with what keeps it running. Dropping this stops them.
+pub(crate) struct Threads(Vec<(oneshot::Sender<()>, JoinHandle<()>)>);
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        for (running, thread) in self.0.drain(..) {
+            drop(running);
+            // A panic of the thread has been printed already.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// What all connections share.
+struct Door {
+    line: Line,
+    map: watch::Receiver<Arc<Map>>,
+    shared: Arc<Shared>,
+    certificates: Arc<Certificates>,
+    serves_plain: bool,
+    places: Semaphore,
+    memory: Arc<Memory>,
+}
+
+/// Binds the ports and serves them.
+pub(crate) fn spawn(
+    config: &ServerConfig,
+    workers: &[Inlet],
+    keeper: &MapKeeper,
+    shared: &Arc<Shared>,
+    certificates: &Arc<Certificates>,
+) -> Result<Threads, RunError> {
+    // The store gives a large write up to twice its timeout.
+    let patience = Duration::from_millis(2 * u64::from(config.request_timeout_ms) + 1000);
+    let door = Arc::new(Door {
+        line: Line::new(workers.to_vec(), UNDER_WAY_MAX, patience),
+        map: keeper.subscribe(),
+        shared: Arc::clone(shared),
+        certificates: Arc::clone(certificates),
+        serves_plain: config.security.serves_plain(),
+        places: Semaphore::new(descriptors::share(CONNECTIONS_MAX, 16)),
+        memory: Arc::default(),
+    });
+    let mut listeners = Vec::new();
+    for port in &config.grpc {
+        let failed = |source| RunError::Bind {
+            addr: port.listen,
+            what: "gRPC",
+            source,
+        };
+        listeners.push((port.space, descriptors::listen(port.listen).map_err(failed)?));
+        tracing::info!(key_space = %port.space, address = %port.listen, "serving gRPC");
+    }
+    let threads = workers
+        .iter()
+        .map(|_| start_thread(&door, &listeners))
+        .collect::<io::Result<_>>();
+    threads
+        .map(Threads)
+        .map_err(RunError::os("starting a thread for gRPC"))
+}
+
+fn start_thread(
+    door: &Arc<Door>,
+    listeners: &[(KeySpace, std::net::TcpListener)],
+) -> io::Result<(oneshot::Sender<()>, JoinHandle<()>)> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    for (space, listener) in listeners {
+        let _context = runtime.enter();
+        runtime.spawn(accept(
+            Arc::clone(door),
+            *space,
+            TcpListener::from_std(listener.try_clone()?)?,
+        ));
+    }
+    let (running, stopped) = oneshot::channel();
+    let thread = std::thread::Builder::new()
+        .name("grpc".to_owned())
+        .spawn(move || {
+            let _ = runtime.block_on(stopped);
+        })?;
+    Ok((running, thread))
+}
+
+async fn accept(door: Arc<Door>, space: KeySpace, mut listener: TcpListener) {
+    let mut refused = 0;
+    loop {
+        let (socket, address) = axum::serve::Listener::accept(&mut listener).await;
+        if door.places.available_permits() > 0 {
+            tokio::spawn(greet(Arc::clone(&door), space, socket, address));
+            // It takes its place meanwhile, and another thread may get the next connection.
+            tokio::task::yield_now().await;
+            continue;
+        }
+        refused += 1;
+        if crate::is_told(refused) {
+            tracing::warn!(times = refused, "gRPC connection refused: too many are open");
+        }
+    }
+}
+
+async fn greet(door: Arc<Door>, space: KeySpace, socket: TcpStream, address: SocketAddr) -> io::Result<()> {
+    let _place = door.places.try_acquire().map_err(io::Error::other)?;
+    socket.set_nodelay(true)?;
+    let mut tls = door.certificates.get().clients;
+    if tls.is_some() && door.serves_plain {
+        let mut first = [0];
+        timeout(HANDSHAKE_MAX, socket.peek(&mut first)).await??;
+        tls = tls.filter(|_| first == [quorate_tls::HANDSHAKE]);
+    }
+    let mut client = Client {
+        door: Arc::clone(&door),
+        caller: Caller { address, login: None },
+        is_encrypted: tls.is_some(),
+    };
+    let socket: Box<dyn Socket> = match tls {
+        None => Box::new(socket),
+        Some(mut config) => {
+            Arc::make_mut(&mut config).alpn_protocols = vec![b"h2".to_vec()];
+            let socket = timeout(HANDSHAKE_MAX, TlsAcceptor::from(config).accept(socket)).await??;
+            let name = quorate_tls::node::client_name(socket.get_ref().1);
+            client.caller.login = name.map(|name| Proof::Certificate(name.into()));
+            Box::new(socket)
+        }
+    };
+    quorate_grpc::serve(socket, space, Box::new(client), Arc::clone(&door.memory)).await;
+    Ok(())
+}
+
+struct Client {
+    door: Arc<Door>,
+    caller: Caller,
+    is_encrypted: bool,
+}
+
+impl Node for Client {
+    fn call(&self, call: Call) -> Pending<'_, Outcome> {
+        Box::pin(self.door.line.call(self.caller.clone(), Request::Ordered(call)))
+    }
+
+    fn map(&self) -> Arc<Map> {
+        Arc::clone(&self.door.map.borrow())
+    }
+
+    fn is_serving(&self) -> bool {
+        self.door.shared.serving().is_ok()
+    }
+
+    fn is_encrypted(&self) -> bool {
+        self.is_encrypted
+    }
+}

@@ -1,0 +1,75 @@
+//! Keeps the map of the gRPC threads up to date, on the first worker.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_grpc::{Map, Reach};
+use quorate_proto::KeySpace;
+use quorate_storage::StoreId;
+use quorate_storage::engine::LsmEngine;
+use quorate_store::Store;
+use tokio::sync::watch;
+
+use crate::agreement::Told;
+use crate::config::ServerConfig;
+
+pub(crate) struct MapKeeper {
+    newest: watch::Sender<Arc<Map>>,
+    stores: BTreeMap<StoreId, Reach>,
+    /// Of the routes in the newest map. `None` if the stores have changed since.
+    routes_version: Option<u64>,
+}
+
+impl MapKeeper {
+    /// `None` if the node has no gRPC port.
+    pub(crate) fn new(config: &ServerConfig, store: &Store<LsmEngine>) -> Option<Self> {
+        config.grpc.first()?;
+        let stores = BTreeMap::from([(store.id(), reach(&Told::of(config, true)))]);
+        Some(Self {
+            newest: watch::Sender::new(map(store, &stores)),
+            stores,
+            routes_version: None,
+        })
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Map>> {
+        self.newest.subscribe()
+    }
+
+    pub(crate) fn peer_up(&mut self, store: StoreId, told: &Told) {
+        self.stores.insert(store, reach(told));
+        self.routes_version = None;
+    }
+
+    /// Its addresses stay: clients may still reach it.
+    pub(crate) fn peer_down(&mut self, store: StoreId) {
+        self.stores.entry(store).and_modify(|reach| reach.is_up = false);
+        self.routes_version = None;
+    }
+
+    /// Called every turn.
+    pub(crate) fn update(&mut self, store: &Store<LsmEngine>) {
+        let version = store.routes_version();
+        if self.routes_version.replace(version) != Some(version) {
+            self.newest.send_replace(map(store, &self.stores));
+        }
+    }
+}
+
+fn reach(told: &Told) -> Reach {
+    let address = |space| Some((space, told.grpc_address(space)?.to_owned()));
+    Reach {
+        addresses: KeySpace::ALL.into_iter().filter_map(address).collect(),
+        is_up: true,
+    }
+}
+
+fn map(store: &Store<LsmEngine>, stores: &BTreeMap<StoreId, Reach>) -> Arc<Map> {
+    let regions = KeySpace::ALL.into_iter().flat_map(|space| store.regions(space));
+    Arc::new(Map::new(
+        store.cluster().0,
+        store.id(),
+        stores.clone(),
+        regions.collect(),
+    ))
+}
