@@ -31,8 +31,17 @@ services:
       QUORATE_ADVERTISE_LISTEN: c1:7001
       QUORATE_ADVERTISE_PEER: c1:7101
       QUORATE_ADVERTISE_HTTP: c1:7201
+      # gRPC for programs on the host. They cannot reach the stores, so only this node serves it, and forwards.
+      QUORATE_GRPC_RAW: 0.0.0.0:7051
+      QUORATE_GRPC_TXN: 0.0.0.0:7151
+      QUORATE_ADVERTISE_GRPC_RAW: 127.0.0.1:${QUORATE_RAW_PORT:-7051}
+      QUORATE_ADVERTISE_GRPC_TXN: 127.0.0.1:${QUORATE_TXN_PORT:-7151}
     volumes: [c1:/data]
-    ports: ["127.0.0.1:${QUORATE_PORT:-7001}:7001", "127.0.0.1:${QUORATE_HTTP_PORT:-7201}:7201"]
+    ports:
+      - "127.0.0.1:${QUORATE_PORT:-7001}:7001"
+      - "127.0.0.1:${QUORATE_HTTP_PORT:-7201}:7201"
+      - "127.0.0.1:${QUORATE_RAW_PORT:-7051}:7051"
+      - "127.0.0.1:${QUORATE_TXN_PORT:-7151}:7151"
 
   c2:
     <<: *node

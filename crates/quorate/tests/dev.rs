@@ -100,12 +100,15 @@ fn set_on_one_node_read_on_the_others_and_find_it_again() {
     let data = dir.path().join("cluster");
     let base = free_base();
 
+    // The first node goes without gRPC.
+    let _taken = std::net::TcpListener::bind(("127.0.0.1", base + 150)).unwrap();
     let dev = Dev::start(&data, base, &[]);
     let table = dev.wait_for("ready after").join("\n");
     for port in [base, base + 101, base + 202] {
         assert!(table.contains(&format!("127.0.0.1:{port}")), "{table}");
     }
     let hints = dev.wait_for("Ctrl-C").join("\n");
+    assert!(hints.contains(&format!("{} for raw keys", base + 51)), "{hints}");
     assert!(
         hints.contains(&format!("in /1: redis://127.0.0.1:{base}/1")),
         "{hints}"

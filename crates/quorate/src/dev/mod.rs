@@ -46,7 +46,7 @@ pub struct DevArgs {
     /// Directory for the data and the log files of the nodes
     #[arg(long, default_value = "quorate-dev", value_name = "DIR")]
     data: PathBuf,
-    /// First port for clients; the ports for peers begin 100 above it, those for HTTP 200 above it
+    /// First port for clients; the ports for peers begin 100 above it, those for HTTP 200, those for gRPC 50 and 150
     #[arg(long, default_value_t = 7001, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=65_000))]
     base_port: u16,
     /// Number of shards of a new cluster, 1 to 1024 [default: 8]
@@ -79,7 +79,7 @@ pub fn run(args: DevArgs) -> Result<(), Failure> {
     let mut saved = SavedCluster::open(&args.data, args.shards, args.nodes).map_err(Failure::new)?;
     let layout = saved.layout;
     let ports: Vec<Ports> = (0..layout.nodes())
-        .map(|n| Ports::of(args.base_port, n))
+        .map(|n| Ports::of(args.base_port, n, layout.nodes()))
         .collect();
     check_ports(&ports)?;
     // The file is written only now, so that a refused start leaves nothing behind.
@@ -271,6 +271,12 @@ fn print_hints(nodes: &[Node], mode: RedisMode) {
         RedisMode::Single => println!("\nApplications use redis://127.0.0.1:{}", port(0)),
         // It has no other database than 0.
         RedisMode::Cluster => {}
+    }
+    match nodes.iter().find_map(|node| node.ports().grpc) {
+        Some([raw, txn]) => {
+            println!("TiKV's clients use 127.0.0.1:{raw} for raw keys, and 127.0.0.1:{txn} for transactions")
+        }
+        None => println!("gRPC is off, because its ports are taken; choose others with --base-port"),
     }
     println!(
         "\nWatch the cluster at http://127.0.0.1:{}/",

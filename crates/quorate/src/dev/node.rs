@@ -2,6 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io::{Read as _, Seek as _, SeekFrom};
+use std::net::TcpListener;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -15,7 +16,7 @@ use super::saved::SavedCluster;
 /// Lines of its log that are shown when a node has stopped.
 const TAIL_LINES: usize = 12;
 /// Settings for a single node. In the environment they would affect all nodes.
-pub(super) const NOT_INHERITED: [&str; 15] = [
+pub(super) const NOT_INHERITED: [&str; 19] = [
     "QUORATE_CONFIG",
     "QUORATE_DATA",
     "QUORATE_LISTEN",
@@ -31,23 +32,34 @@ pub(super) const NOT_INHERITED: [&str; 15] = [
     "QUORATE_ADVERTISE_LISTEN",
     "QUORATE_ADVERTISE_PEER",
     "QUORATE_ADVERTISE_HTTP",
+    "QUORATE_GRPC_RAW",
+    "QUORATE_GRPC_TXN",
+    "QUORATE_ADVERTISE_GRPC_RAW",
+    "QUORATE_ADVERTISE_GRPC_TXN",
 ];
 
-/// A node's three ports, on loopback.
+/// A node's ports, on loopback.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ports {
     pub(super) client: u16,
     pub(super) peer: u16,
     pub(super) http: u16,
+    /// For raw and transactional keys. `None` if one of them is taken.
+    pub(super) grpc: Option<[u16; 2]>,
 }
 
 impl Ports {
-    /// The ports of the n-th node, counted from 0.
-    pub(super) fn of(base: u16, n: u16) -> Self {
+    /// The ports of the n-th of so many nodes, counted from 0.
+    pub(super) fn of(base: u16, n: u16, nodes: u16) -> Self {
+        let grpc = [base + 50 + n, base + 150 + n];
+        let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
+        // In a large cluster they may be another node's.
+        let has_grpc = (nodes..100).contains(&(50 + n)) && grpc.into_iter().all(is_free);
         Self {
             client: base + n,
             peer: base + 100 + n,
             http: base + 200 + n,
+            grpc: has_grpc.then_some(grpc),
         }
     }
 }
@@ -129,6 +141,12 @@ impl Node {
         .chain(first_start)
         {
             command.arg(flag).arg(value);
+        }
+        for (flag, port) in ["--grpc-raw", "--grpc-txn"]
+            .into_iter()
+            .zip(ports.grpc.into_iter().flatten())
+        {
+            command.arg(flag).arg(format!("127.0.0.1:{port}"));
         }
         for name in NOT_INHERITED {
             command.env_remove(name);

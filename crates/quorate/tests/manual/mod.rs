@@ -19,7 +19,7 @@
 //! at the end is killed. `$REPOSITORY` is the root of the sources.
 //!
 //! Each page has addresses of its own, which replace those of the page in commands and files, and are replaced back in the
-//! output: the ports 7001 to 7019, 7101 to 7119, 7201 to 7219 and 6379, the machines `10.0.0.N`, and the directories
+//! output: the ports 7001 to 7019, those 50, 100, 150 and 200 above them, and 6379, the machines `10.0.0.N`, and the directories
 //! `/var/lib/quorate` and `/etc/quorate`. `quorate` gets them as its defaults. Other programs must be told their port.
 //!
 //! Pages are read when the test runs, so a changed page needs no build: `cargo test -p quorate --test nodes repair`.
@@ -54,6 +54,7 @@ pages! {
     start: "docs/start.md", "needs redis-py";
     operations: "docs/operations.md", "needs curl";
     backup: "docs/backup.md", "needs redis-cli";
+    grpc: "docs/grpc.md", "needs tikv-client";
     http: "docs/http.md", "needs curl";
     monitoring: "docs/monitoring.md", "needs curl";
     placement: "docs/placement.md";
