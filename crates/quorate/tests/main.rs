@@ -22,6 +22,7 @@ mod failover;
 mod flushes;
 mod follower_reads;
 mod functions;
+mod grpc;
 mod http_rights;
 mod joins;
 mod kill_loop;

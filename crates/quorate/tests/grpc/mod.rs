@@ -1,0 +1,57 @@
+//! The gRPC front end, judged by other people's clients. The scripts beside this file start their own nodes.
+
+use std::process::Command;
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts");
+
+fn python(arguments: &[&str]) {
+    let output = Command::new("python3")
+        .arg("-B")
+        .args(arguments)
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/grpc"))
+        .env("PYTHONPATH", SCRIPTS)
+        .output()
+        .expect("python3");
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+fn with_nodes(script: &str, more: &[&str]) {
+    quorate_testing::turn::beside_others();
+    let base = quorate_testing::ports::block().start.to_string();
+    python(&[&[script, env!("CARGO_BIN_EXE_quorate"), &base], more].concat());
+}
+
+#[test]
+#[ignore = "needs grpcio-tools"]
+fn the_messages_are_those_of_the_proto_files() {
+    python(&[&format!("{SCRIPTS}/grpc-messages"), "--check"]);
+}
+
+#[test]
+#[ignore = "needs grpcio-tools, redis-py"]
+fn a_generated_client_gets_what_the_protocols_promise() {
+    with_nodes("calls.py", &[]);
+}
+
+#[test]
+#[ignore = "needs grpcio-tools, redis-py"]
+fn a_certificate_names_the_user_whose_rules_hold() {
+    with_nodes("secured.py", &[]);
+}
+
+#[test]
+#[ignore = "needs tikv-client, grpcio-tools, redis-py"]
+fn tikvs_python_client_keeps_a_bank_through_faults() {
+    with_nodes("bank.py", &["1"]);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn a_long_bank_keeps_its_sum() {
+    with_nodes("bank.py", &["10"]);
+}
