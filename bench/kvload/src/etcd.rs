@@ -1,100 +1,144 @@
-//! etcd v3 over gRPC: each client is pinned to one channel, each channel to one endpoint.
+//! Put, Range and Txn of etcd's service `etcdserverpb.KV`, with the fields that the load needs.
 
-use crate::etcd_calls::KvClient;
-use crate::stats::Stats;
-use crate::work::{key_bytes, Ctx, Gen, Kind, OpTimer};
-use crate::Op;
-use std::cell::RefCell;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Instant;
-use tonic::transport::Error;
+use crate::channel::Channel;
+use crate::work::add;
+use bytes::Bytes;
+use prost::Message;
+use tonic::Status;
 
-/// Channels over the whole run: min(clients, --channels), rounded up to a multiple of the
-/// endpoints (when there are clients enough) so that every endpoint gets the same share.
-pub fn channel_count(clients: usize, wanted: usize, endpoints: usize) -> usize {
-    let n = clients.min(wanted).max(1);
-    if clients >= endpoints {
-        n.div_ceil(endpoints) * endpoints
+#[derive(Message)]
+struct PutRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    value: Bytes,
+}
+
+#[derive(Message)]
+struct RangeRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    range_end: Bytes,
+    #[prost(bool, tag = "7")]
+    serializable: bool,
+}
+
+#[derive(Message)]
+struct RangeResponse {
+    #[prost(message, repeated, tag = "2")]
+    kvs: Vec<KeyValue>,
+}
+
+#[derive(Message)]
+struct KeyValue {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(int64, tag = "3")]
+    mod_revision: i64,
+    #[prost(bytes = "bytes", tag = "5")]
+    value: Bytes,
+}
+
+#[derive(Message)]
+struct TxnRequest {
+    #[prost(message, repeated, tag = "1")]
+    compare: Vec<Compare>,
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
+}
+
+#[derive(Message)]
+struct Compare {
+    #[prost(int32, tag = "2")]
+    target: i32,
+    #[prost(bytes = "bytes", tag = "3")]
+    key: Bytes,
+    #[prost(int64, optional, tag = "6")]
+    mod_revision: Option<i64>,
+}
+
+#[derive(Message)]
+struct RequestOp {
+    #[prost(message, tag = "1")]
+    range: Option<RangeRequest>,
+    #[prost(message, tag = "2")]
+    put: Option<PutRequest>,
+}
+
+#[derive(Message)]
+struct TxnResponse {
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
+    #[prost(message, repeated, tag = "3")]
+    responses: Vec<ResponseOp>,
+}
+
+#[derive(Message)]
+struct ResponseOp {
+    #[prost(message, tag = "1")]
+    range: Option<RangeResponse>,
+}
+
+/// The target of a comparison of `mod_revision`.
+const MOD: i32 = 2;
+
+pub async fn put(channel: &mut Channel, key: Bytes, value: Bytes) -> Result<(), Status> {
+    channel
+        .call("/etcdserverpb.KV/Put", PutRequest { key, value })
+        .await
+}
+
+/// How many pairs there are. Without an end it is one key.
+pub async fn range(
+    channel: &mut Channel,
+    key: Bytes,
+    range_end: Bytes,
+    serializable: bool,
+) -> Result<usize, Status> {
+    let request = RangeRequest {
+        key,
+        range_end,
+        serializable,
+    };
+    let found: RangeResponse = channel.call("/etcdserverpb.KV/Range", request).await?;
+    Ok(found.kvs.len())
+}
+
+/// Reads both accounts in one call, and writes them in another unless they have changed.
+pub async fn transfer(channel: &mut Channel, from: Bytes, to: Bytes) -> Result<(), Status> {
+    let get = |key: &Bytes| RequestOp {
+        range: Some(RangeRequest {
+            key: key.clone(),
+            ..Default::default()
+        }),
+        put: None,
+    };
+    let read = TxnRequest {
+        compare: Vec::new(),
+        success: vec![get(&from), get(&to)],
+    };
+    let read: TxnResponse = channel.call("/etcdserverpb.KV/Txn", read).await?;
+    let mut write = TxnRequest::default();
+    for (response, (key, amount)) in read.responses.into_iter().zip([(from, -1), (to, 1)]) {
+        let found = response.range.unwrap_or_default().kvs.pop().unwrap_or_default();
+        write.compare.push(Compare {
+            target: MOD,
+            key: key.clone(),
+            mod_revision: Some(found.mod_revision),
+        });
+        write.success.push(RequestOp {
+            range: None,
+            put: Some(PutRequest {
+                key,
+                value: add(&found.value, amount),
+            }),
+        });
+    }
+    let written: TxnResponse = channel.call("/etcdserverpb.KV/Txn", write).await?;
+    if written.succeeded {
+        Ok(())
     } else {
-        n
-    }
-}
-
-pub fn connect(ctx: &Ctx, channels: usize) -> Result<Vec<KvClient>, Error> {
-    let mut out = Vec::with_capacity(channels);
-    for i in 0..channels {
-        let endpoint = &ctx.args.endpoints[i % ctx.args.endpoints.len()];
-        out.push(KvClient::connect(endpoint)?);
-    }
-    Ok(out)
-}
-
-pub async fn client(ctx: Arc<Ctx>, id: usize, channels: Rc<Vec<KvClient>>, stats: Rc<RefCell<Stats>>) {
-    let mut gen = Gen::new(&ctx.args, id);
-    let mut timer = OpTimer::new(ctx.op_timeout());
-    let mut channel = id % channels.len();
-    let mut kv = channels[channel].clone();
-    let mut start = Instant::now();
-    while start < ctx.t1 {
-        let Some((kind, key)) = gen.next(&ctx) else {
-            break;
-        };
-        let result = match kind {
-            Kind::Put => {
-                let mut value = vec![0u8; ctx.args.value_size];
-                gen.fill_value(&mut value);
-                let put = kv.put(key_bytes(key).into(), value);
-                timer.run(start, put).await.map(|r| r.map(|_| true))
-            }
-            Kind::Get => {
-                let get = kv.get(key_bytes(key).into(), ctx.args.etcd_serializable);
-                timer.run(start, get).await
-            }
-        };
-        let now = Instant::now();
-        match result {
-            Some(Ok(hit)) => {
-                if ctx.in_window(now) {
-                    let mut stats = stats.borrow_mut();
-                    stats.ok((now - start).as_nanos() as u64, 1);
-                    stats.misses += u64::from(!hit);
-                    if let Some(gaps) = &ctx.gaps {
-                        gaps.success(now);
-                    }
-                }
-                start = now;
-            }
-            failed => {
-                if ctx.in_window(now) {
-                    let text = match &failed {
-                        Some(Err(e)) => format!("{:?}: {}", e.code(), e.message()),
-                        _ => "client-side op timeout".to_string(),
-                    };
-                    stats.borrow_mut().error(&text, 1);
-                }
-                if ctx.args.op == Op::Load {
-                    gen.redo.push((kind, key));
-                }
-                // The neighbouring channel goes to another endpoint.
-                channel = (channel + 1) % channels.len();
-                kv = channels[channel].clone();
-                tokio::time::sleep(ctx.backoff()).await;
-                start = Instant::now();
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::channel_count;
-
-    #[test]
-    fn channels_divide_evenly_over_endpoints() {
-        assert_eq!(channel_count(1, 8, 3), 1);
-        assert_eq!(channel_count(3, 8, 3), 3);
-        assert_eq!(channel_count(256, 8, 3), 9);
-        assert_eq!(channel_count(256, 8, 1), 8);
+        Err(Status::aborted("conflict"))
     }
 }

@@ -1,14 +1,18 @@
-//! kvload: closed-loop load generator for etcd (gRPC) and RESP servers.
+//! kvload: closed-loop load generator for etcd, TiKV (both gRPC) and RESP servers.
 //!
 //! Every client has one operation (or one batch of --pipeline operations) outstanding and starts
 //! the next as soon as it is answered. Threads share nothing but the window: each runs its own
 //! single-threaded runtime with its share of the clients.
 
+mod channel;
 mod etcd;
-mod etcd_calls;
+mod grpc;
+#[path = "../../../crates/grpc/src/messages/mod.rs"]
+mod messages;
 mod procstat;
 mod resp;
 mod stats;
+mod tikv;
 mod work;
 
 use clap::{Parser, ValueEnum};
@@ -26,6 +30,7 @@ use work::Ctx;
 pub enum Proto {
     Etcd,
     Resp,
+    Tikv,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -33,11 +38,15 @@ pub enum Op {
     Put,
     Get,
     Mixed,
+    /// Read 100 pairs in a row (not resp).
+    Scan,
+    /// Move an amount between two of KEYS accounts in a transaction (not resp). A conflict counts as an error.
+    Transfer,
     /// Write every key once, then exit: fills the store before a get run.
     Load,
 }
 
-/// Closed-loop load generator for etcd (gRPC) and RESP (Redis protocol) servers.
+/// Closed-loop load generator for etcd, TiKV (both gRPC) and RESP (Redis protocol) servers.
 #[derive(Parser, Clone, Debug)]
 pub struct Args {
     #[arg(long, value_enum)]
@@ -125,9 +134,9 @@ fn worker(ctx: Arc<Ctx>, thread: usize, cluster: resp::Cluster) -> Stats {
                     )));
                 }
             }
-            Proto::Etcd => {
-                let all = etcd::channel_count(clients, ctx.args.channels, ctx.args.endpoints.len());
-                let channels = match etcd::connect(&ctx, all.div_ceil(threads)) {
+            Proto::Etcd | Proto::Tikv => {
+                let all = grpc::channel_count(clients, ctx.args.channels, ctx.args.endpoints.len());
+                let channels = match grpc::connect(&ctx.args, all.div_ceil(threads)).await {
                     Ok(channels) => Rc::new(channels),
                     Err(e) => {
                         shared.borrow_mut().error(&e.to_string(), 1);
@@ -135,7 +144,7 @@ fn worker(ctx: Arc<Ctx>, thread: usize, cluster: resp::Cluster) -> Stats {
                     }
                 };
                 for id in mine {
-                    tasks.push(tokio::task::spawn_local(etcd::client(
+                    tasks.push(tokio::task::spawn_local(grpc::client(
                         ctx.clone(),
                         id / threads,
                         channels.clone(),
@@ -153,6 +162,10 @@ fn worker(ctx: Arc<Ctx>, thread: usize, cluster: resp::Cluster) -> Stats {
 
 fn main() {
     let mut args = Args::parse();
+    if args.proto == Proto::Resp && matches!(args.op, Op::Scan | Op::Transfer) {
+        eprintln!("scans and transfers need --proto etcd or tikv");
+        std::process::exit(2);
+    }
     args.clients = args.clients.max(1);
     args.threads = args.threads.clamp(1, args.clients);
     args.pipeline = args.pipeline.max(1);

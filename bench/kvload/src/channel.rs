@@ -1,0 +1,33 @@
+//! A gRPC connection.
+
+use prost::Message;
+use tonic::client::Grpc;
+use tonic::transport::Endpoint;
+use tonic::{Request, Status};
+use tonic_prost::ProstCodec;
+
+#[derive(Clone)]
+pub struct Channel(Grpc<tonic::transport::Channel>);
+
+impl Channel {
+    /// It connects with the first call, and again after a failure.
+    pub fn connect(endpoint: &str) -> Result<Self, Status> {
+        let url = format!("http://{}", endpoint.trim_start_matches("http://"));
+        let endpoint = Endpoint::from_shared(url).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        Ok(Self(Grpc::new(endpoint.connect_lazy())))
+    }
+
+    pub async fn call<R: Message + Default + 'static>(
+        &mut self,
+        path: &'static str,
+        request: impl Message + 'static,
+    ) -> Result<R, Status> {
+        self.0
+            .ready()
+            .await
+            .map_err(|e| Status::unavailable(e.to_string()))?;
+        let path = path.parse().expect("a valid path");
+        let reply = self.0.unary(Request::new(request), path, ProstCodec::default());
+        Ok(reply.await?.into_inner())
+    }
+}
