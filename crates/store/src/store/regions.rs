@@ -16,12 +16,9 @@ impl<E: Engine> Store<E> {
     /// The regions of a key space, in order.
     #[must_use]
     pub fn regions(&self, space: KeySpace) -> Vec<Region> {
-        let region = |(span, place): (Span, Place)| {
-            Some(Region {
-                span,
-                ..self.region_of(place)?
-            })
-        };
+        // One whose split is known only from its child is left out. Under its old version a shorter span would end the
+        // scans of clients early, and they would go on at the border that they know.
+        let region = |(span, place): (Span, Place)| self.region_of(place).filter(|found| found.span == span);
         self.shards.runs_in(space).filter_map(region).collect()
     }
 
