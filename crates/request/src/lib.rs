@@ -17,6 +17,7 @@
 mod address;
 mod key_space;
 mod numbers;
+mod prefix;
 mod sessions;
 mod slots;
 mod span;
@@ -24,6 +25,7 @@ mod span;
 pub use address::Address;
 pub use key_space::KeySpace;
 pub use numbers::Numbers;
+pub use prefix::end_of_prefix;
 pub use sessions::{Identity, Sessions, opened_ms, session_id};
 pub use slots::{DATABASES_SLOT, SLOTS, slot_of};
 pub use span::Span;

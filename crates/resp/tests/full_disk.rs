@@ -39,7 +39,7 @@ fn what_redis_takes_without_memory_frees_space_or_is_known_to_write_rows() {
             .skip(6)
             .map_while(|line| line.strip_prefix('+'))
             .collect();
-        if !flags.contains(&"write") || name == "once" {
+        if !flags.contains(&"write") || matches!(name.split('|').next(), Some("once" | "raw" | "txn")) {
             continue;
         }
         let frees = match name.strip_prefix("function|") {

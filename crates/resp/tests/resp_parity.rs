@@ -673,6 +673,7 @@ fn command_tables_are_those_of_redis() {
         .skip(2)
         .step_by(2)
         .filter(|name| !containers.contains(name) && !name.starts_with("sentinel") && !LATER.contains(name))
+        .filter(|name| !matches!(name.split('|').next(), Some("raw" | "txn")))
         .collect();
     assert!(names.len() > 50, "{names:?}");
     for protocol in ["HELLO 2", "HELLO 3"] {

@@ -227,6 +227,8 @@ fn numbers_of_arguments_are_those_of_redis() {
         "dump",
         "once",
         "quorate",
+        "raw",
+        "txn",
         "command",
         "info",
         "time",

@@ -7,18 +7,17 @@ use quorate_proto::{ForwardBody, Op, Query};
 
 use crate::gate::{self, Forbidden};
 
-/// [`judge_read`] or [`judge_write`].
+/// [`judge_read`] or [`judge_write`]. Any other read counts as one of timestamps, and any other write as a change of the
+/// safe point.
 ///
 /// # Errors
 /// What the user's rules forbid.
-///
-/// # Panics
-/// If it is no call on ordered keys.
 pub fn judge(user: &User, body: &ForwardBody) -> Result<(), Forbidden> {
     match body {
         ForwardBody::Read(Query::Ordered(read)) => judge_read(user, read),
         ForwardBody::Write(Op::Ordered(write)) => judge_write(user, write),
-        _ => unreachable!("other requests are judged as their commands"),
+        ForwardBody::Read(_) => may(user, "set", [], None).or_else(|_| may(user, "get", [], None)),
+        _ => may(user, "del", [], Some(&KeyRange::default())),
     }
 }
 

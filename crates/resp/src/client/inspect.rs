@@ -16,7 +16,7 @@ pub enum Inspected {
     Read,
     /// It writes the keys at these positions, or whole databases if there are none.
     Write(Vec<usize>),
-    /// It concerns the connection or the server.
+    /// It concerns the connection, the server or ordered keys.
     Other,
 }
 
@@ -28,6 +28,7 @@ pub fn inspect(words: &[Bytes]) -> Inspected {
         None => Inspected::Unknown,
         Some(spec) if !spec.arity_fits(words.len()) => Inspected::Malformed,
         Some(spec) if spec.has_flag("readonly") => Inspected::Read,
+        Some(spec) if super::ordered::is_ordered(spec) => Inspected::Other,
         Some(spec) if spec.has_flag("write") && spec.name != "once" => spec
             .key_places(&args)
             .map_or(Inspected::Malformed, Inspected::Write),

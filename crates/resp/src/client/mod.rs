@@ -48,6 +48,7 @@ mod numbering;
 mod numbers;
 mod once;
 mod order;
+pub mod ordered;
 mod output;
 mod overview;
 mod pubsub;

@@ -100,7 +100,7 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     };
     let (_, last_key, step) = spec.key_range();
     let is_taken = if spec.has_flag("write") && spec.group != "scripting" {
-        !spec.keys.is_empty()
+        !spec.keys.is_empty() || super::ordered::is_raw_write(spec)
     } else {
         spec.writes
     };

@@ -31,6 +31,8 @@ pub(super) enum Shape {
     Watched,
     /// The marks of the keys (WATCHMARK).
     Marks,
+    /// A page of ordered keys whose rest lies below it (REV).
+    Descending,
 }
 
 impl From<Form> for Shape {
@@ -69,6 +71,7 @@ impl Shape {
             | Shape::BulkOrEmpty
             | Shape::Controller(_)
             | Shape::Watched
+            | Shape::Descending
             | Shape::Marks => deadline_ms,
         })
     }
@@ -96,6 +99,7 @@ impl Shape {
             (Shape::Controller(listing), Answer::Bulk(bytes)) => {
                 overview::write_answer(listing, bytes, writer)
             }
+            (_, Answer::Ordered(answer)) => super::ordered::write(answer, self, writer),
             (_, Answer::Ok) => writer.ok(),
             (_, Answer::Nil) => writer.null(),
             (_, Answer::Int(number)) => writer.int(*number),
@@ -109,14 +113,7 @@ impl Shape {
             }
             (Shape::Watched, Answer::Reply(_)) => writer.ok(),
             (_, Answer::Reply(reply)) => writer.reply(reply),
-            (
-                _,
-                Answer::Page { .. }
-                | Answer::Part { .. }
-                | Answer::NeverRuns
-                | Answer::ReadIndex(_)
-                | Answer::Ordered(_),
-            ) => {
+            (_, Answer::Page { .. } | Answer::Part { .. } | Answer::NeverRuns | Answer::ReadIndex(_)) => {
                 debug_assert!(
                     false,
                     "pages belong to walks, parts to long replies, settled writes to ONCE STATUS"

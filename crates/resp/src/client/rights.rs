@@ -4,8 +4,8 @@ use quorate_access::{Channels, Denial, Request, Rights, User};
 use quorate_api::survey_right;
 use quorate_proto::{Subject, Topic, TopicKind};
 
-use super::once;
 use super::table::CommandSpec;
+use super::{once, ordered};
 use crate::wire::Args;
 
 pub(super) enum Refused {
@@ -43,6 +43,11 @@ pub(super) fn judge(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
                 names: args.iter().skip(1).take(most).collect(),
                 are_patterns: spec.name == "psubscribe",
             };
+        }
+        // One that makes no request is help, or is refused for its syntax.
+        _ if ordered::is_ordered(spec) => {
+            let judged = ordered::body(args).map_or(Ok(()), |body| quorate_api::ordered::judge(user, &body));
+            return judged.map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object));
         }
         // Its key specification names channels.
         "sunsubscribe" => {}

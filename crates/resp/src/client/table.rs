@@ -28,6 +28,7 @@ static FILES: &[&[Command<Handler>]] = &[
     super::diagnosis::spikes::COMMANDS,
     super::functions::COMMANDS,
     super::once::COMMANDS,
+    super::ordered::COMMANDS,
     super::pubsub::COMMANDS,
     super::quorate::COMMANDS,
     super::scan::COMMANDS,
