@@ -24,8 +24,8 @@ pub enum Error {
     Unknown {
         /// Why the outcome is unknown.
         reason: Reason,
-        /// To be used with `Client::status`. `None` for a command that was sent without a session, and for one that
-        /// blocks.
+        /// To be used with `Client::status`. `None` for a command that was sent without a session, for one that
+        /// blocks, and for ordered keys.
         write: Option<WriteId>,
     },
     /// The read got no answer within its deadline.
@@ -126,6 +126,20 @@ pub enum Reason {
     /// The deadline passed before the first attempt.
     #[error("no time was left")]
     NoTime,
+    /// Another transaction has written one of the keys since this one began, or has found its locks expired.
+    #[error("the transaction conflicts with another one")]
+    Conflict,
+    /// Another transaction kept a key locked until the deadline.
+    #[error("a key is locked by another transaction")]
+    Locked,
+    /// The command that commits a transaction was sent, and it is not known to have failed.
+    #[error("the commit of transaction {} was not confirmed: {why}", transaction.start_ts)]
+    Undecided {
+        /// To be used with [`Txn::settle`](crate::ordered::Txn::settle).
+        transaction: Box<TransactionId>,
+        /// How the command ended.
+        why: String,
+    },
 }
 
 /// An error reply without its code, and without the ending that repeats the code's meaning.
@@ -147,6 +161,12 @@ fn reason_of(reply: &str) -> &str {
 pub struct ServerError(pub(crate) String);
 
 impl ServerError {
+    /// An error reply with this text.
+    #[must_use]
+    pub fn new(text: String) -> Self {
+        Self(text)
+    }
+
     /// The code, such as `ERR` or `CROSSSLOT`.
     #[must_use]
     pub fn code(&self) -> &str {
@@ -181,6 +201,15 @@ impl fmt::Display for WriteId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.session, self.seq, self.key.escape_ascii())
     }
+}
+
+/// Identifies a transaction on ordered keys. Another client or process can use it, too.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct TransactionId {
+    /// The timestamp of its start.
+    pub start_ts: u64,
+    /// The key whose commit decides it.
+    pub primary: bytes::Bytes,
 }
 
 /// A session's id: 32 hexadecimal digits.

@@ -25,6 +25,7 @@ mod backoff;
 mod call;
 mod error;
 mod machine;
+pub mod ordered;
 pub mod resp;
 mod routes;
 mod sessions;
@@ -33,7 +34,9 @@ mod usage;
 mod verdict;
 
 pub use call::{AttemptEnd, Effect};
-pub use error::{BadSessionId, Error, Outcome, Reason, ServerError, SessionId, WriteId, invalid, unexpected};
+pub use error::{
+    BadSessionId, Error, Outcome, Reason, ServerError, SessionId, TransactionId, WriteId, invalid, unexpected,
+};
 pub use machine::{Command, Errand, Machine, Once, Settings, Step};
 pub use quorate_request::Identity;
 pub use routes::{Mode, Route};

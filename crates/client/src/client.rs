@@ -272,6 +272,11 @@ impl Client {
         listener.ok_or_else(|| unexpected(&reply))
     }
 
+    /// The time since it was created.
+    pub(crate) fn age(&self) -> Moment {
+        self.shared.now()
+    }
+
     /// The time within which its commands end.
     pub(crate) fn deadline(&self) -> Duration {
         self.deadline

@@ -10,6 +10,7 @@
 //! - **There is one connection to each node**, on which many commands can be under way.
 //! - **Scripts, blocking pops, streams and messages** run once, too: [`Client::eval`], [`Client::pop`],
 //!   [`Client::stream_add`], [`Client::publish`]. A [`Subscription`] moves to another node when its own fails.
+//! - **[Ordered keys](ordered)** have ranges, and transactions over any keys.
 //!
 //! [`Client`] has the commands. It needs a [tokio](https://docs.rs/tokio) runtime with I/O and time drivers.
 //! [`blocking::Client`] has the same commands for programs without one.
@@ -59,6 +60,7 @@ mod endpoint;
 mod lookups;
 mod net;
 mod options;
+pub mod ordered;
 pub mod plain;
 mod queues;
 mod replies;
@@ -79,7 +81,7 @@ pub use options::Options;
 pub use queues::{End, Wait};
 #[doc(inline)]
 pub use quorate_client_core::{
-    BadSessionId, Error, Outcome, Reason, ServerError, SessionId, WriteId, resp, slots,
+    BadSessionId, Error, Outcome, Reason, ServerError, SessionId, TransactionId, WriteId, resp, slots,
 };
 pub use quorate_tls::ClientFiles as Tls;
 pub use scan::Scan;

@@ -1,0 +1,192 @@
+//! The two phases of a commit.
+//!
+//! Keys are locked in ascending order, one batch after the other, so these transactions can wait for each other without a
+//! deadlock. The lowest key is the primary. The client knows no borders of shards: a shard that gets keys of another one
+//! says where the batch must be cut.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Link, Retries, has_code, items, locks, string, timestamp, tuple, txn_command};
+use crate::resp::Reply;
+use crate::{Effect, Error, Reason, TransactionId, unexpected};
+
+const BATCH_KEYS: usize = 1024;
+/// A batch of one key may have more.
+const BATCH_BYTES: usize = 256 << 10;
+/// So much longer the locks live for each further batch.
+const TTL_PER_BATCH: Duration = Duration::from_millis(200);
+
+/// What a transaction does to a key.
+#[derive(Clone, Debug)]
+pub(super) enum Change {
+    Put(Bytes),
+    Delete,
+    Lock,
+}
+
+/// Never empty, and sorted.
+type Batch = Vec<(Bytes, Change)>;
+
+pub(super) struct Commit<'a, L> {
+    link: &'a L,
+    start_ts: u64,
+    /// Sorted.
+    batches: Vec<Batch>,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    Prewrite { ttl_ms: u64 },
+    Commit { commit_ts: u64 },
+    Rollback,
+}
+
+impl<'a, L: Link> Commit<'a, L> {
+    /// `changes` are sorted. Without any there is nothing to commit.
+    pub(super) fn new(
+        link: &'a L,
+        start_ts: u64,
+        changes: impl IntoIterator<Item = (Bytes, Change)>,
+    ) -> Option<Self> {
+        let (mut batches, mut filled) = (Vec::<Batch>::new(), 0);
+        for (key, change) in changes {
+            let bytes = key.len()
+                + if let Change::Put(value) = &change {
+                    value.len()
+                } else {
+                    0
+                };
+            filled += bytes;
+            match batches.last_mut() {
+                Some(batch) if batch.len() < BATCH_KEYS && filled <= BATCH_BYTES => batch.push((key, change)),
+                _ => {
+                    batches.push(vec![(key, change)]);
+                    filled = bytes;
+                }
+            }
+        }
+        (!batches.is_empty()).then_some(Self {
+            link,
+            start_ts,
+            batches,
+        })
+    }
+
+    /// Returns the timestamp of the commit. `ttl` counts from the start of the transaction.
+    pub(super) async fn run(mut self, ttl: Duration) -> Result<u64, Error> {
+        let ttl = ttl.saturating_add(TTL_PER_BATCH * (self.batches.len() as u32 - 1));
+        let commit_ts = match self
+            .prepare(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
+            .await
+        {
+            Ok(commit_ts) => commit_ts,
+            Err(error) => return Err(self.abort(error).await),
+        };
+        match self.send(0, Phase::Commit { commit_ts }).await {
+            Ok(()) => {}
+            Err(error) if has_code(&error, "ROLLEDBACK") => return Err(self.abort(error).await),
+            // Even a refusal may follow an attempt that has committed.
+            Err(error) => return Err(self.undecided(&error)),
+        }
+        self.finish(1, Phase::Commit { commit_ts }).await;
+        Ok(commit_ts)
+    }
+
+    /// Locks all keys, and only then takes the timestamp: a reader with a later one finds the lock or the new version.
+    async fn prepare(&mut self, ttl_ms: u64) -> Result<u64, Error> {
+        let mut at = 0;
+        while at < self.batches.len() {
+            if let Err(error) = self.send(at, Phase::Prewrite { ttl_ms }).await {
+                // A batch with a conflict has no locks. To roll it back would only make more conflicts for others.
+                self.batches
+                    .truncate(at + usize::from(!has_code(&error, "CONFLICT")));
+                return Err(error);
+            }
+            at += 1;
+        }
+        timestamp(self.link).await
+    }
+
+    /// Only this client can commit the primary key. So the outcome is certain, whether the rollback arrives or not.
+    async fn abort(&mut self, error: Error) -> Error {
+        self.finish(0, Phase::Rollback).await;
+        match error {
+            _ if has_code(&error, "CONFLICT") || has_code(&error, "ROLLEDBACK") => {
+                Error::NotApplied(Reason::Conflict)
+            }
+            Error::Unavailable(reason) | Error::Unknown { reason, .. } => Error::NotApplied(reason),
+            error => error,
+        }
+    }
+
+    fn undecided(&self, error: &Error) -> Error {
+        let transaction = TransactionId {
+            start_ts: self.start_ts,
+            primary: self.primary(),
+        };
+        let reason = Reason::Undecided {
+            transaction: Box::new(transaction),
+            why: error.to_string(),
+        };
+        Error::Unknown { reason, write: None }
+    }
+
+    /// Removes the locks of a transaction that is decided. What fails is left to whoever meets them.
+    async fn finish(&mut self, mut at: usize, phase: Phase) {
+        while at < self.batches.len() && self.send(at, phase).await.is_ok() {
+            at += 1;
+        }
+    }
+
+    /// Takes a batch through a phase. Its keys in other shards become the next batch.
+    async fn send(&mut self, at: usize, phase: Phase) -> Result<(), Error> {
+        let mut retries = Retries::new(self.link);
+        loop {
+            let reply = self.link.call(Effect::Read, &self.command(at, phase)).await?;
+            if matches!(reply, Reply::Simple(_)) {
+                return Ok(());
+            }
+            match tuple(reply)? {
+                [Reply::Simple(kind), locks] if kind == "LOCKED" => {
+                    locks::clear(self.link, items(locks)?, &mut retries).await?;
+                }
+                [kind, border] => {
+                    let (border, batch) = (string(border)?, &mut self.batches[at]);
+                    let inside = batch.partition_point(|(key, _)| *key < border);
+                    if inside == 0 || inside == batch.len() {
+                        return Err(unexpected(&kind));
+                    }
+                    let outside = batch.split_off(inside);
+                    self.batches.insert(at + 1, outside);
+                }
+            }
+        }
+    }
+
+    fn command(&self, at: usize, phase: Phase) -> Vec<Bytes> {
+        let mut words = match phase {
+            Phase::Prewrite { ttl_ms } => [
+                txn_command("PREWRITE", &[self.start_ts, ttl_ms]),
+                vec![self.primary()],
+            ]
+            .concat(),
+            Phase::Commit { commit_ts } => txn_command("COMMIT", &[self.start_ts, commit_ts]),
+            Phase::Rollback => txn_command("ROLLBACK", &[self.start_ts]),
+        };
+        for (key, change) in self.batches[at].iter().cloned() {
+            match change {
+                _ if !matches!(phase, Phase::Prewrite { .. }) => words.push(key),
+                Change::Put(value) => words.extend(["PUT".into(), key, value]),
+                Change::Delete => words.extend(["DEL".into(), key]),
+                Change::Lock => words.extend(["LOCK".into(), key]),
+            }
+        }
+        words
+    }
+
+    fn primary(&self) -> Bytes {
+        self.batches[0][0].0.clone()
+    }
+}
