@@ -263,6 +263,7 @@ fn queries_have_the_bytes_that_are_documented() {
         (ControlQuery::Config { num: -1 }, "03 ffffffffffffffff"),
         (ControlQuery::Plan(PlacementCommand::Rebalance), "04 04"),
         (ControlQuery::Moves, "05"),
+        (ControlQuery::SafePoint, "40"),
         (
             ControlQuery::Users {
                 has: quorate_proto::Edition { change: 2, roster: 1 },

@@ -212,6 +212,8 @@ pub struct StoreOptions {
     pub snapshot_bytes_per_second: u64,
     /// A shard with more bytes of keys and values than this is split. 0 means that shards are only split by hand.
     pub split_bytes: u64,
+    /// Milliseconds for which old versions of transactional keys stay readable. 0 leaves the safe point to clients.
+    pub txn_retention_ms: u64,
     /// Requests of this node's clients that may be under way at a time. More are refused as busy.
     pub requests_max: usize,
     /// Settings of the controller's schedulers, for the time in which this store leads the controller. `None` switches
@@ -246,6 +248,7 @@ impl Default for StoreOptions {
             session_bytes_max: 64 << 20,
             snapshot_bytes_per_second: 8 << 20,
             split_bytes: 4 << 30,
+            txn_retention_ms: 3 * 3_600_000,
             requests_max: 200_000,
             schedule: Some(Policy::default()),
             spread_leaders: true,

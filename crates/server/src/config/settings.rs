@@ -239,6 +239,13 @@ settings! {
         session_bytes_max_per_shard: Size as u64 = ByteSize::mib(64), in ByteSize::mib(1)..=ByteSize::gib(16);
     }
 
+    "Transactions" {
+        /// Time for which old versions of transactional keys stay readable; 0 keeps them until a client sets a safe point.
+        ///
+        /// A transaction that takes longer fails. The value of the node that leads the controller counts.
+        txn_retention_s: Seconds as u32 = 10_800, in 0..=315_360_000;
+    }
+
     "Consensus" {
         /// Length of a tick, the unit of `--heartbeat-ticks` and `--election-ticks`.
         tick_ms: Milliseconds as u32 = 50, in 5..=1000;

@@ -4,6 +4,7 @@
 //! | file | duty |
 //! | --- | --- |
 //! | `client` | commands of this store to the controller |
+//! | `collector` | old versions of transactional keys, as the controller's leader |
 //! | `heartbeats`, `sent` | heartbeats: sending them, and answering them as the controller's leader |
 //! | `key_spaces` | has ordered key spaces made |
 //! | `orders` | orders of the schedulers: giving them as the controller's leader, and carrying them out |
@@ -11,6 +12,7 @@
 //! | `switching` | switches the cluster to a newer version |
 
 pub(crate) mod client;
+pub(crate) mod collector;
 pub(crate) mod heartbeats;
 mod key_spaces;
 pub(crate) mod orders;

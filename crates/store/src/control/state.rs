@@ -7,6 +7,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, Pair};
 
 use super::client::ControllerClient;
+use super::collector::Collector;
 use super::key_spaces::WantedKeySpaces;
 use super::sent::Heartbeats;
 use crate::model::rsm::{CONTROLLER, Leadership, StateMachine, rows};
@@ -18,6 +19,7 @@ pub(crate) struct Control {
     pub(super) machine: Box<dyn StateMachine>,
     pub(crate) client: ControllerClient,
     pub(crate) key_spaces: WantedKeySpaces,
+    pub(crate) collector: Collector,
     pub(super) heartbeats: Heartbeats,
     /// What the controller's leader has acknowledged of the shards that this store leads.
     pub(super) acknowledged: BTreeMap<ShardId, ShardSummary>,
@@ -33,6 +35,7 @@ impl Control {
             machine,
             client: ControllerClient::default(),
             key_spaces: WantedKeySpaces::default(),
+            collector: Collector::default(),
             heartbeats: Heartbeats::default(),
             acknowledged: BTreeMap::new(),
             reports: BTreeMap::new(),

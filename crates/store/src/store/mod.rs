@@ -52,6 +52,7 @@ use quorate_storage::engine::{Engine, EngineError};
 
 use crate::api::{ClientOutcome, Refusal, RequestId};
 use crate::control::Control;
+use crate::control::collector;
 use crate::control::orders::take_order;
 use crate::control::survey::Survey;
 use crate::error::StoreError;
@@ -289,6 +290,12 @@ impl<E: Engine> Store<E> {
         for reply in replies {
             if follow::QUESTIONS.contains(&reply.0.0) {
                 self.take_read_index(reply.0, &reply.1)?;
+                continue;
+            }
+            if reply.0 == collector::REQUEST {
+                if let Some(request) = self.control.collector.ended(&self.host.options, reply.1) {
+                    self.client(times, request)?;
+                }
                 continue;
             }
             if reply.0 == users::QUESTION {

@@ -1,9 +1,12 @@
 //! What is due as time passes.
 
+use quorate_proto::{Answer, ControlQuery};
+use quorate_request::KeySpace;
 use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::api::ClientRequest;
+use crate::control::heartbeats::leadership;
 use crate::error::StoreError;
 use crate::membership::split::campaign_for_child;
 use crate::membership::split_checker::split_tick;
@@ -64,7 +67,9 @@ impl<E: Engine> Store<E> {
         } else {
             None
         };
-        for request in asked_again.into_iter().chain(question) {
+        let safe_point = self.safe_point_to_collect(times);
+        let collection = self.control.collector.tick(&self.host.options, safe_point);
+        for request in asked_again.into_iter().chain(question).chain(collection) {
             self.client(times, request)?;
         }
         self.with_pubsub(times, |pubsub, host, here| pubsub.listening.tick(host, here));
@@ -81,6 +86,20 @@ impl<E: Engine> Store<E> {
                 .users
                 .tick(&mut store.host, times.mono_us, store.control.machine().users())
         })?)
+    }
+
+    /// The safe point, if this store leads the controller and there are transactional keys.
+    fn safe_point_to_collect(&self, times: Times) -> Option<u64> {
+        let leadership = leadership(&self.shards, times).filter(|_| !self.host.is_stopping())?;
+        // A request would create the key space.
+        self.shards.runs_in(KeySpace::Txn).next()?;
+        match self
+            .control
+            .unconfirmed_answer(leadership, &ControlQuery::SafePoint)
+        {
+            Answer::Int(point) => Some(point as u64),
+            _ => None,
+        }
     }
 
     /// Ticks the core, if the replica takes part.

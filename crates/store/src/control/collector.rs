@@ -1,0 +1,262 @@
+//! Collects old versions of transactional keys. The store that leads the controller does it, as a client of the shards.
+//!
+//! A pass raises the controller's safe point by the retention, and then walks the key space three times: it tells the shards,
+//! resolves all older locks, and removes versions. The last walk must wait for the whole second one, or a lock could outlive
+//! the record that says that its transaction has committed, and be rolled back.
+//!
+//! Every step can be repeated or arrive late. So nothing is stored, and a new leader begins anew.
+
+use quorate_proto::ordered::{
+    CheckStatus, KeyRange, LockInfo, LockKind, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
+    TxnStatus,
+};
+use quorate_proto::{Answer, ForwardBody, Query, SafePointCommand, TIMESTAMP_COUNT_BITS};
+
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use crate::io::StoreOptions;
+use crate::model::rsm::CONTROLLER;
+
+/// Its requests, of which one is under way at a time. The ids of commands to the controller lie below, and those of
+/// questions for a read index above.
+pub(crate) const REQUEST: RequestId = RequestId(u64::MAX - (1 << 31));
+const TIMEOUT_MS: u32 = 2_000;
+const LOCKS_PER_SCAN: u32 = 256;
+/// A pass reads all versions, so there are only so many within the retention.
+const PASSES_PER_RETENTION: u64 = 8;
+/// The least time between two passes.
+const REST_TICKS: u64 = 40;
+
+#[derive(Debug, Default)]
+pub(crate) struct Collector {
+    /// `None` between passes.
+    step: Option<Step>,
+    is_under_way: bool,
+    /// The safe point of this pass.
+    point: u64,
+    /// That of the last whole pass.
+    collected: u64,
+    rested_ticks: u64,
+}
+
+/// What is asked next. A range is what is left of a walk.
+#[derive(Debug)]
+enum Step {
+    Timestamp,
+    Follow {
+        now_ts: u64,
+    },
+    Raise(KeyRange),
+    FindLocks(KeyRange),
+    /// Of locks that one transaction has in one shard; there is at least one.
+    Status(Vec<LockInfo>),
+    Resolve(OrderedWrite),
+    Collect(KeyRange),
+}
+
+impl Collector {
+    /// `safe_point` is the controller's, if this store is to collect. A step that has failed is repeated here.
+    pub(crate) fn tick(&mut self, options: &StoreOptions, safe_point: Option<u64>) -> Option<ClientRequest> {
+        self.rested_ticks += 1;
+        let Some(safe_point) = safe_point else {
+            self.step = None;
+            return None;
+        };
+        if self.is_under_way {
+            return None;
+        }
+        let rested_ms = self.rested_ticks * options.tick_us / 1000;
+        let is_due =
+            options.txn_retention_ms > 0 && rested_ms >= options.txn_retention_ms / PASSES_PER_RETENTION;
+        if self.rested_ticks >= REST_TICKS && (is_due || safe_point > self.collected) {
+            self.step.get_or_insert(Step::Timestamp);
+        }
+        self.request(options)
+    }
+
+    /// Takes the outcome of its request, and returns the next one.
+    pub(crate) fn ended(&mut self, options: &StoreOptions, outcome: ClientOutcome) -> Option<ClientRequest> {
+        self.is_under_way = false;
+        let ClientOutcome::Done(answer) = outcome else {
+            return None;
+        };
+        self.rested_ticks = 0;
+        self.step = match (self.step.take()?, answer) {
+            (Step::Timestamp, Answer::Int(now_ts)) => Some(Step::Follow {
+                now_ts: now_ts as u64,
+            }),
+            (Step::Follow { now_ts }, Answer::Int(allowed)) => {
+                // A client may have set it a little ahead of the timestamps that were given out.
+                self.point = now_ts.min(allowed as u64);
+                (self.point > self.collected).then(|| Step::Raise(KeyRange::default()))
+            }
+            (step, Answer::Ordered(answer)) => self.walk(step, *answer),
+            _ => None,
+        };
+        self.request(options)
+    }
+
+    /// The step after an answer of a shard. A refusal ends the pass, and the next one begins anew.
+    fn walk(&mut self, step: Step, answer: OrderedAnswer) -> Option<Step> {
+        let all = KeyRange::default();
+        Some(match (step, answer) {
+            (Step::Raise(_), OrderedAnswer::Step { rest }) => rest.map_or(Step::FindLocks(all), Step::Raise),
+            (Step::FindLocks(_), OrderedAnswer::Locks { locks, rest }) if locks.is_empty() => {
+                rest.map_or(Step::Collect(all), Step::FindLocks)
+            }
+            (Step::FindLocks(_), OrderedAnswer::Locks { locks, .. }) => take_on_first(locks),
+            (Step::Status(locks), OrderedAnswer::Status(status)) => {
+                let commit_ts = match status {
+                    TxnStatus::Committed(commit_ts) => Some(commit_ts),
+                    TxnStatus::Locked(_) | TxnStatus::PessimisticExpired | TxnStatus::PessimisticMissing => {
+                        return None;
+                    }
+                    TxnStatus::RolledBack
+                    | TxnStatus::RolledBackExpired
+                    | TxnStatus::RolledBackMissing
+                    | TxnStatus::Forgotten => None,
+                };
+                Step::Resolve(OrderedWrite::ResolveKeys {
+                    start_ts: locks[0].start_ts,
+                    commit_ts,
+                    keys: locks.into_iter().map(|lock| lock.key).collect(),
+                })
+            }
+            // Locks of a faulty client, which no primary key decides. They must not stop the collection for ever.
+            (step @ Step::Status(_), OrderedAnswer::Refused(errors))
+                if matches!(errors[..], [OrderedError::PrimaryMismatch(_)]) =>
+            {
+                self.walk(step, OrderedAnswer::Status(TxnStatus::RolledBack))?
+            }
+            // The walk passes a key only when it has seen it without a lock.
+            (Step::Resolve(write), OrderedAnswer::Done) => {
+                Step::FindLocks(KeyRange::new(write.routing_key(), all.end))
+            }
+            (Step::Collect(_), OrderedAnswer::Step { rest: Some(rest) }) => Step::Collect(rest),
+            (Step::Collect(_), OrderedAnswer::Step { rest: None }) => {
+                self.collected = self.point;
+                return None;
+            }
+            _ => return None,
+        })
+    }
+
+    fn request(&mut self, options: &StoreOptions) -> Option<ClientRequest> {
+        let step = self.step.as_ref()?;
+        let body = match step {
+            Step::Timestamp => ForwardBody::Read(Query::TxnTimestamps { count: 1 }),
+            Step::Follow { now_ts } => {
+                let retention = options.txn_retention_ms.saturating_mul(1 << TIMESTAMP_COUNT_BITS);
+                let to = if retention == 0 {
+                    0
+                } else {
+                    now_ts.saturating_sub(retention)
+                };
+                SafePointCommand::Follow { to }.into_body()
+            }
+            Step::Raise(range) => OrderedWrite::RaiseSafePoint {
+                range: range.clone(),
+                ts: self.point,
+            }
+            .into(),
+            Step::FindLocks(range) => OrderedRead::ScanLocks {
+                range: range.clone(),
+                max_ts: self.point - 1,
+                limit: LOCKS_PER_SCAN,
+            }
+            .into(),
+            Step::Status(locks) => OrderedWrite::CheckStatus(CheckStatus {
+                primary: locks[0].primary.clone(),
+                start_ts: locks[0].start_ts,
+                current_ts: u64::MAX,
+                rolls_back_missing: true,
+                met_pessimistic_lock: false,
+            })
+            .into(),
+            Step::Resolve(write) => write.clone().into(),
+            Step::Collect(range) => OrderedWrite::Collect {
+                range: range.clone(),
+                resolved_ts: self.point,
+            }
+            .into(),
+        };
+        let target = match step {
+            Step::Timestamp | Step::Follow { .. } => Target::Shard(CONTROLLER),
+            _ => Target::of_ordered(&body),
+        };
+        self.is_under_way = true;
+        Some(ClientRequest {
+            id: REQUEST,
+            stream: REQUEST.0,
+            target,
+            body,
+            session: None,
+            mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
+            timeout_ms: TIMEOUT_MS,
+        })
+    }
+}
+
+/// The step for the first of some locks, and for those that share its fate.
+fn take_on_first(mut locks: Vec<LockInfo>) -> Step {
+    let holder = |lock: &LockInfo| {
+        (
+            lock.start_ts,
+            lock.primary.clone(),
+            lock.kind == LockKind::Pessimistic,
+        )
+    };
+    let first @ (start_ts, _, is_pessimistic) = &holder(&locks[0]);
+    locks.retain(|lock| holder(lock) == *first);
+    if !is_pessimistic {
+        return Step::Status(locks);
+    }
+    Step::Resolve(OrderedWrite::PessimisticRollback {
+        start_ts: *start_ts,
+        for_update_ts: u64::MAX,
+        keys: locks.into_iter().map(|lock| lock.key).collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_go_only_after_the_locks_of_all_shards_even_a_faulty_clients() {
+        let (options, mut collector) = (StoreOptions::default(), Collector::default());
+        let mut rest = |point| (0..REST_TICKS).find_map(|_| collector.tick(&options, point));
+        assert!(rest(None).is_none() && rest(Some(0)).is_none() && rest(Some(50)).is_some());
+        let lock = LockInfo {
+            key: "z".into(),
+            primary: "a".into(),
+            start_ts: 7,
+            ttl_ms: 1,
+            for_update_ts: 0,
+            kind: LockKind::Put,
+        };
+        let locks = |locks, rest| Answer::from(OrderedAnswer::Locks { locks, rest });
+        let walked = Answer::from(OrderedAnswer::Step { rest: None });
+        for (answer, next) in [
+            (Answer::Int(40), "Follow { to: 0 }"),
+            (Answer::Int(50), "RaiseSafePoint"),
+            (walked.clone(), "max_ts: 39"),
+            (locks(vec![], Some(KeyRange::new("m", ""))), "start: b\"m\""),
+            (locks(vec![lock.clone()], None), "CheckStatus"),
+            (
+                OrderedAnswer::from(OrderedError::PrimaryMismatch(lock)).into(),
+                "commit_ts: None, keys: [b\"z\"]",
+            ),
+            (OrderedAnswer::Done.into(), "start: b\"z\""),
+            (locks(vec![], None), "resolved_ts: 40"),
+        ] {
+            let asked = collector
+                .ended(&options, ClientOutcome::Done(answer))
+                .unwrap()
+                .body;
+            assert!(format!("{asked:?}").contains(next), "{asked:?}");
+        }
+        assert!(collector.ended(&options, ClientOutcome::Done(walked)).is_none());
+        assert!((0..2 * REST_TICKS).all(|_| collector.tick(&options, Some(40)).is_none()));
+    }
+}
