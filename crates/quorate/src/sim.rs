@@ -34,6 +34,7 @@ const SHRINK_ATTEMPTS: u64 = 200;
   placement   the same while groups and stores join and leave
   everything  all of these
   queues      all faults, splits and moves, with more scripts, waits, streams and messages
+  ordered     all faults, splits and moves, with ordered keys and clients that die in transactions
 
 The seed decides everything that happens in a run. If a run fails, the command prints how to repeat it with a trace of all \
                   events. See docs/internals/testing.md.")]

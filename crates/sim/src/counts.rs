@@ -48,6 +48,8 @@ counts! {
         groups: GroupCounts,
         /// What was judged of scripts, waits and messages.
         queues: QueueCounts,
+        /// What was judged of ordered keys.
+        ordered: OrderedCounts,
         /// Times that a disk was found to be nearly full.
         filled: u64,
         /// What became of the placement.
@@ -92,6 +94,26 @@ counts! {
         expired: u64,
         /// Lines of waits that were served in order in the last phase.
         lines: u64,
+    }
+}
+
+counts! {
+    /// What was judged of ordered keys, in numbers.
+    OrderedCounts {
+        /// Transactions that wrote and committed.
+        commits: u64,
+        /// Reads and scans of transactions.
+        reads: u64,
+        /// Transactions whose outcome stayed unknown to their client.
+        unknown: u64,
+        /// Clients that died in a transaction.
+        deaths: u64,
+        /// Transactions and snapshots that the safe point had passed.
+        too_old: u64,
+        /// Splits at a key.
+        splits: u64,
+        /// Reads and writes of raw keys.
+        raw: u64,
     }
 }
 

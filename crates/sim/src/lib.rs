@@ -19,6 +19,7 @@
 //! | `workload`, `load` | clients: what they ask, and when |
 //! | `judge` | what clients may see |
 //! | `queues` | clients with scripts, waits, streams and messages, and what they may see |
+//! | `ordered` | clients of ordered keys, and what they may see |
 //! | `operators` | requests that are no client's |
 //! | `oracle` | what must hold after every step |
 //! | `faults` | the first phase: what strikes |
@@ -37,6 +38,7 @@ mod judge;
 mod load;
 mod operators;
 mod oracle;
+mod ordered;
 mod panics;
 mod plan;
 mod queues;
@@ -53,11 +55,11 @@ use quorate_random as rng;
 
 pub use batch::{Batch, Summary};
 pub use cluster::Traffic;
-pub use counts::{Counts, GroupCounts, PlacementCounts, QueueCounts};
+pub use counts::{Counts, GroupCounts, OrderedCounts, PlacementCounts, QueueCounts};
 pub use heal::Recovery;
 pub use plan::{
-    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, Plan, Profile, QueuePlan,
-    Size,
+    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
+    QueuePlan, Size,
 };
 pub use run::{Failure, Report, run, run_recorded};
 pub use script::{Call, Ended, Retry, SECOND, Setup};

@@ -11,6 +11,7 @@ use crate::faults::Faults;
 use crate::load::Load;
 use crate::operators::{self, Operators};
 use crate::oracle::Oracles;
+use crate::ordered::{self, Ordered};
 use crate::plan::{Plan, Schedule};
 use crate::queues::{self, Queues};
 use crate::rng::Rng;
@@ -28,6 +29,7 @@ pub struct World {
     /// The clients of a script.
     pub(crate) callers: Callers,
     pub(crate) queues: Queues,
+    pub(crate) ordered: Ordered,
     pub(crate) operators: Operators,
     pub(crate) faults: Faults,
     /// Where virtual time ends.
@@ -62,6 +64,7 @@ impl World {
         faults.plan_next(&mut cluster);
         Self {
             queues: Queues::new(seed, &mut cluster),
+            ordered: Ordered::new(seed, &mut cluster),
             cluster,
             oracles,
             load,
@@ -83,6 +86,7 @@ impl World {
     pub fn counts(&self) -> Counts {
         Counts {
             elections: self.oracles.elections(),
+            ordered: self.ordered.counts(),
             ..self.cluster.sim.counts
         }
     }
@@ -139,6 +143,7 @@ impl World {
             self.callers.lost(&mut self.cluster.sim, node);
             self.operators.lost(node);
             self.queues.lost(node);
+            self.ordered.lost(&mut self.cluster, node)?;
             self.load.lost(&mut self.cluster, node)?;
         }
         self.queues.hand_on(&mut self.cluster)
@@ -192,6 +197,7 @@ impl World {
             Event::Command { command } => return self.load.go_on(cluster, command),
             Event::Call(step) => self.callers.go_on(cluster, step),
             Event::Queues(step) => self.queues.go_on(cluster, step),
+            Event::Ordered(step) => return self.ordered.go_on(cluster, step),
             Event::TakeIds => operators.ids.take(cluster),
             Event::ChangeUsers => operators.users.change(cluster),
             Event::Placement(step) => operators.placement.go_on(cluster, step),
@@ -222,6 +228,7 @@ impl World {
                 operators::FIRST.. => {}
                 script::FIRST.. => self.callers.taken(*id, turn.mono_us),
                 queues::FIRST.. => self.queues.connections.taken(*id, turn.mono_us),
+                ordered::FIRST.. => {}
                 _ => self.load.workload.taken(*id, turn.mono_us),
             }
         }
@@ -268,6 +275,7 @@ impl World {
             operators::FIRST.. => self.operators.answered(&mut self.cluster, node, id, outcome),
             script::FIRST.. => self.callers.answered(sim, node, id, outcome),
             queues::FIRST.. => self.queues.answered(&mut self.cluster, node, id, outcome),
+            ordered::FIRST.. => self.ordered.answered(&mut self.cluster, id, outcome),
             _ => self.load.answered(&mut self.cluster, node, id, outcome),
         }
     }

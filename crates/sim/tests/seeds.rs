@@ -23,6 +23,9 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
         if matches!(profile, Profile::Queues | Profile::Everything) {
             assert_queues_are_judged(&summary);
         }
+        if profile == Profile::Ordered {
+            assert_ordered_keys_are_judged(&summary);
+        }
     }
 }
 
@@ -62,6 +65,22 @@ fn assert_queues_are_judged(summary: &Summary) {
         seen.lines,
     ];
     assert!(kinds.iter().all(|count| *count > summary.runs / 8), "{seen:?}");
+}
+
+/// Nor that no transaction ever commits.
+fn assert_ordered_keys_are_judged(summary: &Summary) {
+    let seen = summary.counts.ordered;
+    println!("{seen:?}");
+    let kinds = [
+        seen.commits / 10,
+        seen.reads / 10,
+        seen.raw / 10,
+        seen.unknown,
+        seen.deaths,
+        seen.too_old,
+        seen.splits,
+    ];
+    assert!(kinds.iter().all(|count| *count > summary.runs / 4), "{seen:?}");
 }
 
 /// Short enough for every test run.
@@ -115,6 +134,11 @@ fn placement_seeds() {
 #[test]
 fn everything_seeds() {
     simulate(Profile::Everything, 0..40, &short());
+}
+
+#[test]
+fn ordered_seeds() {
+    simulate(Profile::Ordered, 0..12, &Options::short());
 }
 
 #[test]
@@ -209,4 +233,5 @@ whole_seeds! {
     everything_whole_seeds Everything
     queues_whole_seeds Queues
     followers_whole_seeds Followers
+    ordered_whole_seeds Ordered
 }

@@ -6,6 +6,7 @@ mod consensus;
 mod fields;
 mod followers;
 mod listeners;
+mod ordered;
 mod persistence;
 mod placement;
 mod queues;
@@ -75,6 +76,7 @@ pub fn mutants() -> Vec<Mutant> {
         recovery::MUTANTS,
         types::MUTANTS,
         users::MUTANTS,
+        ordered::MUTANTS,
         queues::MUTANTS,
         listeners::MUTANTS,
         watches::MUTANTS,

@@ -1,6 +1,6 @@
 //! What is going to happen: everything that the queue can hold.
 
-use quorate_proto::PeerMessage;
+use quorate_proto::{ForwardBody, PeerMessage};
 use quorate_storage::StoreId;
 use quorate_storage::engine::BatchSeq;
 use quorate_store::ClientOutcome;
@@ -50,6 +50,8 @@ pub(crate) enum Event {
     Call(CallStep),
     /// A client with scripts or waits goes on.
     Queues(QueueStep),
+    /// A client of ordered keys goes on.
+    Ordered(OrderedStep),
     /// A node asks the controller for ids.
     TakeIds,
     /// An operator changes the users.
@@ -76,6 +78,15 @@ pub(crate) enum Due {
 /// A command that was sent on a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Ticket(pub(crate) usize);
+
+/// What happens to the clients of ordered keys.
+#[derive(Debug)]
+pub(crate) enum OrderedStep {
+    /// The program with this number has waited long enough.
+    Wake(usize),
+    /// A request arrives for which nobody waits.
+    Stray(Box<ForwardBody>),
+}
 
 /// What a client with scripts or waits does.
 #[derive(Clone, Copy, Debug)]

@@ -31,7 +31,9 @@ use crate::violation::Violation;
 pub(crate) use clock::{Clock, WALL_START_MS};
 pub(crate) use disks::Death;
 pub use event::Ticket;
-pub(crate) use event::{Asker, CallStep, Due, Event, FaultStep, LastTask, PlacementStep, QueueStep, Step};
+pub(crate) use event::{
+    Asker, CallStep, Due, Event, FaultStep, LastTask, OrderedStep, PlacementStep, QueueStep, Step,
+};
 pub use filter::{FilterId, MessageKind, Passing, Verdict};
 pub(crate) use network::Network;
 pub use network::Traffic;

@@ -6,6 +6,7 @@
 //! | every shard accepts a write through every node, and every request is answered | |
 //! | shards are where the config wants them | `placed` |
 //! | waits are served, and messages reach every node | `queues/last` |
+//! | transactions end, all ordered keys can be read, and the safe point rises | `ordered` |
 //! | all replicas are equal | `equal` |
 //! | the controller knows the cluster as it is | `map` |
 //! | what has moved or was deleted has left nothing behind | `left` |
@@ -31,6 +32,8 @@ const EQUAL_TICKS: u64 = 600;
 const IDS_US: u64 = 10_000_000;
 /// Virtual microseconds within which the placement has come about: what failed before may rest and be avoided for so long.
 const PLACED_US: u64 = END_US + 6 * REST_US;
+/// Virtual microseconds within which the clients of ordered keys have ended: they pause for seconds.
+const ORDERED_US: u64 = 60_000_000;
 /// Heartbeats within which the map is right: one that was lost takes two, and a store that was told of another leader begins
 /// again.
 const MAP_HEARTBEATS: u64 = 10;
@@ -80,6 +83,7 @@ impl World {
         self.wait(property, until_us, 2_000, |world| {
             Ok(Users::in_doubt(&world.cluster))
         })?;
+        self.finish_ordered()?;
         let answered_us = self.now_us();
         if is_scheduled {
             let property = "the placement comes about once faults have ended";
@@ -143,6 +147,18 @@ impl World {
             self.run_until(self.now_us() + look_us)?;
         }
         Ok(())
+    }
+
+    fn finish_ordered(&mut self) -> Result<(), Violation> {
+        if self.cluster.sim.plan.ordered.is_none() {
+            return Ok(());
+        }
+        let lacks = |world: &mut Self| Ok(world.ordered.lacks());
+        let property = "transactions end once faults have ended";
+        self.wait(property, self.now_us() + ORDERED_US, 20_000, lacks)?;
+        self.ordered.begin_last(&mut self.cluster);
+        let property = "ordered keys can be read, and the safe point rises, once faults have ended";
+        self.wait(property, self.now_us() + ORDERED_US, 20_000, lacks)
     }
 
     fn do_all(

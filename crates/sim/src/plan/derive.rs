@@ -6,8 +6,8 @@ use quorate_store::rsm::{Limits, Policy};
 
 use super::fault::is_used;
 use super::{
-    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, Plan, Profile, QueuePlan,
-    Size,
+    BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
+    QueuePlan, Size,
 };
 use crate::rng::Rng;
 
@@ -31,6 +31,8 @@ impl Plan {
             Profile::Placement => Rng::new(seed ^ 0x5AAD).range(2, 9) as u16,
             // Reads and writes are to meet on few keys.
             Profile::Followers => 1,
+            // Its subject has shards of its own.
+            Profile::Ordered => 1,
             _ => shards,
         };
         let mut store = store_options(seed, profile, rng);
@@ -75,6 +77,13 @@ impl Plan {
             // Two waits would take all room.
             store.requests_max = store.requests_max.max(1_000);
         }
+        let ordered = (profile == Profile::Ordered && load.clients > 0).then(|| ordered_plan(is_full, apart));
+        if ordered.is_some() {
+            store.requests_max = store.requests_max.max(1_000);
+            store.txn_retention_ms = *apart.pick(&[0, 300, 1_000, 2_000]);
+            // Snapshots, like all reads under a lease, are only promised while clocks keep to their bound.
+            store.leases &= !uses(Fault::BadClock) && !uses(Fault::PausedMachine);
+        }
         let is_whole = is_full && options.is_whole();
         Self {
             nodes,
@@ -111,6 +120,7 @@ impl Plan {
             bulk,
             load,
             queues,
+            ordered,
             round_us: None,
         }
     }
@@ -140,6 +150,7 @@ fn sizes(profile: Profile, is_full: bool) -> &'static [u64] {
         Profile::Everything | Profile::Moves | Profile::Splits | Profile::Queues => {
             &[3, 3, 3, 3, 4, 5, 5, 5, 6, 7]
         }
+        Profile::Ordered => &[3, 3, 3, 4, 4, 5],
         Profile::Placement => &[3, 4, 5, 5, 6, 6, 7],
         _ => &[1, 2, 3, 3, 3, 3, 4, 5, 5, 7],
     }
@@ -182,6 +193,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         } else {
             0
         },
+        txn_retention_ms: 0,
         requests_max: if rng.one_in(8) { 2 } else { 1_000 },
         low_space_bytes: 64 << 10,
         spread_leaders: rng.one_in(2),
@@ -223,7 +235,7 @@ fn placing(seed: u64, profile: Profile) -> (u64, Vec<(Fault, u64)>) {
     let is_placed = match profile {
         Profile::Placement => true,
         Profile::Everything => rng.one_in(2),
-        Profile::Queues => rng.one_in(4),
+        Profile::Queues | Profile::Ordered => rng.one_in(4),
         _ => false,
     };
     if is_placed {
@@ -296,7 +308,7 @@ fn operations_of(profile: Profile, placing: Vec<(Fault, u64)>, apart: &mut Rng) 
                 used.push((Fault::Split, apart.range(2, 8)));
             }
         }
-        Profile::Queues => used.extend([
+        Profile::Queues | Profile::Ordered => used.extend([
             (Fault::Split, apart.range(2, 8)),
             (Fault::Members, apart.range(2, 8)),
         ]),
@@ -356,6 +368,15 @@ fn queue_plan(seed: u64, profile: Profile, is_full: bool) -> Option<QueuePlan> {
         workers: rng.range(2, clients + 1),
         think_us_max: rng.range(think_us, 3 * think_us),
     })
+}
+
+fn ordered_plan(is_full: bool, rng: &mut Rng) -> OrderedPlan {
+    OrderedPlan {
+        clients: rng.range(3, 6),
+        think_us_max: rng.range(100_000, 300_000) * if is_full { 3 } else { 1 },
+        lock_ttl_ms: rng.range_log(30, 500),
+        mishap_one_in: rng.range(4, 16),
+    }
 }
 
 fn disk_plan(rng: &mut Rng) -> DiskPlan {

@@ -123,6 +123,19 @@ pub struct QueuePlan {
     pub think_us_max: u64,
 }
 
+/// The clients of ordered keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OrderedPlan {
+    /// Those that run transactions.
+    pub clients: u64,
+    /// Virtual time between two of a client's transactions, at most, in microseconds.
+    pub think_us_max: u64,
+    /// How long their locks live.
+    pub lock_ttl_ms: u64,
+    /// One in so many writes of a transaction is held up, repeated much later, or the last of its client.
+    pub mishap_one_in: u64,
+}
+
 /// Everything that a seed decides before the start.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -158,6 +171,8 @@ pub struct Plan {
     pub load: LoadPlan,
     /// More load, in some seeds.
     pub queues: Option<QueuePlan>,
+    /// Load on ordered keys, in their profile.
+    pub ordered: Option<OrderedPlan>,
     /// Virtual microseconds that every round of scripts takes; none: it is left to chance.
     pub round_us: Option<u64>,
     /// Virtual microseconds of the phase with faults.

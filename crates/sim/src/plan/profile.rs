@@ -33,6 +33,8 @@ pub enum Profile {
     Queues,
     /// Most reads may be served by followers, under all faults, while shards are split and move (rules R).
     Followers,
+    /// Ordered keys under all faults, while clients die in transactions and old versions are collected.
+    Ordered,
 }
 
 const NETWORK: &[Fault] = &[
@@ -167,7 +169,7 @@ const PLACEMENT: &[Fault] = &[
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 12] = [
+    pub const ALL: [Profile; 13] = [
         Profile::Calm,
         Profile::Lossy,
         Profile::Crashy,
@@ -180,6 +182,7 @@ impl Profile {
         Profile::Users,
         Profile::Queues,
         Profile::Followers,
+        Profile::Ordered,
     ];
 
     /// Its name on the command line.
@@ -198,6 +201,7 @@ impl Profile {
             Profile::Users => "users",
             Profile::Queues => "queues",
             Profile::Followers => "followers",
+            Profile::Ordered => "ordered",
         }
     }
 
@@ -219,7 +223,7 @@ impl Profile {
                 all.dedup();
                 all
             }
-            Profile::Everything | Profile::Queues | Profile::Followers => {
+            Profile::Everything | Profile::Queues | Profile::Followers | Profile::Ordered => {
                 let mut all = [NETWORK, DEATH, DISK, CLOCK, MOVES, SPLITS, PLACEMENT].concat();
                 all.sort_unstable();
                 all.dedup();

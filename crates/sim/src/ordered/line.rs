@@ -1,0 +1,227 @@
+//! A client's way to the cluster. On it, steps of transactions are held up, arrive again much later, or are the last that
+//! the cluster hears of their client.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client_core::ordered::Link;
+use quorate_client_core::resp::{Reply, decode};
+use quorate_client_core::{Effect, Error, Moment, Reason, ServerError};
+use quorate_proto::ordered::OrderedWrite;
+use quorate_proto::{Answer, ForwardBody, Op};
+use quorate_resp::client::ordered::{reply_of, request_of};
+use quorate_store::ClientOutcome;
+
+use super::isolation::Record;
+use super::keys::{Wanted, any_key};
+use crate::counts::OrderedCounts;
+use crate::linearizability::{History, Unit};
+use crate::plan::OrderedPlan;
+use crate::rng::Rng;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What a program wants of the simulator.
+pub(super) enum Wish {
+    Sleep {
+        us: u64,
+    },
+    Ask(ForwardBody),
+    /// A request whose answer nobody gets.
+    Stray {
+        body: ForwardBody,
+        after_us: u64,
+    },
+}
+
+/// What the programs share with each other and with the simulator.
+pub(super) struct Shared {
+    pub(super) now_us: u64,
+    pub(super) is_healing: bool,
+    /// For the program that is being resumed.
+    pub(super) outcome: Option<ClientOutcome>,
+    pub(super) wishes: Vec<Wish>,
+    /// By the timestamp of the start.
+    pub(super) transactions: BTreeMap<u64, Record>,
+    pub(super) raw: History,
+    /// The highest safe point that a client has asked for.
+    pub(super) released_ts: u64,
+    /// The snapshots that were ever to be held.
+    pub(super) holds: Vec<u64>,
+    pub(super) counts: OrderedCounts,
+    rng: Rng,
+}
+
+#[derive(Clone)]
+pub(super) struct Line {
+    shared: Arc<Mutex<Shared>>,
+    /// Whether it is cut for good; `None` if it cannot be. To the cluster that is the client's death, but what the client
+    /// then reports can still be judged.
+    is_cut: Option<Arc<AtomicBool>>,
+    pub(super) plan: OrderedPlan,
+    pub(super) retention_ms: u64,
+}
+
+impl Line {
+    pub(super) fn new(seed: u64, plan: OrderedPlan, retention_ms: u64) -> Self {
+        let shared = Shared {
+            now_us: 0,
+            is_healing: false,
+            outcome: None,
+            wishes: Vec::new(),
+            transactions: BTreeMap::new(),
+            raw: History::new(Unit::Microseconds),
+            released_ts: 0,
+            holds: Vec::new(),
+            counts: OrderedCounts::default(),
+            rng: Rng::new(seed ^ 0x0DE2_ED00),
+        };
+        Self {
+            shared: Arc::new(Mutex::new(shared)),
+            is_cut: None,
+            plan,
+            retention_ms,
+        }
+    }
+
+    /// One with mishaps.
+    pub(super) fn mortal(&self) -> Self {
+        Self {
+            is_cut: Some(Arc::default()),
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn now_us(&self) -> u64 {
+        self.shared().now_us
+    }
+
+    pub(super) fn below(&self, end: u64) -> u64 {
+        self.shared().rng.below(end)
+    }
+
+    pub(super) fn one_in(&self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    pub(super) fn any_key(&self) -> Bytes {
+        any_key(&mut self.shared().rng)
+    }
+
+    pub(super) fn any_range(&self) -> Wanted {
+        Wanted::any(&mut self.shared().rng)
+    }
+
+    /// Pauses for up to so long. Returns whether the phase with faults goes on.
+    pub(super) async fn think(&self, us_max: u64) -> bool {
+        self.wait(Wish::Sleep {
+            us: 1 + self.below(us_max),
+        })
+        .await;
+        !self.shared().is_healing
+    }
+
+    async fn wait(&self, wish: Wish) -> ClientOutcome {
+        self.shared().outcome = None;
+        self.shared().wishes.push(wish);
+        std::future::poll_fn(|_| self.shared().outcome.take().map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    /// Repeats a request, as far as its effect allows, until it has an answer.
+    pub(super) async fn ask(&self, effect: Effect, body: &ForwardBody) -> Result<Answer, Error> {
+        self.note_commit(body);
+        let mut is_alive = self.survives(body).await;
+        let until = self.now() + PATIENCE;
+        while is_alive {
+            match self.wait(Wish::Ask(body.clone())).await {
+                ClientOutcome::Done(answer) => return Ok(answer),
+                ClientOutcome::Unknown(_) if effect != Effect::Read => {
+                    return Err(Error::Unknown {
+                        reason: Reason::NoTime,
+                        write: None,
+                    });
+                }
+                _ => self.think(40_000).await,
+            };
+            is_alive = self.now() < until;
+        }
+        Err(Error::Unavailable(Reason::NoTime))
+    }
+
+    /// The client chooses the timestamp of its commit, but does not return it with an unknown outcome.
+    fn note_commit(&self, body: &ForwardBody) {
+        if let ForwardBody::Write(Op::Ordered(write)) = body
+            && let OrderedWrite::Commit {
+                start_ts, commit_ts, ..
+            } = **write
+            && let Some(record) = self.shared().transactions.get_mut(&start_ts)
+        {
+            record.commit_ts = Some(commit_ts);
+        }
+    }
+
+    /// Lets mishaps happen before a request.
+    async fn survives(&self, body: &ForwardBody) -> bool {
+        let Some(is_cut) = &self.is_cut else { return true };
+        if is_cut.load(Relaxed) || !matches!(body, ForwardBody::Write(_)) {
+            return !is_cut.load(Relaxed);
+        }
+        let long_us = 3_000 * self.plan.lock_ttl_ms;
+        let stray = |us_max| {
+            let wish = Wish::Stray {
+                body: body.clone(),
+                after_us: self.below(us_max),
+            };
+            self.shared().wishes.push(wish);
+        };
+        match self.below(self.plan.mishap_one_in * 6) {
+            0 => stray(long_us + 2_000 * self.retention_ms),
+            1 | 2 => _ = self.think(long_us).await,
+            // The last request arrives soon, late or never.
+            fate @ 3..6 => {
+                if fate < 5 {
+                    stray(if fate == 3 { 1_000 } else { long_us });
+                }
+                self.shared().counts.deaths += 1;
+                is_cut.store(true, Relaxed);
+            }
+            _ => {}
+        }
+        !is_cut.load(Relaxed)
+    }
+}
+
+impl Link for Line {
+    async fn call(&self, effect: Effect, words: &[Bytes]) -> Result<Reply, Error> {
+        let body = request_of(words).unwrap_or_else(|| panic!("a node refuses {words:?}"));
+        let answer = self.ask(effect, &body).await?;
+        match decode(&reply_of(&body, &answer)) {
+            Ok(Some((Reply::Error(text), _))) => Err(Error::Refused(ServerError::new(text))),
+            Ok(Some((reply, _))) => Ok(reply),
+            _ => panic!("the reply for {answer:?} cannot be read"),
+        }
+    }
+
+    async fn sleep(&self, time: Duration) {
+        self.wait(Wish::Sleep {
+            us: time.as_micros() as u64,
+        })
+        .await;
+    }
+
+    fn now(&self) -> Moment {
+        Duration::from_micros(self.now_us())
+    }
+
+    fn patience(&self) -> Duration {
+        PATIENCE
+    }
+}

@@ -1,0 +1,208 @@
+//! Clients of ordered keys. They run the shipped coordinator of transactions, and the server's code for its commands.
+//!
+//! | file | subject |
+//! | --- | --- |
+//! | `line` | a client's way to the cluster, on which it stalls and dies |
+//! | `transactions`, `raw` | what clients ask |
+//! | `keys`, `splits` | their keys and ranges, and the borders between them |
+//! | `isolation` | what transactions are promised |
+
+mod isolation;
+mod keys;
+mod line;
+mod raw;
+mod splits;
+mod transactions;
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+use quorate_proto::{Feature, ForwardBody, UnknownReason};
+use quorate_resp::client::ordered::target_of;
+use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, Refusal, RequestId, RouteMode, Target};
+
+use crate::cluster::{Cluster, Event, OrderedStep};
+use crate::counts::OrderedCounts;
+use crate::violation::Violation;
+use line::{Line, Wish};
+
+/// These requests are counted from here.
+pub(crate) const FIRST: u64 = 1 << 60;
+
+type Program = Pin<Box<dyn Future<Output = Result<(), Violation>>>>;
+
+/// Runs the clients' programs. Each waits for one thing at a time.
+pub(crate) struct Ordered {
+    line: Line,
+    /// `None` once it has ended.
+    programs: Vec<Option<Program>>,
+    /// The node that has each request, and the program that waits for it.
+    pending: BTreeMap<RequestId, (usize, Option<usize>)>,
+    requests: u64,
+}
+
+impl Ordered {
+    pub(crate) fn new(seed: u64, cluster: &mut Cluster) -> Self {
+        let plan = cluster.sim.plan.ordered.unwrap_or_default();
+        let line = Line::new(seed, plan, cluster.sim.plan.store.txn_retention_ms);
+        let mut ordered = Self {
+            line: line.clone(),
+            programs: Vec::new(),
+            pending: BTreeMap::new(),
+            requests: 0,
+        };
+        if plan.clients == 0 {
+            return ordered;
+        }
+        for _ in 0..plan.clients {
+            ordered.begin(cluster, Box::pin(transactions::client(line.clone())));
+        }
+        for client in 0..2 {
+            ordered.begin(cluster, Box::pin(raw::client(line.clone(), client)));
+        }
+        ordered.begin(cluster, Box::pin(transactions::backups(line.clone())));
+        ordered.begin(cluster, Box::pin(splits::operator(line)));
+        ordered
+    }
+
+    fn begin(&mut self, cluster: &mut Cluster, program: Program) {
+        cluster
+            .sim
+            .after(0, Event::Ordered(OrderedStep::Wake(self.programs.len())));
+        self.programs.push(Some(program));
+    }
+
+    /// Reads all keys and judges what was seen. The other programs must have ended.
+    pub(crate) fn begin_last(&mut self, cluster: &mut Cluster) {
+        self.begin(cluster, Box::pin(transactions::last(self.line.clone())));
+        self.begin(cluster, Box::pin(raw::last(self.line.clone())));
+    }
+
+    /// The programs that have not ended, if there are any.
+    pub(crate) fn lacks(&self) -> Option<String> {
+        let running = Vec::from_iter((0..self.programs.len()).filter(|at| self.programs[*at].is_some()));
+        (!running.is_empty())
+            .then(|| format!("of {} programs, {running:?} have not ended", self.programs.len()))
+    }
+
+    pub(crate) fn counts(&self) -> OrderedCounts {
+        self.line.shared().counts
+    }
+
+    pub(crate) fn go_on(&mut self, cluster: &mut Cluster, step: OrderedStep) -> Result<(), Violation> {
+        match step {
+            OrderedStep::Wake(program) => {
+                self.resume(cluster, Some(program), ClientOutcome::NotApplied(Refusal::Busy))
+            }
+            OrderedStep::Stray(body) => {
+                self.send(cluster, None, *body);
+                Ok(())
+            }
+        }
+    }
+
+    /// Runs a program until it waits again.
+    fn resume(
+        &mut self,
+        cluster: &mut Cluster,
+        program: Option<usize>,
+        outcome: ClientOutcome,
+    ) -> Result<(), Violation> {
+        let Some(at) = program else { return Ok(()) };
+        {
+            let mut shared = self.line.shared();
+            (shared.now_us, shared.is_healing, shared.outcome) =
+                (cluster.sim.now_us, cluster.sim.is_healing, Some(outcome));
+        }
+        if let Some(running) = &mut self.programs[at]
+            && let Poll::Ready(result) = running.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        {
+            self.programs[at] = None;
+            result?;
+        }
+        let wishes = std::mem::take(&mut self.line.shared().wishes);
+        for wish in wishes {
+            match wish {
+                Wish::Sleep { us } => cluster.sim.after(us, Event::Ordered(OrderedStep::Wake(at))),
+                Wish::Ask(body) => self.send(cluster, program, body),
+                Wish::Stray { body, after_us } => cluster
+                    .sim
+                    .after(after_us, Event::Ordered(OrderedStep::Stray(Box::new(body)))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks any node. If that would not take the request, the program wakes and is told that it was not applied.
+    fn send(&mut self, cluster: &mut Cluster, program: Option<usize>, body: ForwardBody) {
+        let node = self.line.below(cluster.nodes.len() as u64) as usize;
+        let process = cluster.nodes[node].process.as_ref();
+        if !process.is_some_and(|process| process.stores().all(|store| store.knows(Feature::OrderedKeys))) {
+            if let Some(program) = program {
+                cluster
+                    .sim
+                    .after(1_000, Event::Ordered(OrderedStep::Wake(program)));
+            }
+            return;
+        }
+        self.requests += 1;
+        let id = RequestId(FIRST + self.requests);
+        cluster.sim.record(&[70, node as u64, id.0], || {
+            format!(
+                "program {program:?} asks n{}, request {}: {body:?}",
+                node + 1,
+                id.0
+            )
+        });
+        let request = ClientRequest {
+            id,
+            stream: id.0,
+            target: if matches!(body, ForwardBody::Manage(_)) {
+                Target::of_ordered(&body)
+            } else {
+                target_of(&body)
+            },
+            body,
+            session: None,
+            mode: RouteMode::Proxy,
+            read_from: if self.line.one_in(8) {
+                ReadFrom::Follower
+            } else {
+                ReadFrom::Leader
+            },
+            timeout_ms: 100 + self.line.below(700) as u32,
+        };
+        self.pending.insert(id, (node, program));
+        cluster.input(node, Input::Client(request));
+    }
+
+    /// A node answers a request.
+    pub(crate) fn answered(
+        &mut self,
+        cluster: &mut Cluster,
+        id: RequestId,
+        outcome: &ClientOutcome,
+    ) -> Result<(), Violation> {
+        let Some((_, program)) = self.pending.remove(&id) else {
+            return Err(Violation::new(
+                "every request is answered once",
+                format!("request {} is answered again", id.0),
+            ));
+        };
+        self.resume(cluster, program, outcome.clone())
+    }
+
+    /// A node died.
+    pub(crate) fn lost(&mut self, cluster: &mut Cluster, node: usize) -> Result<(), Violation> {
+        let lost = self.pending.iter().filter(|(_, (asked, _))| *asked == node);
+        for id in Vec::from_iter(lost.map(|(id, _)| *id)) {
+            self.answered(
+                cluster,
+                id,
+                &ClientOutcome::Unknown(UnknownReason::ConnectionLost),
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Clients of raw keys. They are promised that each key is linearizable. A scan counts as a read of every key that it passes,
+//! whether it returns it or not.
+
+use bytes::Bytes;
+use quorate_client_core::Error;
+use quorate_client_core::ordered::Raw;
+
+use super::keys::Wanted;
+use super::line::Line;
+use crate::linearizability::{Answer, Budget, Command, Operation, Outcome, Verdict, check_kv};
+use crate::violation::Violation;
+
+const COLUMNS: [&str; 2] = ["default", "lock"];
+
+/// One command of a client.
+struct Call<'a> {
+    line: &'a Line,
+    client: u64,
+    column: &'static str,
+    invoked: u64,
+}
+
+pub(super) async fn client(line: Line, client: u64) -> Result<(), Violation> {
+    while line.think(line.plan.think_us_max).await {
+        let column = COLUMNS[usize::from(line.one_in(4))];
+        let call = Call {
+            line: &line,
+            client,
+            column,
+            invoked: line.now_us(),
+        };
+        let (key, raw) = (line.any_key(), call.raw());
+        match line.below(6) {
+            0 | 1 => {
+                let value = format!("{client}:{}", call.invoked);
+                call.record(
+                    &key,
+                    Command::put(value.clone()),
+                    raw.put(&key, value).await.map(|()| Answer::Done),
+                );
+            }
+            2 => call.record(
+                &key,
+                Command::Delete,
+                raw.delete(&key).await.map(|()| Answer::Done),
+            ),
+            3 => call.record(&key, Command::Get, raw.get(&key).await.map(Answer::Value)),
+            _ => _ = call.scan(&line.any_range()).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Reads all keys, and judges the history.
+pub(super) async fn last(line: Line) -> Result<(), Violation> {
+    for column in COLUMNS {
+        let call = Call {
+            line: &line,
+            client: 0,
+            column,
+            invoked: line.now_us(),
+        };
+        while !call.scan(&Wanted::all()).await? {}
+    }
+    let detail = match check_kv(&line.shared().raw, &Budget::default()) {
+        Verdict::Linearizable => return Ok(()),
+        Verdict::NotLinearizable(explanation) => explanation.to_string(),
+        Verdict::Unknown(why) => why,
+    };
+    Err(Violation::new("raw keys are linearizable", detail))
+}
+
+impl Call<'_> {
+    fn raw(&self) -> Raw<Line> {
+        Raw::new(self.line.clone()).column(self.column)
+    }
+
+    /// Returns whether it was answered.
+    async fn scan(&self, wanted: &Wanted) -> Result<bool, Violation> {
+        let Ok(pairs) = self.raw().range(wanted.range()).await else {
+            return Ok(false);
+        };
+        let mut taken = 0;
+        for key in wanted.candidates() {
+            if taken < wanted.limit {
+                let value = pairs
+                    .get(taken)
+                    .filter(|pair| pair.0 == key)
+                    .map(|pair| pair.1.clone());
+                taken += usize::from(value.is_some());
+                self.record(&key, Command::Get, Ok(Answer::Value(value)));
+            }
+        }
+        if taken < pairs.len() {
+            return Err(Violation::new(
+                "a scan has the keys of its range, in order",
+                format!("{wanted:?} gave {pairs:?}"),
+            ));
+        }
+        Ok(true)
+    }
+
+    fn record(&self, key: &Bytes, command: Command, result: Result<Answer, Error>) {
+        let mut shared = self.line.shared();
+        let at = shared.now_us;
+        shared.counts.raw += u64::from(result.is_ok());
+        shared.raw.push(Operation {
+            client: self.client,
+            key: [self.column.as_bytes(), b"/", key].concat().into(),
+            command,
+            invoked: self.invoked,
+            outcome: match result {
+                Ok(answer) => Outcome::Done { at, answer },
+                Err(error) if error.is_unknown() => Outcome::Unknown,
+                Err(_) => Outcome::NotApplied { at },
+            },
+        });
+    }
+}

@@ -1,0 +1,379 @@
+//! Clients of transactional keys.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client_core::ordered::{Pair, Range, Transaction, Txn};
+use quorate_client_core::{Effect, Error, Reason};
+use quorate_proto::ordered::{
+    Change, Found, Guard, Mutation, OrderedAnswer, OrderedError, OrderedWrite, PessimisticLock, Prewrite,
+};
+use quorate_proto::{Answer, SafePointCommand, TIMESTAMP_COUNT_BITS};
+
+use super::isolation::{self, Read, Record, Told};
+use super::keys::{KEYS, Wanted};
+use super::line::Line;
+use crate::violation::Violation;
+
+/// Receipts lie above all other keys, and nobody reads them before the end. So their locks are left to the collector, while
+/// their primary keys get newer versions.
+const RECEIPTS: &str = "z/";
+
+/// Where a transaction's record is kept.
+#[derive(Clone, Copy)]
+struct Notes<'a> {
+    line: &'a Line,
+    start_ts: u64,
+}
+
+pub(super) async fn client(line: Line) -> Result<(), Violation> {
+    while line.think(line.plan.think_us_max).await {
+        match line.below(8) {
+            0 => _ = pessimistic(&line.mortal()).await,
+            1 => read_the_past(&line).await?,
+            _ => optimistic(&line).await?,
+        }
+    }
+    Ok(())
+}
+
+async fn optimistic(line: &Line) -> Result<(), Violation> {
+    let txn = Txn::new(line.mortal()).lock_ttl(Duration::from_millis(line.plan.lock_ttl_ms));
+    let (begun_us, mut last) = (line.now_us(), None);
+    let work = async |transaction: &mut Transaction<Line>| {
+        let notes = *last.insert(Notes::begin(line, begun_us, transaction.start_ts()));
+        for step in 0..=line.below(6) {
+            notes.any_step(transaction, step).await?;
+        }
+        if notes.change(|record| !record.claimed.is_empty()) {
+            transaction.put(notes.receipt(), "");
+        }
+        Ok(())
+    };
+    let result = txn.transaction(work).await;
+    let Some(notes) = last else { return Ok(()) };
+    let has_committed = match result {
+        Ok(()) => Some(true),
+        Err(Error::Unknown {
+            reason: Reason::Undecided { transaction, .. },
+            ..
+        }) if line.one_in(2) => {
+            line.think(1 + 2_000 * line.retention_ms).await;
+            Txn::new(line.clone()).settle(&transaction).await.ok()
+        }
+        Err(error) if error.is_unknown() => None,
+        Err(error) => return notes.failed(&error).await,
+    };
+    notes.ended(has_committed);
+    Ok(())
+}
+
+/// As TiKV's clients do it, which may prewrite the primary key last. It leaves its locks behind at the first obstacle.
+async fn pessimistic(line: &Line) -> Option<()> {
+    let ask = async |write: OrderedWrite| match line.ask(Effect::Read, &write.into()).await {
+        Ok(Answer::Ordered(answer)) => Some(*answer),
+        _ => None,
+    };
+    let (txn, begun_us, ttl_ms) = (Txn::new(line.clone()), line.now_us(), line.plan.lock_ttl_ms);
+    let (start_ts, for_update_ts) = (txn.timestamp().await.ok()?, txn.timestamp().await.ok()?);
+    let notes = Notes::begin(line, begun_us, start_ts);
+    notes.change(|record| record.snapshot_ts = for_update_ts);
+    let mut keys = vec![line.any_key(), line.any_key()];
+    keys.dedup();
+    let (primary, value) = (keys[0].clone(), Bytes::from(start_ts.to_string()));
+    for key in &keys {
+        let lock = PessimisticLock {
+            start_ts,
+            primary: primary.clone(),
+            ttl_ms,
+            for_update_ts,
+            keys: vec![(key.clone(), false)],
+            returns_values: true,
+        };
+        let OrderedAnswer::Values(values) = ask(OrderedWrite::PessimisticLock(lock)).await? else {
+            return None;
+        };
+        let found = match &values[0] {
+            Found::Value(value) => vec![(key.clone(), value.clone())],
+            _ => Vec::new(),
+        };
+        notes.read(Wanted::key(key), found);
+        notes.wrote(key.clone(), Some(value.clone()));
+    }
+    keys.push(notes.receipt());
+    for key in keys.iter().rev() {
+        let guard = if *key == notes.receipt() {
+            Guard::SinceForUpdate
+        } else {
+            Guard::Locked
+        };
+        let mutations = vec![Mutation {
+            key: key.clone(),
+            change: Change::Put(value.clone()),
+            guard,
+        }];
+        let prewrite = Prewrite {
+            start_ts,
+            primary: primary.clone(),
+            ttl_ms,
+            for_update_ts,
+            mutations,
+        };
+        ask(OrderedWrite::Prewrite(prewrite))
+            .await
+            .filter(|answer| *answer == OrderedAnswer::Done)?;
+    }
+    let commit_ts = txn.timestamp().await.ok()?;
+    // The other keys are left to whoever meets them.
+    notes.ended(
+        match ask(OrderedWrite::Commit {
+            start_ts,
+            commit_ts,
+            keys: vec![primary],
+        })
+        .await
+        {
+            Some(OrderedAnswer::Done) => Some(true),
+            Some(OrderedAnswer::Refused(errors))
+                if matches!(errors[0], OrderedError::LockNotFound { .. }) =>
+            {
+                Some(false)
+            }
+            _ => None,
+        },
+    );
+    Some(())
+}
+
+/// Reads the snapshot of one of the latest transactions again, which may be about to be collected.
+async fn read_the_past(line: &Line) -> Result<(), Violation> {
+    let back = line.below(40) as usize;
+    let Some(snapshot_ts) = line
+        .shared()
+        .transactions
+        .values()
+        .nth_back(back)
+        .map(|record| record.snapshot_ts)
+    else {
+        return Ok(());
+    };
+    let notes = Notes::begin(line, 0, snapshot_ts);
+    match notes.read_all().await {
+        Ok(()) => Ok(()),
+        Err(error) => notes.failed(&error).await,
+    }
+}
+
+/// Holds snapshots for longer than the retention. Where there is none, it also sets the safe point.
+pub(super) async fn backups(line: Line) -> Result<(), Violation> {
+    while line.think(4_000_000).await {
+        let notes = Notes::held(&line).await;
+        line.think(1_000_000).await;
+        set_safe_point(&line).await;
+        line.think(3_000_000).await;
+        notes.read_held().await?;
+        notes.release().await;
+        set_safe_point(&line).await;
+    }
+    Ok(())
+}
+
+async fn set_safe_point(line: &Line) {
+    if line.retention_ms == 0
+        && let Ok(to) = Txn::new(line.clone()).timestamp().await
+    {
+        line.shared().released_ts = to;
+        _ = line
+            .ask(Effect::Read, &SafePointCommand::Set { to }.into_body())
+            .await;
+    }
+}
+
+/// Reads all keys and judges all transactions. Then it waits until that snapshot is collected, too.
+pub(super) async fn last(line: Line) -> Result<(), Violation> {
+    let notes = Notes::held(&line).await;
+    notes.read_held().await?;
+    let snapshot = Txn::new(line.clone()).snapshot(notes.start_ts);
+    let receipts = insist(&line, async || snapshot.range(Range::prefix(RECEIPTS)).await.ok()).await;
+    let start_ts = |(key, _): &Pair| String::from_utf8_lossy(&key[RECEIPTS.len()..]).parse().ok();
+    isolation::judge(
+        &line.shared().transactions,
+        &receipts.iter().filter_map(start_ts).collect(),
+    )?;
+    line.shared().counts.commits += receipts.len() as u64;
+    // An attempt at a hold may have arrived after its release.
+    let holds = std::mem::take(&mut line.shared().holds);
+    for start_ts in holds {
+        Notes { start_ts, ..notes }.release().await;
+    }
+    for key in KEYS {
+        while !snapshot.get(key).await.is_err_and(|error| is_too_old(&error)) {
+            set_safe_point(&line).await;
+            line.think(500_000).await;
+        }
+    }
+    Ok(())
+}
+
+async fn insist<T>(line: &Line, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+    loop {
+        if let Some(result) = attempt().await {
+            return result;
+        }
+        line.think(100_000).await;
+    }
+}
+
+fn is_too_old(error: &Error) -> bool {
+    matches!(error, Error::Refused(refusal) if refusal.code() == "TOOOLD")
+}
+
+impl<'a> Notes<'a> {
+    fn begin(line: &'a Line, begun_us: u64, start_ts: u64) -> Self {
+        let record = Record {
+            begun_us,
+            snapshot_ts: start_ts,
+            ..Record::default()
+        };
+        line.shared().transactions.entry(start_ts).or_insert(record);
+        Self { line, start_ts }
+    }
+
+    /// Those of a new snapshot, which is held until it is released.
+    async fn held(line: &'a Line) -> Self {
+        let (txn, begun_us) = (Txn::new(line.clone()), line.now_us());
+        loop {
+            let start_ts = insist(line, async || txn.timestamp().await.ok()).await;
+            line.shared().holds.push(start_ts);
+            if insist(line, async || {
+                txn.hold(&start_ts.to_string(), start_ts, Duration::MAX)
+                    .await
+                    .ok()
+            })
+            .await
+            {
+                return Self::begin(line, begun_us, start_ts);
+            }
+        }
+    }
+
+    async fn release(self) {
+        let (txn, name) = (Txn::new(self.line.clone()), self.start_ts.to_string());
+        insist(self.line, async || txn.hold(&name, 0, Duration::ZERO).await.ok()).await;
+    }
+
+    fn change<T>(self, change: impl FnOnce(&mut Record) -> T) -> T {
+        change(self.line.shared().transactions.entry(self.start_ts).or_default())
+    }
+
+    fn receipt(self) -> Bytes {
+        format!("{RECEIPTS}{}", self.start_ts).into()
+    }
+
+    async fn any_step(self, transaction: &mut Transaction<Line>, step: u64) -> Result<(), Error> {
+        let key = self.line.any_key();
+        match self.line.below(12) {
+            0..3 => {
+                let found = transaction.get(&key).await?;
+                self.read(Wanted::key(&key), Vec::from_iter(found.map(|value| (key, value))));
+            }
+            3..6 => {
+                let wanted = self.line.any_range();
+                self.read(wanted.clone(), transaction.range(wanted.range()).await?);
+            }
+            6 => {
+                transaction.delete(&key);
+                self.wrote(key, None);
+            }
+            7 => {
+                transaction.lock(&key);
+                self.change(|record| record.claimed.insert(key));
+            }
+            _ => {
+                // Long values have rows of their own.
+                let value =
+                    format!("{}.{step} ", self.start_ts).repeat(if self.line.one_in(8) { 16 } else { 1 });
+                transaction.put(&key, &value);
+                self.wrote(key, Some(value.into()));
+            }
+        }
+        Ok(())
+    }
+
+    fn read(self, wanted: Wanted, found: Vec<Pair>) {
+        self.line.shared().counts.reads += 1;
+        self.change(|record| {
+            record.reads.push(Read {
+                wanted,
+                own: record.writes.clone(),
+                found,
+            })
+        });
+    }
+
+    /// Reads the snapshot, without the transaction's writes.
+    async fn read_all(self) -> Result<(), Error> {
+        let (wanted, own) = (Wanted::all(), isolation::Writes::new());
+        let found = Txn::new(self.line.clone())
+            .snapshot(self.start_ts)
+            .range(wanted.range())
+            .await?;
+        self.change(|record| record.reads.push(Read { wanted, own, found }));
+        Ok(())
+    }
+
+    async fn read_held(self) -> Result<(), Violation> {
+        while let Err(error) = self.read_all().await {
+            if let Error::Refused(refusal) = error {
+                return Err(Violation::new(
+                    "a snapshot that is held can be read",
+                    format!("at {}: {refusal}", self.start_ts),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn wrote(self, key: Bytes, value: Option<Bytes>) {
+        self.change(|record| {
+            record.claimed.insert(key.clone());
+            record.writes.insert(key, value);
+        });
+    }
+
+    fn ended(self, has_committed: Option<bool>) {
+        self.line.shared().counts.unknown += u64::from(has_committed.is_none());
+        let told = match has_committed {
+            Some(true) => Told::Committed {
+                at_us: self.line.now_us(),
+            },
+            Some(false) => Told::NotApplied,
+            None => Told::Unknown,
+        };
+        self.change(|record| record.told = told);
+    }
+
+    /// Judges an error after which the transaction is not applied.
+    async fn failed(self, error: &Error) -> Result<(), Violation> {
+        let line = self.line;
+        if !matches!(error, Error::Refused(_)) {
+            return Ok(());
+        }
+        let Ok(now_ts) = Txn::new(line.clone()).timestamp().await else {
+            return Ok(());
+        };
+        let kept_from = match line.retention_ms {
+            0 => line.shared().released_ts,
+            retention_ms => now_ts - (retention_ms << TIMESTAMP_COUNT_BITS),
+        };
+        if self.start_ts >= kept_from || !is_too_old(error) {
+            let detail = format!("transaction {}, at {now_ts}: {error}", self.start_ts);
+            return Err(Violation::new(
+                "a transaction is not refused within the retention",
+                detail,
+            ));
+        }
+        line.shared().counts.too_old += 1;
+        Ok(())
+    }
+}
