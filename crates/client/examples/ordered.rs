@@ -3,7 +3,7 @@
 use quorate_client::ordered::{Pair, Range};
 use quorate_client::{Client, Error, Options, blocking};
 
-fn main() -> Result<(), Error> {
+fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = blocking::Client::connect(["127.0.0.1:7001"], Options::default())?;
     println!("{:?}", client.run(users)?);
     Ok(())

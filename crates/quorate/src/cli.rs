@@ -91,6 +91,8 @@ enum Command {
     Del(kv::DeleteArgs),
     /// List keys
     Scan(kv::ScanArgs),
+    /// Read, write and scan ordered keys
+    Raw(kv::RawArgs),
     /// Ask whether nodes answer
     Ping(kv::PingArgs),
     /// Type any Redis command, with history, completion and hints
@@ -156,6 +158,7 @@ pub fn run() -> ExitCode {
         Command::Append(args) => kv::append(args),
         Command::Del(args) => kv::delete(args),
         Command::Scan(args) => kv::scan(args),
+        Command::Raw(args) => kv::raw(&args),
         Command::Ping(args) => kv::ping(&args),
         Command::Shell(args) => shell::run(&args),
         Command::Settle(args) => kv::settle(args),

@@ -13,10 +13,12 @@ use crate::cli::{FAILED, Failure, UNKNOWN};
 use crate::credentials::with_advice;
 
 mod numbering;
+mod raw;
 mod read;
 mod target;
 mod write;
 
+pub use raw::{RawArgs, raw};
 pub use read::{GetArgs, PingArgs, ScanArgs, get, ping, scan};
 pub use target::Target;
 pub use write::{
@@ -68,23 +70,14 @@ impl KeyFlags {
         unanswered: u8,
         command: impl AsyncFnOnce(&quorate_client::Client) -> Result<T, Error>,
     ) -> Result<T, Failure> {
-        let silent = |failure: Failure| match failure.code {
-            FAILED => Failure {
-                code: unanswered,
-                ..failure
-            },
-            _ => failure,
-        };
+        let silent = |failure| unanswered_as(unanswered, failure);
         let place = self.place().map_err(silent)?;
         let client = connect_to(&place).map_err(silent)?;
         if std::io::stderr().is_terminal() {
             self.note_numbering();
         }
         client.run(command).map_err(|error| {
-            let mut failure = match error {
-                Error::Refused(_) => Failure::new(with_advice(&error.to_string())),
-                _ => silent(error.into()),
-            };
+            let mut failure = failure_of(error, unanswered);
             if place.database != 0 {
                 let settle = format!("`quorate settle --database {} ", place.database);
                 failure.message = failure.message.replace("`quorate settle ", &settle);
@@ -100,6 +93,21 @@ impl KeyFlags {
         } else {
             println!("{text}");
         }
+    }
+}
+
+/// Gives the failure of a command that had no answer, and changed nothing, this exit code.
+fn unanswered_as(code: u8, failure: Failure) -> Failure {
+    match failure.code {
+        FAILED => Failure { code, ..failure },
+        _ => failure,
+    }
+}
+
+fn failure_of(error: Error, unanswered: u8) -> Failure {
+    match error {
+        Error::Refused(_) => Failure::new(with_advice(&error.to_string())),
+        _ => unanswered_as(unanswered, error.into()),
     }
 }
 

@@ -11,6 +11,7 @@ mod bank;
 mod check;
 mod cli;
 mod client;
+mod client_ordered;
 mod client_queues;
 mod client_routes;
 mod databases;

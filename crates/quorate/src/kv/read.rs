@@ -61,20 +61,24 @@ pub struct PingArgs {
 pub fn get(args: GetArgs) -> Result<(), Failure> {
     let key = args.key.as_bytes();
     let found = args.flags.run(NO_ANSWER, async |client| client.get(key).await)?;
-    if args.flags.json {
-        let value = found.as_deref().map_or(Value::Null, replies::bytes_json);
-        println!("{}", json!({"key": replies::bytes_json(key), "value": value}));
-    } else if let Some(value) = &found {
-        output::print_bytes(value);
-        if std::io::stdout().is_terminal() {
-            print!("\n");
-        }
-    }
+    print_value(key, found.as_deref(), args.flags.json);
     // A terminal has the note already.
     if found.is_none() && !std::io::stderr().is_terminal() {
         args.flags.note_numbering();
     }
     found.map(drop).ok_or_else(|| absent(key))
+}
+
+pub(super) fn print_value(key: &[u8], found: Option<&[u8]>, as_json: bool) {
+    if as_json {
+        let value = found.map_or(Value::Null, replies::bytes_json);
+        println!("{}", json!({"key": replies::bytes_json(key), "value": value}));
+    } else if let Some(value) = found {
+        output::print_bytes(value);
+        if std::io::stdout().is_terminal() {
+            print!("\n");
+        }
+    }
 }
 
 pub(super) fn absent(key: &[u8]) -> Failure {

@@ -282,7 +282,7 @@ pub fn settle(args: SettleArgs) -> Result<(), Failure> {
     Err(Failure { message, code })
 }
 
-fn value(word: OsString) -> Result<Vec<u8>, Failure> {
+pub(super) fn value(word: OsString) -> Result<Vec<u8>, Failure> {
     if word != "-" {
         return Ok(word.into_vec());
     }

@@ -58,6 +58,7 @@ pages! {
     http: "docs/http.md", "needs curl";
     monitoring: "docs/monitoring.md", "needs curl";
     placement: "docs/placement.md";
+    ordered: "docs/ordered.md";
     repair: "docs/repair.md";
     migrate: "docs/migrate.md", "needs redis-server, redis-cli";
     security: "docs/security.md", "needs redis-cli, curl, redis-py";
