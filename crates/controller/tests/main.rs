@@ -6,6 +6,7 @@ mod commands;
 mod configs;
 mod heartbeats;
 mod hot_shards;
+mod key_spaces;
 mod operators;
 mod orders;
 mod plans;

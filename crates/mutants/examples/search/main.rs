@@ -29,6 +29,9 @@ mod cluster;
 mod faults;
 #[path = "../../../raft/tests/safety/heal.rs"]
 mod heal;
+#[path = "../../../sim/tests/lab/key_spaces.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod key_spaces;
 #[path = "../../../sim/tests/lab/left_behind.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod left_behind;
@@ -118,13 +121,14 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             1 => log_set::damage_one_log(),
             _ => log_set::crash_at_each_step(),
         }),
-        "recovery" | "scenes" | "schedulers" | "timing" | "zones" => {
+        "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
                     _ if suite == "scenes" => scenes::run(seed),
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
+                    _ if suite == "key-spaces" => key_spaces::run(seed),
                     _ if suite == "zones" => zones::run(seed),
                     0 => left_behind::run(seed, &Judged::default()),
                     2 => lost_majority::run(seed, TWO_OF_FIVE, &Seen::default()),
@@ -176,6 +180,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "core" | "log" | "sessions" => 8000,
         "timing" | "workers" => 3,
         "zones" => 20,
+        "key-spaces" => 56,
         _ => 400,
     })
 }

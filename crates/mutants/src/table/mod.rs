@@ -5,6 +5,7 @@ mod clients;
 mod consensus;
 mod fields;
 mod followers;
+mod key_spaces;
 mod listeners;
 mod ordered;
 mod persistence;
@@ -21,6 +22,7 @@ mod zones;
 /// The suites that are no profile of the simulator:
 ///
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
+/// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/sim/tests/lab/key_spaces.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/storage/tests/log_power_loss.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/sim/tests/queues`
@@ -29,8 +31,9 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/sim/tests/workers.rs` and `crates/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 9] = [
+pub const COMPONENT_SUITES: [&str; 10] = [
     "core",
+    "key-spaces",
     "log",
     "recovery",
     "scenes",
@@ -72,6 +75,7 @@ pub fn mutants() -> Vec<Mutant> {
         persistence::MUTANTS,
         clients::MUTANTS,
         shards::MUTANTS,
+        key_spaces::MUTANTS,
         placement::MUTANTS,
         recovery::MUTANTS,
         types::MUTANTS,

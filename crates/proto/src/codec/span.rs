@@ -74,3 +74,24 @@ impl Wire for Span {
         page.draw_struct("Span", &[("start", Address::draw), ("end", Address::draw)])
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{decode_span, encode_span};
+
+    #[test]
+    fn slots_have_the_short_form_and_keys_the_long_one() {
+        let keys = Span::from_keys(KeySpace::Txn, b"m", b"");
+        for (span, bytes) in [
+            (Span::from_slots(5..16_384), &b"\x01\x05\x80\x80\x01"[..]),
+            (keys, &b"\x01\x80\x80\x04\x02\x01\x01m\x80\x80\x04\x02\x00"[..]),
+        ] {
+            let mut written = Vec::new();
+            encode_span(&mut written, &span);
+            assert_eq!(written, bytes);
+            assert_eq!(decode_span(&Bytes::from(bytes)), Ok(span));
+            assert!((0..bytes.len()).all(|end| decode_span(&Bytes::from(&bytes[..end])).is_err()));
+        }
+    }
+}

@@ -30,6 +30,7 @@ mod group_clients;
 mod group_failures;
 mod groups;
 mod identities;
+mod key_spaces;
 mod kv;
 mod left_behind;
 mod lost_majority;
