@@ -68,6 +68,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::SweepDatabases { .. }
         | Op::Load { .. }
         | Op::ForgetSessions { .. }
+        | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
         | Op::Ran(_)
         | Op::Split(_) => {}
@@ -217,6 +218,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::Control(_)
         | Op::Load { .. }
         | Op::ForgetSessions { .. }
+        | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
         | Op::Ran(_)
         | Op::Split(_) => Ok(Answer::Ok),

@@ -120,6 +120,7 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Rest(_)
         | Query::Backup(_)
         | Query::Ordered(_)
+        | Query::RawBackup { .. }
         | Query::Control(_)
         | Query::Timestamps { .. }
         | Query::TxnTimestamps { .. }

@@ -106,7 +106,7 @@ pub fn query_counting(
         // The store that keeps the view answers these.
         Query::Rest(_) | Query::Backup(_) => Ok(Read::Answer(Answer::Nil)),
         // For another model.
-        Query::Ordered(_) => Ok(Read::Answer(Answer::Nil)),
+        Query::Ordered(_) | Query::RawBackup { .. } => Ok(Read::Answer(Answer::Nil)),
         // The leader answers these from what it keeps in memory.
         Query::Wait(_)
         | Query::Leave { .. }

@@ -176,6 +176,7 @@ impl Model {
             | Op::FlushDatabases
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
+            | Op::ForgetSessionsAt(_)
             | Op::Ordered(_)
             | Op::Ran(_)
             | Op::SweepDatabases { .. } => unreachable!("not generated"),

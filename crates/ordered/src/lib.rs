@@ -7,6 +7,7 @@
 //! A write is judged when it is [applied](apply), so the log orders the writes on a key and there are no latches. Every write
 //! judges all of its keys before it changes one. A call on a range does a bounded part, and answers with the rest.
 
+mod backup;
 mod budget;
 mod failure;
 mod page;
@@ -20,6 +21,7 @@ use quorate_proto::ordered::{OrderedAnswer, OrderedRead, OrderedWrite};
 use quorate_shard::Txn;
 use quorate_storage::engine::{EngineError, View};
 
+pub use backup::BackupCursor;
 use failure::{Failure, Outcome};
 pub use percolator::safe_point::{safe_point, split};
 use percolator::{collect, commit, get, locks, pessimistic, prewrite, resolve, rollback, status};

@@ -141,6 +141,9 @@ wire! {
         Control(Box<ControlCommand>) = 32,
         /// A write on ordered keys.
         Ordered(Box<OrderedWrite>) = 48,
+        /// As [`Op::ForgetSessions`], for the ordered shard that has this address. Answers the key to go on at, or Nil
+        /// behind the last shard.
+        ForgetSessionsAt(Address) = 49,
         /// Runs commands on keys. Answers with their replies.
         Run(Box<Run>) = TAG_RUN,
         /// Removes some elements of a large collection that is gone. Answers how many.
@@ -298,7 +301,7 @@ impl Op {
             Op::Ran(_) => Some(Feature::Queues),
             Op::Control(command) => command.feature(),
             Op::Split(split) => split.border.key_space().map(|_| Feature::OrderedKeys),
-            Op::SettleAt(_) => Some(Feature::OrderedKeys),
+            Op::SettleAt(_) | Op::ForgetSessionsAt(_) => Some(Feature::OrderedKeys),
             _ => None,
         }
     }
@@ -338,6 +341,7 @@ impl Op {
             | Op::SweepElements { .. }
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
+            | Op::ForgetSessionsAt(_)
             | Op::Ran(_)
             | Op::Split(_) => (None, &[], &[]),
         };

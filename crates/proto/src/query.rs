@@ -1,10 +1,11 @@
 //! Reads.
 
 use bytes::Bytes;
+use quorate_request::Address;
 
 use crate::codec::{Fixed, wire};
 use crate::ordered::OrderedRead;
-use crate::{BackupQuery, ControlQuery, Feature, Run, RunIn, Session};
+use crate::{BackupQuery, BackupStep, ControlQuery, Feature, Run, RunIn, Session};
 
 wire! {
     /// A read.
@@ -69,6 +70,13 @@ wire! {
         } = 56,
         /// A read of ordered keys.
         Ordered(Box<OrderedRead>) = 48,
+        /// A step of a backup of raw keys. A page is an [`OrderedPiece`](crate::ordered::OrderedPiece).
+        RawBackup {
+            /// The first key that is read. The query is routed by it.
+            start: Address,
+            /// What is asked.
+            step: BackupStep,
+        } = 49,
         /// Runs commands that only read. Answers with their replies.
         Run(Run) = 8,
         /// Runs commands that only read, on keys of a database from 1 on. Answers with their replies.
@@ -176,7 +184,7 @@ impl Query {
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
         match self {
-            Query::Ordered(_) => Some(Feature::OrderedKeys),
+            Query::Ordered(_) | Query::RawBackup { .. } => Some(Feature::OrderedKeys),
             Query::Run(_) => Some(Feature::DataTypes),
             Query::TxnTimestamps { .. } => Some(Feature::OrderedKeys),
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),

@@ -4,12 +4,14 @@
 //! it and answers with the rest, for which the caller repeats the call.
 
 mod answer;
+mod backup;
 mod limits;
 mod range;
 mod read;
 mod write;
 
 pub use answer::{Found, LockInfo, LockKind, OrderedAnswer, OrderedError, ScanPage, Stop, TxnStatus};
+pub use backup::OrderedPiece;
 pub use limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_KEYS_MAX, KEY_BYTES_MAX, Limit, VALUE_BYTES_MAX};
 pub use range::KeyRange;
 pub use read::{Column, OrderedRead, ReadAt, Scan};
@@ -38,4 +40,4 @@ macro_rules! encoded_alone {
     )+};
 }
 
-encoded_alone!(OrderedWrite, OrderedRead, OrderedAnswer);
+encoded_alone!(OrderedWrite, OrderedRead, OrderedAnswer, OrderedPiece);

@@ -17,7 +17,7 @@ pub(super) const DEADLINE: u32 = 10;
 #[derive(Clone)]
 pub(super) struct Cluster {
     client: Client,
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Cluster {

@@ -59,7 +59,11 @@ impl Contents {
     pub(super) fn begin_shard(&mut self, moment: Moment) -> Result<(), String> {
         self.check_finished()?;
         let span = &moment.span;
-        if span.first_slot() != self.next_slot() || span.is_empty() || !span.is_valid() {
+        if span.key_space().is_some()
+            || span.first_slot() != self.next_slot()
+            || span.is_empty()
+            || !span.is_valid()
+        {
             let due = self.next_slot();
             return Err(format!("a shard has {span}, where slot {due} is next"));
         }

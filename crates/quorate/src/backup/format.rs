@@ -5,11 +5,14 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
+use quorate_proto::ordered::OrderedPiece;
 use quorate_proto::{BACKUP_MAGIC as MAGIC, Moment, Record, decode_moment, encode_moment};
+use quorate_request::KeySpace;
 use quorate_store::kv::{VALUE_BYTES_MAX, backup};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::contents::{Contents, Sum};
+use super::ordered::Tally;
 use super::report::Report;
 
 /// The version of a backup with nothing but keys, which older builds read too.
@@ -17,8 +20,9 @@ const ONLY_KEYS: u32 = 1;
 /// Added to that for the frames before the first shard.
 const WITH_USERS: u32 = 1;
 const WITH_FUNCTIONS: u32 = 2;
+const WITH_ORDERED: u32 = 4;
 /// The newest that this build reads.
-const VERSION: u32 = ONLY_KEYS + WITH_USERS + WITH_FUNCTIONS;
+const VERSION: u32 = ONLY_KEYS + WITH_USERS + WITH_FUNCTIONS + WITH_ORDERED;
 
 /// Added to the version in a file that has deadlines of fields, so that older builds refuse it at once. That is known only
 /// at the end, so checksums do not depend on it.
@@ -29,6 +33,7 @@ const PAGE: u8 = 2;
 const END: u8 = 3;
 const USERS: u8 = 4;
 const FUNCTIONS: u8 = 5;
+const ORDERED: u8 = 6;
 
 /// Kind and length.
 const HEAD_BYTES: usize = 5;
@@ -63,8 +68,12 @@ impl Writer {
         out: &mut impl Write,
         users: Option<&[u8]>,
         functions: Option<&[u8]>,
+        ordered: &[KeySpace],
     ) -> io::Result<Self> {
-        let version = ONLY_KEYS + users.map_or(0, |_| WITH_USERS) + functions.map_or(0, |_| WITH_FUNCTIONS);
+        let version = ONLY_KEYS
+            + users.map_or(0, |_| WITH_USERS)
+            + functions.map_or(0, |_| WITH_FUNCTIONS)
+            + ordered.first().map_or(0, |_| WITH_ORDERED);
         out.write_all(MAGIC)?;
         out.write_all(&version.to_le_bytes())?;
         let mut writer = Self {
@@ -78,6 +87,10 @@ impl Writer {
             writer.frame(out, FUNCTIONS, functions)?;
         }
         Ok(writer)
+    }
+
+    pub(super) fn ordered(&mut self, out: &mut impl Write, piece: &[u8]) -> io::Result<()> {
+        self.frame(out, ORDERED, piece)
     }
 
     pub(super) fn shard(&mut self, out: &mut impl Write, moment: &Moment) -> io::Result<()> {
@@ -127,6 +140,8 @@ fn end_of(sum: Sum) -> Vec<u8> {
 /// What a frame holds.
 #[derive(PartialEq, Debug)]
 pub(super) enum Piece {
+    /// With the number of its bytes.
+    Ordered(OrderedPiece, usize),
     Shard,
     /// Records, and their bytes.
     Page(Vec<Record>, Bytes),
@@ -141,6 +156,7 @@ pub(super) struct Reader<R> {
     at: u64,
     checksum: u64,
     contents: Contents,
+    pub(super) ordered: Option<Tally>,
     users: Option<Bytes>,
     pub(super) functions: Option<Bytes>,
 }
@@ -153,6 +169,7 @@ impl<R: Read> Reader<R> {
             at: 0,
             checksum: 0,
             contents: Contents::new(since_ms),
+            ordered: None,
             users: None,
             functions: None,
         };
@@ -174,6 +191,7 @@ impl<R: Read> Reader<R> {
         if (version - ONLY_KEYS) & WITH_FUNCTIONS != 0 {
             reader.functions = Some(reader.frame_of(FUNCTIONS, "functions")?);
         }
+        reader.ordered = ((version - ONLY_KEYS) & WITH_ORDERED != 0).then(Tally::default);
         Ok(reader)
     }
 
@@ -219,6 +237,14 @@ impl<R: Read> Reader<R> {
     }
 
     fn piece(&mut self, kind: u8, body: Bytes) -> Result<Piece, String> {
+        if let Some(tally) = self.ordered.as_mut().filter(|tally| !tally.has_ended) {
+            if kind != ORDERED {
+                return Err("the ordered keys lack their end".into());
+            }
+            let piece = OrderedPiece::decode(&body).map_err(|error| error.to_string())?;
+            tally.add(&piece)?;
+            return Ok(Piece::Ordered(piece, body.len()));
+        }
         match kind {
             SHARD => {
                 let moment = decode_moment(&body).map_err(|error| error.to_string())?;
@@ -243,6 +269,7 @@ impl<R: Read> Reader<R> {
 
     pub(super) fn into_report(self) -> Report {
         Report {
+            ordered: self.ordered,
             users: self.users,
             functions: self.functions,
             ..Report::new(self.contents, self.at)

@@ -7,6 +7,7 @@
 //! | `cluster` | connects to the cluster and asks it |
 //! | `walk` | reads all shards, one after the other |
 //! | `take`, `restore` | make a file from a cluster, and the reverse |
+//! | `ordered` | reads and restores the ordered key spaces |
 //! | `partial` | restores some keys into a cluster that has others |
 //! | `users`, `functions` | read and restore the users, and the libraries of functions |
 //! | `destination` | where a backup is written until it is whole |
@@ -17,6 +18,7 @@ mod contents;
 mod destination;
 mod format;
 mod functions;
+mod ordered;
 mod pace;
 mod partial;
 mod report;
@@ -36,7 +38,7 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use quorate_server::config::ByteSize;
 
-use crate::cli::Failure;
+use crate::cli::{Failure, UNKNOWN};
 use crate::kv::Target;
 use crate::migrate::Existing;
 use cluster::Cluster;
@@ -86,6 +88,9 @@ enum BackupCommand {
 pub struct RestoreArgs {
     /// The backup, or - for standard input. A file is verified before anything is written
     file: PathBuf,
+    /// First delete all keys of the ordered key spaces, such as those of a restore that was cut off
+    #[arg(long, conflicts_with_all = ["database", "into", "patterns", "existing", "dry_run", "users", "functions"])]
+    replace_ordered: bool,
     #[command(flatten)]
     selection: partial::Selection,
     /// Restore the backup's libraries of functions, and no keys
@@ -178,15 +183,29 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     if args.selection.is_given() {
         return partial::restore(file, &path, args.selection, &args.common);
     }
+    let is_file = file.metadata().is_ok_and(|about| about.is_file());
+    if args.replace_ordered && !is_file {
+        return Err(Failure::usage(
+            "--replace-ordered needs a file, which is verified before anything is deleted",
+        ));
+    }
     let report = block_on(async {
         let cluster = Cluster::connect(&args.common.target).await?;
         restore::check_empty(&cluster).await?;
-        if file.metadata().is_ok_and(|about| about.is_file()) {
+        if is_file {
             verify(&file, &path)?;
             io::Seek::rewind(&mut file).map_err(|error| about(&path, error))?;
             // That may have taken minutes.
             restore::check_empty(&cluster).await?;
         }
+        if args.replace_ordered {
+            let cleared = ordered::clear(&cluster).await;
+            cleared.map_err(|failure| Failure {
+                code: UNKNOWN,
+                ..failure
+            })?;
+        }
+        restore::check_no_ordered_keys(&cluster).await?;
         restore::restore(&cluster, (file, &path), args.common.rate).await
     })?;
     println!("{}", report.text("restored", begun, args.common.json));

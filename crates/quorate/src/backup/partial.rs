@@ -49,6 +49,11 @@ pub(super) fn restore(file: File, path: &Path, selection: Selection, common: &Co
     let (begun, screen) = (Instant::now(), Screen::new());
     let nodes = nodes(&common.target, common.target.timeout().saturating_mul(DEADLINE))?;
     let file = rereadable(file, path)?;
+    if reader(&file, path)?.ordered.is_some() {
+        eprintln!(
+            "quorate: the backup's ordered keys are left out; only a restore of everything writes them"
+        );
+    }
     let restore = Restore {
         choices: Choices {
             existing: selection.existing.map(Into::into),
@@ -109,12 +114,16 @@ fn not_copied(error: io::Error) -> io::Error {
     io::Error::other(format!("cannot copy it to TMPDIR: {error}"))
 }
 
-fn pages(mut file: &File, path: &Path) -> Result<impl Iterator<Item = Page>, Failure> {
+fn reader<'a>(mut file: &'a File, path: &Path) -> Result<Reader<BufReader<&'a File>>, Failure> {
     file.rewind().map_err(|error| about(path, error))?;
-    let mut reader = Reader::new(BufReader::new(file), 0).map_err(|error| about(path, error))?;
+    Reader::new(BufReader::new(file), 0).map_err(|error| about(path, error))
+}
+
+fn pages(file: &File, path: &Path) -> Result<impl Iterator<Item = Page>, Failure> {
+    let mut reader = reader(file, path)?;
     Ok(std::iter::from_fn(move || match reader.next() {
         Ok(Piece::Page(records, _)) => Some(Ok(records)),
-        Ok(Piece::Shard) => Some(Ok(Vec::new())),
+        Ok(Piece::Shard | Piece::Ordered(..)) => Some(Ok(Vec::new())),
         Ok(Piece::End) => None,
         Err(refusal) => Some(Err(about(path, refusal).message)),
     }))

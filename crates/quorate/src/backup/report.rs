@@ -8,11 +8,14 @@ use quorate_proto::Moment;
 use serde_json::{Map, Value, json};
 
 use super::contents::Contents;
+use super::ordered::Tally;
 
 pub(super) struct Report {
     pub(super) contents: Contents,
     /// The length of the backup.
     pub(super) bytes: u64,
+    /// The ordered keys, if it has any.
+    pub(super) ordered: Option<Tally>,
     /// The users, if it has them.
     pub(super) users: Option<Bytes>,
     /// The libraries of functions, if it has any.
@@ -28,6 +31,7 @@ impl Report {
         Self {
             contents,
             bytes,
+            ordered: None,
             users: None,
             functions: None,
             read_anew: None,
@@ -65,6 +69,7 @@ impl Report {
             lines.push(format!("         {count} had to be read anew"));
         }
         lines.push(format!("digest   {:016x}", sum.digest));
+        lines.extend(self.ordered.iter().flat_map(Tally::lines));
         if self.users.is_some() {
             lines.push("users    in the backup; `restore --users` brings them back".to_owned());
         }
@@ -111,6 +116,9 @@ impl Report {
             "cluster": shards.first().map(|first| format!("{:032x}", first.cluster.0)),
             "shards": shards.iter().map(shard).collect::<Vec<_>>(),
         });
+        if let Some(ordered) = &self.ordered {
+            report["ordered"] = ordered.json();
+        }
         for (name, number) in [("read-anew", self.read_anew), ("keys-counted", self.found)] {
             if let Some(number) = number {
                 report[name] = number.into();

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quorate_client::Command;
 use quorate_client::resp::Reply;
 use quorate_proto::Record;
+use quorate_proto::ordered::OrderedPiece;
 use quorate_request::SLOTS;
 use quorate_store::kv::backup::slot_of_record;
 use tokio::sync::mpsc;
@@ -20,7 +21,7 @@ use super::format::{Piece, Reader, Refusal};
 use super::pace::Pace;
 use super::report::Report;
 use super::walk::Walk;
-use super::{about, functions};
+use super::{about, functions, ordered};
 use crate::cli::{Failure, UNKNOWN};
 use crate::kv::unexpected;
 use crate::migrate::Existing;
@@ -38,6 +39,7 @@ const START_OVER: &str = "empty it with FLUSHALL and restore again";
 /// What the thread that reads the backup has come to.
 enum Read {
     Functions(Bytes),
+    Ordered(OrderedPiece, usize),
     Page(Vec<Record>, Bytes),
     End(Box<Report>),
 }
@@ -54,6 +56,16 @@ pub(super) async fn check_empty(cluster: &Cluster) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+pub(super) async fn check_no_ordered_keys(cluster: &Cluster) -> Result<(), Failure> {
+    match ordered::occupied(cluster).await?.first() {
+        None => Ok(()),
+        Some(space) => Err(Failure::new(format!(
+            "the cluster is not empty: the key space {space} has keys; nothing was written. --replace-ordered deletes them, \
+             and --existing restores only Redis's keys beside them"
+        ))),
+    }
 }
 
 pub(super) async fn restore(
@@ -80,6 +92,9 @@ pub(super) async fn restore(
     forget_sessions(cluster).await?;
     let written = async {
         let mut report = load_all(cluster, first, next, rate).await?;
+        if let Some(wanted) = &report.ordered {
+            ordered::finish(cluster, wanted).await?;
+        }
         // B2: from a pipe, the backup may have writes of sessions that were opened after the restore began.
         forget_sessions(cluster).await?;
         report.found = Some(compare(cluster, &report.contents, since_ms).await?);
@@ -102,6 +117,7 @@ fn read(file: File, since_ms: u64, sender: &mpsc::Sender<Result<Read, Refusal>>)
     while !sender.is_closed() {
         let read = match reader.next()? {
             Piece::Shard => continue,
+            Piece::Ordered(piece, bytes) => Read::Ordered(piece, bytes),
             Piece::Page(records, bytes) => Read::Page(records, bytes),
             Piece::End => break,
         };
@@ -126,6 +142,16 @@ async fn load_all(
                 read = next().await?;
                 continue;
             }
+            Read::Ordered(piece, bytes) => {
+                ordered::prepare(cluster, &piece).await?;
+                under_way.admit(PAGES_MAX - 1, bytes, &mut pace).await?;
+                let cluster = cluster.clone();
+                under_way
+                    .loads
+                    .spawn(async move { ordered::load(&cluster, piece).await.map(|()| bytes) });
+                read = next().await?;
+                continue;
+            }
             Read::End(report) => {
                 under_way.wait(0, 0).await?;
                 return Ok(*report);
@@ -134,16 +160,9 @@ async fn load_all(
         if let Some(first) = records.first() {
             // Pages take effect in any order, so one that goes on with a collection waits for those before it.
             let pages_max = if first.is_first { PAGES_MAX - 1 } else { 0 };
-            under_way
-                .wait(pages_max, BYTES_MAX.saturating_sub(page.len()))
-                .await?;
-            if let Some(pause) = pace.pause() {
-                tokio::time::sleep(pause).await;
-            }
+            under_way.admit(pages_max, page.len(), &mut pace).await?;
             keys += records.iter().filter(|record| record.is_first).count() as u64;
-            pace.count(page.len());
             pace.show_at(slot_of_record(first), keys);
-            under_way.bytes += page.len();
             under_way.loads.spawn(load(cluster.clone(), records, page));
         }
         read = next().await?;
@@ -157,6 +176,17 @@ struct UnderWay {
 }
 
 impl UnderWay {
+    /// Waits until a page of so many bytes may go, beside at most `others`, and counts it.
+    async fn admit(&mut self, others: usize, bytes: usize, pace: &mut Pace) -> Result<(), Failure> {
+        self.wait(others, BYTES_MAX.saturating_sub(bytes)).await?;
+        if let Some(pause) = pace.pause() {
+            tokio::time::sleep(pause).await;
+        }
+        pace.count(bytes);
+        self.bytes += bytes;
+        Ok(())
+    }
+
     /// Waits until no more than this is under way.
     async fn wait(&mut self, pages: usize, bytes: usize) -> Result<(), Failure> {
         while (self.loads.len() > pages || self.bytes > bytes)

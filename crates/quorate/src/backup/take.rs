@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::cluster::Cluster;
 use super::destination::Destination;
 use super::format::{Writer, mark_field_deadlines};
+use super::ordered::{self, Event};
 use super::pace::Pace;
 use super::report::Report;
 use super::walk::{Step, Walk};
@@ -21,9 +22,29 @@ pub(super) async fn take(
     let name = to.name().to_owned();
     let failed = |error: io::Error| Failure::new(format!("cannot write {name}: {error}"));
     let functions = super::functions::dump(cluster).await?;
-    let mut writer = Writer::begin(to.file(), users.as_deref(), functions.as_deref()).map_err(failed)?;
+    let spaces = ordered::occupied(cluster).await?;
+    let mut writer =
+        Writer::begin(to.file(), users.as_deref(), functions.as_deref(), &spaces).map_err(failed)?;
     to.keep().map_err(failed)?;
     let (mut kept, mut lost) = (writer, 0);
+    let mut write = |event: Event<'_>| {
+        let written = match event {
+            Event::Piece(piece) => writer.ordered(to.file(), piece),
+            Event::Keep => {
+                kept = writer;
+                to.keep()
+            }
+            Event::Lost => {
+                (writer, lost) = (kept, lost + 1);
+                to.take_back()
+            }
+        };
+        written.map_err(failed)
+    };
+    let ordered = match spaces[..] {
+        [] => None,
+        _ => Some(ordered::read(cluster, &spaces, Pace::new("backup", rate), &mut write).await?),
+    };
     let mut walk = Walk::new(cluster, Pace::new("backup", rate), 0);
     while let Some(step) = walk.next().await? {
         let written = match step {
@@ -51,6 +72,7 @@ pub(super) async fn take(
     }
     to.finish().map_err(failed)?;
     Ok(Report {
+        ordered,
         users,
         functions,
         read_anew: Some(lost),

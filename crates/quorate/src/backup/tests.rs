@@ -1,14 +1,16 @@
 //! The format: its bytes stay, and whatever is not a whole backup is refused.
 
 use bytes::Bytes;
+use quorate_proto::ordered::{Column, OrderedPiece};
 use quorate_proto::{Content, Moment, Record};
 use quorate_raft::Index;
 use quorate_random::Rng;
-use quorate_request::{SLOTS, Span, slot_of};
+use quorate_request::{KeySpace, SLOTS, Span, slot_of};
 use quorate_store::kv::backup::decode;
 
 use super::contents::{Contents, Sum};
 use super::format::{Piece, Reader, Refusal, Writer};
+use super::ordered::Tally;
 
 #[derive(Clone)]
 enum Frame {
@@ -76,8 +78,24 @@ fn file(frames: &[Frame]) -> Vec<u8> {
 }
 
 fn file_with(users: Option<&[u8]>, frames: &[Frame]) -> Vec<u8> {
-    let (mut out, mut contents) = (Vec::new(), Contents::new(0));
-    let mut writer = Writer::begin(&mut out, users, None).unwrap();
+    let mut out = Vec::new();
+    let writer = Writer::begin(&mut out, users, None, &[]).unwrap();
+    finished(out, writer, frames)
+}
+
+fn file_with_ordered(pieces: &[OrderedPiece]) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut writer = Writer::begin(&mut out, None, None, &KeySpace::ALL).unwrap();
+    for piece in pieces {
+        let mut bytes = Vec::new();
+        piece.encode(&mut bytes);
+        writer.ordered(&mut out, &bytes).unwrap();
+    }
+    finished(out, writer, &sample())
+}
+
+fn finished(mut out: Vec<u8>, mut writer: Writer, frames: &[Frame]) -> Vec<u8> {
+    let mut contents = Contents::new(0);
     for frame in frames {
         let _ = match frame {
             Frame::Shard(moment) => {
@@ -131,8 +149,8 @@ fn is_refused_unless_whole(bytes: Vec<u8>) {
     }
     assert!(read(&[&bytes[..], &bytes].concat()).is_err());
     let mut newer = bytes;
-    newer[12] = 5;
-    assert!(matches!(read(&newer), Err(Refusal::Newer(5))));
+    newer[12] = 9;
+    assert!(matches!(read(&newer), Err(Refusal::Newer(9))));
     assert!(matches!(read(b"REDIS0010"), Err(Refusal::Foreign)));
 }
 
@@ -210,4 +228,55 @@ fn pages_with_random_damage_are_refused_or_have_other_contents() {
         }
     }
     assert!((10_000..20_000).contains(&refused), "{refused}");
+}
+
+#[test]
+fn ordered_keys_are_refused_unless_they_are_whole() {
+    use OrderedPiece::{RawPairs, RawShard, Snapshot, TxnPairs};
+    let Frame::Shard(moment) = shard(0, 1) else {
+        unreachable!()
+    };
+    let shard = |start: &[u8], end: &[u8]| {
+        RawShard(Moment {
+            span: Span::from_keys(KeySpace::Raw, start, end),
+            ..moment.clone()
+        })
+    };
+    let pairs = |key: &str| vec![(Bytes::from(key.to_owned()), Bytes::from("v"))];
+    let raw = |column, key| RawPairs {
+        column,
+        pairs: pairs(key),
+    };
+    let mut pieces = vec![
+        shard(b"", b"m"),
+        raw(Column::Default, "b"),
+        raw(Column::Lock, "a"),
+        shard(b"m", b""),
+        raw(Column::Default, "m"),
+        Snapshot(7),
+        TxnPairs(pairs("")),
+        TxnPairs(pairs("a")),
+    ];
+    let mut tally = Tally::default();
+    pieces.iter().for_each(|piece| tally.add(piece).unwrap());
+    pieces.push(tally.end());
+    is_refused_unless_whole(file_with_ordered(&pieces));
+    for at in 0..pieces.len() {
+        let (mut lacking, mut repeated, mut swapped) = (pieces.clone(), pieces.clone(), pieces.clone());
+        repeated.insert(at, lacking.remove(at));
+        swapped.swap(at, (at + 1) % pieces.len());
+        for wrong in [lacking, repeated, swapped] {
+            assert!(read(&file_with_ordered(&wrong)).is_err(), "{wrong:?}");
+        }
+    }
+    for (wrong, why) in [
+        ([shard(b"", b"m"), Snapshot(7)], "are missing"),
+        (
+            [Snapshot(7), TxnPairs(pairs(&"k".repeat(8193)))],
+            "at most 8192 bytes",
+        ),
+    ] {
+        let refusal = read(&file_with_ordered(&wrong)).unwrap_err().to_string();
+        assert!(refusal.contains(why), "{refusal}");
+    }
 }

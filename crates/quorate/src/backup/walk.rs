@@ -19,9 +19,9 @@ use crate::cli::Failure;
 use crate::kv::unexpected;
 
 /// The views of one shard that may be lost before the walk fails.
-const LOSSES_MAX: u32 = 10;
+pub(super) const LOSSES_MAX: u32 = 10;
 /// During a pause the view is asked for so often. Nodes let it go after a minute.
-const KEEP_EVERY: Duration = Duration::from_secs(10);
+pub(super) const KEEP_EVERY: Duration = Duration::from_secs(10);
 
 /// What a walk has come to.
 pub(super) enum Step {
@@ -94,11 +94,7 @@ impl<'a> Walk<'a> {
                 self.contents = view.before;
                 Ok(Some(Step::Lost))
             }
-            Reply::Nil => Err(Failure::new(format!(
-                "the shard of slot {} was begun anew {LOSSES_MAX} times, because its leader changed; try again when the cluster \
-                 is calmer, or with a higher --rate",
-                view.slot
-            ))),
+            Reply::Nil => Err(too_many_losses(&format!("the shard of slot {}", view.slot))),
             other => Err(unexpected(&other)),
         }
     }
@@ -108,17 +104,10 @@ impl<'a> Walk<'a> {
         if slot == SLOTS {
             return Ok(None);
         }
-        let reply = self.cluster.ask(&command("OPEN", slot)).await?;
-        let Reply::Array(items) = &reply else {
-            return Err(unexpected(&reply));
-        };
-        let [Reply::Int(number), Reply::Bulk(moment)] = items.as_slice() else {
-            return Err(unexpected(&reply));
-        };
-        let moment = decode_moment(&moment.clone().into()).map_err(|error| unsound(error.to_string()))?;
+        let (number, moment) = opened(&self.cluster.ask(&command("OPEN", slot)).await?)?;
         self.view = Some(View {
             slot,
-            number: *number,
+            number,
             pages: 0,
             before: self.contents.clone(),
         });
@@ -149,6 +138,25 @@ fn command(step: &str, slot: u16) -> Command {
     Command::read("QUORATE").arg("BACKUP").arg(step).slot(slot)
 }
 
-fn unsound(why: String) -> Failure {
+pub(super) fn unsound(why: String) -> Failure {
     Failure::new(format!("what the cluster has sent makes no backup: {why}"))
+}
+
+/// The number and the moment of a view that was opened.
+pub(super) fn opened(reply: &Reply) -> Result<(i64, Moment), Failure> {
+    let Reply::Array(items) = reply else {
+        return Err(unexpected(reply));
+    };
+    let [Reply::Int(number), Reply::Bulk(moment)] = items.as_slice() else {
+        return Err(unexpected(reply));
+    };
+    let moment = decode_moment(&moment.clone().into()).map_err(|error| unsound(error.to_string()))?;
+    Ok((*number, moment))
+}
+
+pub(super) fn too_many_losses(shard: &str) -> Failure {
+    Failure::new(format!(
+        "{shard} was begun anew {LOSSES_MAX} times, because its leader changed; try again when the cluster is calmer, or \
+         with a higher --rate"
+    ))
 }

@@ -380,7 +380,9 @@ fn op(of: &Op) -> String {
             write.keys().count(),
             write.bytes()
         ),
-        Op::ForgetSessions { .. } => "(restore: all sessions until now are forgotten)".to_owned(),
+        Op::ForgetSessions { .. } | Op::ForgetSessionsAt(_) => {
+            "(restore: all sessions until now are forgotten)".to_owned()
+        }
         Op::SweepElements { slot, generation } => {
             format!("(elements of collection {generation} of slot {slot} are removed)")
         }

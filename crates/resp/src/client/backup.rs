@@ -124,14 +124,16 @@ pub(super) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContex
     Ok(())
 }
 
-/// Whether the command is a `QUORATE RESTORE LOAD`, which writes keys without naming them.
+/// Whether the command is a `QUORATE RESTORE LOAD` or `ORDERED WRITE`, which write keys without naming them.
 pub(super) fn is_load(args: &Args) -> bool {
-    let words: [&[u8]; 3] = [b"quorate", b"restore", b"load"];
-    args.len() > words.len()
-        && args
-            .iter()
-            .zip(words)
-            .all(|(arg, word)| arg.eq_ignore_ascii_case(word))
+    let begins_with = |words: &[&str]| {
+        args.len() > words.len()
+            && args
+                .iter()
+                .zip(words)
+                .all(|(arg, word)| arg.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    begins_with(&["quorate", "restore", "load"]) || begins_with(&["quorate", "restore", "ordered", "write"])
 }
 
 fn step_and_slot(args: &Args, ctx: &ClientContext<'_>, usage: Failure) -> Result<(Vec<u8>, u16), Failure> {

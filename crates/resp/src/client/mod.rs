@@ -20,6 +20,7 @@ mod acl;
 mod add_replicas;
 mod audit;
 mod backup;
+mod backup_ordered;
 mod blocking;
 mod client_command;
 mod client_kill;

@@ -6,8 +6,8 @@ use quorate_store::{ReadFrom, RouteMode};
 
 use super::failure::Failure;
 use super::{
-    ClientContext, ClientSession, Handled, Handler, Numbering, acl, backup, commands, control, diagnosis,
-    manage, overview, recover,
+    ClientContext, ClientSession, Handled, Handler, Numbering, acl, backup, backup_ordered, commands,
+    control, diagnosis, manage, overview, recover,
 };
 use crate::wire::Args;
 
@@ -123,6 +123,8 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         session.audit(args);
     }
     match &subcommand[..] {
+        b"backup" if backup_ordered::is_meant(args) => backup_ordered::backup(session, args, ctx),
+        b"restore" if backup_ordered::is_meant(args) => backup_ordered::restore(session, args, ctx),
         b"backup" => backup::backup(session, args, ctx),
         b"restore" => backup::restore(session, args, ctx),
         b"users" => backup::users(session, args, ctx),

@@ -33,6 +33,8 @@ pub(super) enum Shape {
     Marks,
     /// A page of ordered keys whose rest lies below it (REV).
     Descending,
+    /// As `Plain`, but an answer about ordered keys in its wire form (QUORATE BACKUP ORDERED).
+    Encoded,
 }
 
 impl From<Form> for Shape {
@@ -72,6 +74,7 @@ impl Shape {
             | Shape::Controller(_)
             | Shape::Watched
             | Shape::Descending
+            | Shape::Encoded
             | Shape::Marks => deadline_ms,
         })
     }

@@ -104,6 +104,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
         | Op::ForgetSessions { .. }
+        | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
         // No simulated client restores a backup.
         | Op::Load { .. }

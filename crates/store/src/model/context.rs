@@ -3,11 +3,13 @@
 use bytes::Bytes;
 use quorate_keyspace::{self as kv, EntryTime};
 use quorate_member::Member;
-use quorate_proto::SessionTotals;
+use quorate_proto::{Answer, BackupStep, Moment, SessionTotals};
 use quorate_raft::{Index, Role};
+use quorate_request::Address;
 use quorate_shard::Txn;
 use quorate_storage::engine::{Engine, EngineError};
 
+use super::backup_views::Place;
 use super::redis::pubsub::Outbox;
 use super::rsm::StateMachine;
 use super::services::Services;
@@ -56,6 +58,33 @@ pub(crate) struct Context<'a, E: Engine> {
     pub(crate) engine: &'a E,
     pub(crate) services: &'a mut Services<E>,
     pub(crate) machine: &'a mut dyn StateMachine,
+}
+
+impl<E: Engine> Context<'_, E> {
+    /// Answers a step of a backup that reads the shard from `start` on. The first page of a new view begins at `first`.
+    pub(super) fn serve_backup(
+        &self,
+        start: &Address,
+        step: BackupStep,
+        first: Place,
+    ) -> Result<Answer, EngineError> {
+        let (mut views, now_us) = (self.services.backup_views.lock(), self.times.mono_us);
+        if step != BackupStep::Open {
+            return Ok(views.answer(step, now_us)?.unwrap_or(Answer::Nil));
+        }
+        // B1: the span is that of the state in the view, whatever the client knows of splits.
+        let moment = Moment {
+            cluster: self.services.cluster,
+            shard: self.shard.descriptor.shard,
+            span: self.shard.descriptor.span.starting_at(start),
+            index: self.shard.applied.index,
+            wall_ms: match &first {
+                Place::Slots((_, time), _) => time.wall_ms,
+                Place::Raw(..) => self.times.wall_ms,
+            },
+        };
+        Ok(views.open(self.engine, first, moment, now_us))
+    }
 }
 
 /// What entries are applied to.

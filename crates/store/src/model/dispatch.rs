@@ -150,6 +150,9 @@ impl Model {
                 Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. },
             ) => Ok(controller::serve(context, &read.query)),
             (Self::Controller(keys) | Self::Redis(keys), _) => keys.serve(context, read),
+            (Self::Ordered(_), Query::RawBackup { start, step }) => {
+                ordered::serve_backup(context, start, *step)
+            }
             (Self::Ordered(_), _) => ordered::serve(context.engine, context.shard.descriptor, read),
         }
     }

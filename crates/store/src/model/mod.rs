@@ -10,6 +10,7 @@
 //! | `context`, `verdicts` | what a model gets, and what it returns |
 //! | `requests` | what the store asks about a request, wherever its shard is: its address, for example |
 //! | `rows`, `garbage` | a shard's rows of every kind, for snapshots, digests and removal |
+//! | `backup_views` | the views of shards that backups read |
 //! | `following` | the reads that a follower can serve |
 //! | `services`, `post` | what the models of a worker share, and how that reaches other stores |
 //! | `controller`, [`rsm`] | the controller's model, and the state machine behind it |
@@ -17,6 +18,7 @@
 //! | `ordered` | the model of `raw` and `txn` |
 //! | `split_search` | where to split a shard |
 
+mod backup_views;
 mod context;
 mod controller;
 mod dispatch;

@@ -3,15 +3,17 @@
 use std::hash::Hasher as _;
 
 use bytes::Bytes;
-use quorate_ordered::{KIND, Shard};
+use quorate_ordered::{BackupCursor, KIND, Shard};
 use quorate_proto::ordered::{OrderedRead, OrderedWrite};
-use quorate_proto::{Answer, Op, Outcome, Query};
+use quorate_proto::{Answer, BackupStep, Op, Outcome, Query};
 use quorate_request::{Address, KeySpace, Span};
 use quorate_shard::layout::{HEADER_BYTES, prefix_of};
 use quorate_shard::{Space, Txn};
-use quorate_storage::engine::{EngineError, Pair, View};
+use quorate_storage::engine::{Engine, EngineError, Pair, View};
 use siphasher::sip::SipHasher13;
 
+use super::backup_views::Place;
+use super::context::Context;
 use super::verdicts::Served;
 use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::Descriptor;
@@ -58,6 +60,17 @@ pub(super) fn serve(view: &dyn View, of: &Descriptor, read: &PendingRead) -> Res
         return Ok(Served::TooLong(answer.bytes() as u32));
     }
     Ok(Served::Done(Outcome::Done(answer)))
+}
+
+pub(super) fn serve_backup<E: Engine>(
+    context: &Context<'_, E>,
+    start: &Address,
+    step: BackupStep,
+) -> Result<Served, EngineError> {
+    let first = Place::Raw(context.shard.descriptor.space, BackupCursor::default());
+    Ok(Served::Done(Outcome::Done(
+        context.serve_backup(start, step, first)?,
+    )))
 }
 
 /// `parent` ends at the border already.

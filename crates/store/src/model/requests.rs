@@ -47,7 +47,7 @@ pub(crate) fn needs_quorum(query: &Query) -> bool {
 pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
     kv::address_of_op(op).or_else(|| match op {
         Op::Ordered(write) => Some(ordered::address_of_write(write)),
-        Op::SettleAt(address) => Some(address.clone()),
+        Op::SettleAt(address) | Op::ForgetSessionsAt(address) => Some(address.clone()),
         _ => None,
     })
 }
@@ -57,6 +57,7 @@ pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
 pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
     kv::address_of_query(query).or_else(|| match query {
         Query::Ordered(read) => Some(ordered::address_of_read(read)),
+        Query::RawBackup { start, .. } => Some(start.clone()),
         _ => None,
     })
 }
@@ -87,7 +88,7 @@ pub(crate) fn needs_session(body: &ForwardBody) -> bool {
 /// Whether it is a read that can be deferred if its answer is too long.
 #[inline]
 pub(crate) fn may_be_limited(body: &ForwardBody) -> bool {
-    matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Backup(_)))
+    matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Backup(_) | Query::RawBackup { .. }))
 }
 
 /// A hash that the repeats of a write share (S4).
@@ -145,6 +146,7 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
         | Op::ForgetSessions { .. }
+        | Op::ForgetSessionsAt(_)
         | Op::Split(_)
         | Op::Noop
         // Small, and without it a write that was sent twice could not be told why it is refused.

@@ -7,8 +7,8 @@ use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
 
+use super::backup_views::BackupViews;
 use super::post::Post;
-use super::redis::backup_views::BackupViews;
 use super::redis::listings::Listings;
 use super::redis::long_replies::LongReplies;
 use super::redis::pubsub::{Outbox, PubSub};
@@ -52,7 +52,7 @@ impl<E: Engine> Services<E> {
     #[inline]
     pub(crate) fn answer_here(&self, body: &ForwardBody, now_us: u64) -> Result<Option<Answer>, EngineError> {
         match body {
-            ForwardBody::Read(Query::Backup(query)) => self.backup_views.lock().answer(*query, now_us),
+            ForwardBody::Read(Query::Backup(query)) => self.backup_views.lock().answer(query.step, now_us),
             // What is too large reaches neither a peer nor a log.
             ForwardBody::Write(Op::Ordered(write)) => {
                 Ok(write.check().err().map(|error| OrderedAnswer::from(error).into()))

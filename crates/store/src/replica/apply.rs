@@ -137,7 +137,7 @@ fn apply_command(
 ) -> Result<Outcome, StoreError> {
     let (space, stamp_ms) = (replica.descriptor.sessions, replica.applied.stamp_ms);
     // An entry that forgets sessions may be repeated, and could remove the row that its answer is recorded in.
-    let is_recorded = |_: &_| !matches!(command.op, Op::ForgetSessions { .. });
+    let is_recorded = |_: &_| !matches!(command.op, Op::ForgetSessions { .. } | Op::ForgetSessionsAt(_));
     let Some(write) = command.session.filter(is_recorded) else {
         return apply_op(batch, replica, command).map(Outcome::Done);
     };
@@ -184,16 +184,22 @@ fn apply_op(batch: &mut Batch<'_>, replica: &mut Replica, command: &Command) -> 
             return Ok(Answer::Int(forgotten));
         }
         Op::ForgetSessions { slot } => {
-            // Not the shard's time, which a wrong clock may have driven ahead of the sessions to come.
-            let now_ms = command.wall_ms().unwrap_or(replica.applied.stamp_ms);
-            let descriptor = &replica.descriptor;
-            let are_left = sessions::forget_through(txn, descriptor.sessions, &mut replica.sessions, now_ms)?;
+            let are_left = forget_sessions(txn, replica, command)?;
             let next = if are_left {
                 *slot
             } else {
-                descriptor.span.slots().end
+                replica.descriptor.span.slots().end
             };
             return Ok(Answer::Int(next.into()));
+        }
+        Op::ForgetSessionsAt(address) => {
+            let are_left = forget_sessions(txn, replica, command)?;
+            let next = if are_left {
+                address
+            } else {
+                replica.descriptor.span.end()
+            };
+            return Ok(next.key().cloned().map_or(Answer::Nil, Answer::Bulk));
         }
         _ => {}
     }
@@ -201,6 +207,18 @@ fn apply_op(batch: &mut Batch<'_>, replica: &mut Replica, command: &Command) -> 
     Ok(replica
         .model
         .apply(&mut batch.state, descriptor, stamp_ms, command)?)
+}
+
+/// Forgets sessions that were opened until now. Returns whether some are left.
+fn forget_sessions(txn: &mut Txn<'_>, replica: &mut Replica, command: &Command) -> Result<bool, StoreError> {
+    // Not the shard's time, which a wrong clock may have driven ahead of the sessions to come.
+    let now_ms = command.wall_ms().unwrap_or(replica.applied.stamp_ms);
+    Ok(sessions::forget_through(
+        txn,
+        replica.descriptor.sessions,
+        &mut replica.sessions,
+        now_ms,
+    )?)
 }
 
 /// Applies a membership change. Configuration, members and epoch change together, in the batch of the entry (P4).

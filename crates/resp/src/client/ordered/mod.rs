@@ -213,7 +213,8 @@ fn shape_of(body: &ForwardBody) -> Shape {
 #[must_use]
 pub fn target_of(body: &ForwardBody) -> Target {
     match body {
-        ForwardBody::Read(Query::Ordered(_)) | ForwardBody::Write(Op::Ordered(_)) => Target::of_ordered(body),
+        ForwardBody::Read(Query::Ordered(_) | Query::RawBackup { .. })
+        | ForwardBody::Write(Op::Ordered(_) | Op::ForgetSessionsAt(_)) => Target::of_ordered(body),
         _ => Target::Shard(CONTROLLER),
     }
 }

@@ -7,6 +7,11 @@ use crate::wire::Writer;
 
 pub(in crate::client) fn write(answer: &OrderedAnswer, shape: Shape, writer: &mut Writer<'_>) {
     match answer {
+        _ if shape == Shape::Encoded => {
+            let mut bytes = Vec::new();
+            answer.encode(&mut bytes);
+            writer.bulk(&bytes);
+        }
         OrderedAnswer::Done => writer.ok(),
         OrderedAnswer::Refused(errors) => refusal(errors, writer),
         OrderedAnswer::Values(values) if values.len() == 1 => found(&values[0], writer),

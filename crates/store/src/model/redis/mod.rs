@@ -3,7 +3,7 @@
 //! | file | duty |
 //! | --- | --- |
 //! | `apply` | applies writes |
-//! | `reads`, `long_replies`, `backup_views` | answer reads: at once, in parts, or for a backup |
+//! | `reads`, `long_replies` | answer reads: at once, in parts, or for a backup |
 //! | `sweeps`, `expiry` | remove what has expired or was deleted (rules T) |
 //! | `queue`, `holding` | hold requests back while scripts run (rules X) |
 //! | `rounds`, `round` | have scripts run |
@@ -15,7 +15,6 @@
 
 mod apply;
 pub(super) mod audience;
-pub(super) mod backup_views;
 pub(super) mod blocked;
 mod expiry;
 mod holding;

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use quorate_keyspace::{self as kv, Read, ReadTime};
-use quorate_proto::{Answer, BackupQuery, BackupStep, Moment, Outcome, Query, ScanPosition};
+use quorate_proto::{Answer, BackupQuery, Outcome, Query, ScanPosition};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError};
 
 use super::Redis;
+use crate::model::backup_views::Place;
 use crate::model::context::{Context, ShardState};
 use crate::model::verdicts::Served;
 use crate::pending::waiters::PendingRead;
@@ -113,21 +114,11 @@ fn serve_backup<E: Engine>(
     time: ReadTime,
     query: BackupQuery,
 ) -> Result<Answer, EngineError> {
-    let (mut views, now_us) = (context.services.backup_views.lock(), context.times.mono_us);
-    if query.step != BackupStep::Open {
-        return Ok(views.answer(query, now_us)?.unwrap_or(Answer::Nil));
-    }
-    let descriptor = context.shard.descriptor;
-    // B1: the slots are those of the state in the view, whatever the client knows of splits.
-    let moment = Moment {
-        cluster: context.services.cluster,
-        shard: descriptor.shard,
-        span: descriptor.span.starting_at(&Address::from_slot(query.slot)),
-        index: context.shard.applied.index,
-        wall_ms: time.wall_ms,
-    };
-    let state = (descriptor.spaces(), time);
-    Ok(views.open(context.engine, state, moment, now_us))
+    let first = Place::Slots(
+        (context.shard.descriptor.spaces(), time),
+        kv::backup::Cursor::first(query.slot),
+    );
+    context.serve_backup(&Address::from_slot(query.slot), query.step, first)
 }
 
 /// The part of a scan that a shard can answer, if the scan goes beyond its slots.

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use quorate_keyspace::ReadTime;
 use quorate_keyspace::backup::{self, Cursor};
-use quorate_proto::{Answer, BackupQuery, BackupStep, CommandError, Moment, ReplyWriter, encode_moment};
-use quorate_shard::Spaces;
+use quorate_ordered::{BackupCursor, Shard};
+use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, encode_moment};
+use quorate_shard::{Space, Spaces};
 use quorate_storage::engine::{Engine, EngineError};
 
 /// The most that are kept at a time. Each holds on to memtables and files of the engine.
@@ -24,14 +25,19 @@ pub(crate) struct BackupViews<E: Engine> {
 
 struct Opened<E: Engine> {
     snapshot: E::Snapshot,
-    state: (Spaces, ReadTime),
     moment: Moment,
     /// The number of pages that were read.
     pages: u64,
     /// Where the last of them begins, and where the next one does.
-    last: Option<Cursor>,
-    next: Option<Cursor>,
+    last: Option<Place>,
+    next: Option<Place>,
     asked_us: u64,
+}
+
+/// Where a page begins.
+pub(crate) enum Place {
+    Slots((Spaces, ReadTime), Cursor),
+    Raw(Space, BackupCursor),
 }
 
 impl<E: Engine> BackupViews<E> {
@@ -44,13 +50,7 @@ impl<E: Engine> BackupViews<E> {
     }
 
     /// Takes a view of a shard that is at this moment.
-    pub(crate) fn open(
-        &mut self,
-        engine: &E,
-        state: (Spaces, ReadTime),
-        moment: Moment,
-        now_us: u64,
-    ) -> Answer {
+    pub(crate) fn open(&mut self, engine: &E, first: Place, moment: Moment, now_us: u64) -> Answer {
         if self.open.len() >= VIEWS_MAX {
             return Answer::Error(CommandError::TooManyViews);
         }
@@ -58,11 +58,10 @@ impl<E: Engine> BackupViews<E> {
         self.next = number.wrapping_add(1);
         let opened = Opened {
             snapshot: engine.snapshot(),
-            state,
             moment: moment.clone(),
             pages: 0,
             last: None,
-            next: Some(Cursor::first(moment.span.first_slot())),
+            next: Some(first),
             asked_us: now_us,
         };
         self.open.insert(number, opened);
@@ -75,9 +74,8 @@ impl<E: Engine> BackupViews<E> {
     }
 
     /// Answers a query about a view; `None` unless the view is here.
-    pub(crate) fn answer(&mut self, query: BackupQuery, now_us: u64) -> Result<Option<Answer>, EngineError> {
-        let (BackupStep::Page { view, .. } | BackupStep::Keep { view } | BackupStep::Close { view }) =
-            query.step
+    pub(crate) fn answer(&mut self, step: BackupStep, now_us: u64) -> Result<Option<Answer>, EngineError> {
+        let (BackupStep::Page { view, .. } | BackupStep::Keep { view } | BackupStep::Close { view }) = step
         else {
             return Ok(None);
         };
@@ -85,7 +83,7 @@ impl<E: Engine> BackupViews<E> {
             return Ok(None);
         };
         opened.asked_us = now_us;
-        match query.step {
+        match step {
             BackupStep::Page { page, .. } => return opened.page(page).map(Some),
             BackupStep::Close { .. } => drop(self.open.remove(&view)),
             BackupStep::Open | BackupStep::Keep { .. } => {}
@@ -109,12 +107,26 @@ impl<E: Engine> Opened<E> {
         } else if Some(number) != self.pages.checked_sub(1) {
             return Ok(Answer::Nil);
         }
-        let Some(from) = &self.last else {
-            return Ok(Answer::Ok);
-        };
-        let slots = self.moment.span.slots();
-        let page = backup::page(&self.snapshot, self.state, &slots, from)?;
-        self.next = page.next;
-        Ok(Answer::Bulk(page.records))
+        let span = &self.moment.span;
+        match &self.last {
+            None => Ok(Answer::Ok),
+            Some(Place::Slots(state, from)) => {
+                let page = backup::page(&self.snapshot, *state, &span.slots(), from)?;
+                self.next = page.next.map(|next| Place::Slots(*state, next));
+                Ok(Answer::Bulk(page.records))
+            }
+            Some(Place::Raw(space, from)) => {
+                let shard = Shard {
+                    space: *space,
+                    start: span.start_key(),
+                    end: span.end_key(),
+                };
+                let (piece, next) = from.read(&self.snapshot, shard)?;
+                self.next = next.map(|next| Place::Raw(*space, next));
+                let mut bytes = Vec::new();
+                piece.encode(&mut bytes);
+                Ok(Answer::Bulk(bytes.into()))
+            }
+        }
     }
 }

@@ -1,0 +1,69 @@
+//! The steps of QUORATE BACKUP ORDERED and RESTORE ORDERED.
+
+use quorate_client::Command;
+use quorate_client::resp::Reply;
+use quorate_proto::ordered::{OrderedAnswer, OrderedRead, OrderedWrite, ScanPage};
+
+use crate::backup::cluster::Cluster;
+use crate::cli::Failure;
+use crate::kv::unexpected;
+
+pub(super) fn backup_step(step: &str) -> Command {
+    Command::read("QUORATE").arg("BACKUP").arg("ORDERED").arg(step)
+}
+
+/// Like a read, it can be repeated without a session.
+pub(super) fn restore_step(step: &str) -> Command {
+    Command::read("QUORATE").arg("RESTORE").arg("ORDERED").arg(step)
+}
+
+pub(super) async fn number(cluster: &Cluster, command: &Command) -> Result<u64, Failure> {
+    match cluster.ask(command).await? {
+        Reply::Int(number @ 0..) => Ok(number.cast_unsigned()),
+        other => Err(unexpected(&other)),
+    }
+}
+
+pub(super) async fn timestamp(cluster: &Cluster) -> Result<u64, Failure> {
+    number(cluster, &backup_step("TIMESTAMP")).await
+}
+
+pub(super) async fn scan(cluster: &Cluster, read: &OrderedRead) -> Result<ScanPage, Failure> {
+    match call(cluster, backup_step("READ"), |out| read.encode(out)).await? {
+        OrderedAnswer::Page(page) => Ok(page),
+        other => Err(refused(&other)),
+    }
+}
+
+/// Under a session, so that no late repeat undoes a later write.
+pub(super) async fn write(cluster: &Cluster, write: &OrderedWrite) -> Result<OrderedAnswer, Failure> {
+    let step = Command::write("QUORATE")
+        .arg("RESTORE")
+        .arg("ORDERED")
+        .arg("WRITE");
+    call(cluster, step, |out| write.encode(out)).await
+}
+
+pub(super) async fn call(
+    cluster: &Cluster,
+    step: Command,
+    encode: impl FnOnce(&mut Vec<u8>),
+) -> Result<OrderedAnswer, Failure> {
+    let mut bytes = Vec::new();
+    encode(&mut bytes);
+    match cluster.ask(&step.arg(bytes)).await? {
+        Reply::Bulk(answer) => OrderedAnswer::decode(&answer.into())
+            .map_err(|error| Failure::new(format!("the cluster's answer cannot be read: {error}"))),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// For an answer with which the work cannot go on.
+pub(super) fn refused(answer: &OrderedAnswer) -> Failure {
+    match answer {
+        OrderedAnswer::Refused(errors) if !errors.is_empty() => {
+            Failure::new(format!("ordered keys: {}", errors[0]))
+        }
+        _ => Failure::new("ordered keys: the answer does not fit the call"),
+    }
+}

@@ -1,0 +1,171 @@
+//! Writes ordered keys into a cluster. A piece of `txn` is an ordinary transaction.
+
+use bytes::Bytes;
+use quorate_client::resp::Reply;
+use quorate_proto::ordered::{
+    Change, Column, KeyRange, Mutation, OrderedAnswer, OrderedError, OrderedPiece, OrderedWrite, Prewrite,
+};
+use quorate_request::KeySpace;
+
+use super::Tally;
+use super::calls::{self, refused, restore_step};
+use crate::backup::cluster::Cluster;
+use crate::backup::pace::Pace;
+use crate::cli::Failure;
+use crate::kv::unexpected;
+
+const LOCK_TTL_MS: u64 = 60_000;
+
+type Pair = (Bytes, Bytes);
+
+/// Deletes all ordered keys.
+pub(in crate::backup) async fn clear(cluster: &Cluster) -> Result<(), Failure> {
+    for space in super::existing(cluster).await? {
+        match space {
+            KeySpace::Raw => {
+                for column in Column::ALL {
+                    on_all_keys(cluster, |range| OrderedWrite::RawDeleteRange { column, range }).await?;
+                }
+            }
+            KeySpace::Txn => on_all_keys(cluster, |range| OrderedWrite::DestroyRange { range }).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Does what must be done before any piece behind this one is loaded.
+pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) -> Result<(), Failure> {
+    let prepared = match piece {
+        OrderedPiece::RawShard(moment) if moment.span.start_key().is_empty() => {
+            forget_sessions(cluster).await
+        }
+        // B3: applications may have stored timestamps, and this cluster's clock may be behind.
+        OrderedPiece::Snapshot(ts) => cluster
+            .ask(&restore_step("RAISE").arg(ts.to_string()))
+            .await
+            .map(drop),
+        _ => Ok(()),
+    };
+    prepared.map_err(|failure| match super::is_of_older_node(&failure) {
+        true => Failure::new(
+            "the backup has ordered keys, and the cluster is of a release without them; upgrade all nodes",
+        ),
+        false => failure,
+    })
+}
+
+/// Writes the pairs of a piece.
+pub(in crate::backup) async fn load(cluster: &Cluster, piece: OrderedPiece) -> Result<(), Failure> {
+    match piece {
+        OrderedPiece::RawPairs { column, pairs } => {
+            let put = |pairs: &[Pair]| OrderedWrite::RawWrite {
+                column,
+                changes: pairs
+                    .iter()
+                    .cloned()
+                    .map(|(key, value)| (key, Some(value)))
+                    .collect(),
+            };
+            by_shards(cluster, &pairs, put).await
+        }
+        OrderedPiece::TxnPairs(pairs) if !pairs.is_empty() => commit(cluster, &pairs).await,
+        _ => Ok(()),
+    }
+}
+
+async fn commit(cluster: &Cluster, all: &[Pair]) -> Result<(), Failure> {
+    let start_ts = calls::timestamp(cluster).await?;
+    let prewrite = |pairs: &[Pair]| {
+        OrderedWrite::Prewrite(Prewrite {
+            start_ts,
+            primary: all[0].0.clone(),
+            ttl_ms: LOCK_TTL_MS,
+            for_update_ts: 0,
+            mutations: pairs
+                .iter()
+                .cloned()
+                .map(|(key, value)| Mutation::new(key, Change::Put(value)))
+                .collect(),
+        })
+    };
+    by_shards(cluster, all, prewrite).await?;
+    let commit_ts = calls::timestamp(cluster).await?;
+    let commit = |pairs: &[Pair]| OrderedWrite::Commit {
+        start_ts,
+        commit_ts,
+        keys: pairs.iter().map(|(key, _)| key.clone()).collect(),
+    };
+    by_shards(cluster, all, commit).await
+}
+
+/// Ends a restore: reads the keys back, and compares them.
+pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Result<(), Failure> {
+    let spaces = wanted.spaces();
+    // Sessions are forgotten last, as that of this restore is among them.
+    for space in spaces.iter().rev() {
+        match space {
+            KeySpace::Raw => forget_sessions(cluster).await?,
+            // B3: an earlier snapshot would lack keys.
+            KeySpace::Txn => {
+                let ts = calls::timestamp(cluster).await?;
+                on_all_keys(cluster, |range| OrderedWrite::RaiseSafePoint { range, ts }).await?;
+            }
+        }
+    }
+    let found = super::read(cluster, &spaces, Pace::new("compare", None), &mut |_| Ok(())).await?;
+    if found.end() != wanted.end() {
+        return Err(Failure::new(format!(
+            "the cluster's {} ordered keys differ from the backup's {}; no client may write during a restore",
+            found.keys(),
+            wanted.keys()
+        )));
+    }
+    Ok(())
+}
+
+/// Makes a call for the pairs of each shard, in ascending order. A shard that gets too many says where it ends.
+async fn by_shards(
+    cluster: &Cluster,
+    mut left: &[Pair],
+    call: impl Fn(&[Pair]) -> OrderedWrite,
+) -> Result<(), Failure> {
+    let mut count = left.len();
+    while !left.is_empty() {
+        let answer = calls::write(cluster, &call(&left[..count])).await?;
+        if answer == OrderedAnswer::Done {
+            left = &left[count..];
+            count = left.len();
+        } else if let OrderedAnswer::Refused(errors) = &answer
+            && let [OrderedError::OutsideShard { key: outside, .. }] = &errors[..]
+            && let Some(inside @ 1..) = left[..count].iter().position(|(key, _)| key == outside)
+        {
+            count = inside;
+        } else {
+            return Err(refused(&answer));
+        }
+    }
+    Ok(())
+}
+
+async fn on_all_keys(cluster: &Cluster, call: impl Fn(KeyRange) -> OrderedWrite) -> Result<(), Failure> {
+    let mut left = Some(KeyRange::default());
+    while let Some(range) = left {
+        left = match calls::write(cluster, &call(range)).await? {
+            OrderedAnswer::Step { rest } => rest,
+            other => return Err(refused(&other)),
+        };
+    }
+    Ok(())
+}
+
+/// B2, for `raw`. The calls of transactions can be repeated without harm.
+async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
+    let mut key = Vec::new();
+    loop {
+        key = match cluster.ask(&restore_step("FORGET").arg(&key)).await? {
+            Reply::Bulk(next) if next >= key => next,
+            Reply::Nil => return Ok(()),
+            other => return Err(unexpected(&other)),
+        };
+    }
+}

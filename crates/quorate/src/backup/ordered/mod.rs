@@ -1,0 +1,167 @@
+//! The ordered key spaces in a backup.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `calls` | sends the steps |
+//! | `tally` | checks that pieces are whole, and counts them |
+//! | `raw`, `txn` | read a key space |
+//! | `load` | writes pieces into a cluster |
+
+mod calls;
+mod load;
+mod raw;
+mod tally;
+mod txn;
+
+use quorate_client::Command;
+use quorate_client::resp::Reply;
+use quorate_proto::decode_config;
+use quorate_proto::ordered::{Column, KeyRange, OrderedPiece, OrderedRead, Scan};
+use quorate_request::KeySpace;
+
+use super::cluster::Cluster;
+use super::pace::Pace;
+use super::walk::{KEEP_EVERY, unsound};
+use crate::cli::Failure;
+use crate::kv::unexpected;
+use calls::backup_step;
+pub(super) use load::{clear, finish, load, prepare};
+pub(super) use tally::Tally;
+
+/// What reading has come to.
+pub(super) enum Event<'a> {
+    /// The bytes of an [`OrderedPiece`].
+    Piece(&'a [u8]),
+    /// The pieces so far are final.
+    Keep,
+    /// Those that are not final are void.
+    Lost,
+}
+
+type Sink<'a> = &'a mut dyn FnMut(Event<'_>) -> Result<(), Failure>;
+
+/// Reads key spaces, in the order of [`KeySpace::ALL`].
+pub(super) async fn read(
+    cluster: &Cluster,
+    spaces: &[KeySpace],
+    pace: Pace,
+    sink: Sink<'_>,
+) -> Result<Tally, Failure> {
+    let mut reading = Reading {
+        cluster,
+        pace,
+        tally: Tally::default(),
+        sink,
+    };
+    for space in spaces {
+        match space {
+            KeySpace::Raw => raw::read(&mut reading).await?,
+            KeySpace::Txn => txn::read(&mut reading).await?,
+        }
+    }
+    reading.pass(&reading.tally.end())?;
+    (reading.sink)(Event::Keep)?;
+    Ok(reading.tally)
+}
+
+struct Reading<'a> {
+    cluster: &'a Cluster,
+    pace: Pace,
+    tally: Tally,
+    sink: Sink<'a>,
+}
+
+impl Reading<'_> {
+    fn pass(&mut self, piece: &OrderedPiece) -> Result<(), Failure> {
+        self.tally.add(piece).map_err(unsound)?;
+        let mut bytes = Vec::new();
+        piece.encode(&mut bytes);
+        self.pace.count(bytes.len());
+        self.pace.show_at(0, self.tally.keys());
+        (self.sink)(Event::Piece(&bytes))
+    }
+
+    /// Waits for the rate limit. In a long pause `keep` tells the cluster that the backup goes on.
+    async fn pause(&self, keep: &Command) -> Result<(), Failure> {
+        while let Some(pause) = self.pace.pause() {
+            tokio::time::sleep(pause.min(KEEP_EVERY)).await;
+            if pause > KEEP_EVERY {
+                self.cluster.ask(keep).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The key spaces that have a key or a lock.
+pub(super) async fn occupied(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
+    let mut spaces = Vec::new();
+    for space in existing(cluster).await? {
+        let mut has_keys = false;
+        match space {
+            KeySpace::Raw => {
+                for column in Column::ALL {
+                    has_keys |= finds_any(cluster, |scan| OrderedRead::RawScan { column, scan }).await?;
+                }
+            }
+            KeySpace::Txn => {
+                let ts = calls::timestamp(cluster).await?;
+                has_keys = finds_any(cluster, |scan| OrderedRead::Scan { at: ts.into(), scan }).await?;
+            }
+        }
+        spaces.extend(has_keys.then_some(space));
+    }
+    Ok(spaces)
+}
+
+/// The key spaces that were made. A call on another one would make it.
+async fn existing(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
+    let config = match cluster.ask(&backup_step("CONFIG")).await {
+        Ok(Reply::Bulk(config)) => {
+            decode_config(&config.into()).map_err(|error| unsound(error.to_string()))?
+        }
+        Ok(other) => return Err(unexpected(&other)),
+        Err(failure) if is_of_older_node(&failure) => return Ok(Vec::new()),
+        // Redis's keys do not need the controller, and its loss is a good reason for a backup.
+        Err(failure) => {
+            if !matches!(cluster.ask(&backup_step("KNOWN")).await, Ok(Reply::Int(0))) {
+                return Err(failure);
+            }
+            eprintln!(
+                "quorate: the controller does not answer; going on without ordered keys, as the node knows of none"
+            );
+            return Ok(Vec::new());
+        }
+    };
+    let exists = |space: &KeySpace| {
+        config
+            .shards
+            .values()
+            .any(|place| place.span.key_space() == Some(*space))
+    };
+    Ok(KeySpace::ALL.into_iter().filter(exists).collect())
+}
+
+/// A node of a release without ordered keys takes the name of a step for a slot.
+fn is_of_older_node(failure: &Failure) -> bool {
+    failure.message.contains("not an integer")
+}
+
+async fn finds_any(cluster: &Cluster, call: impl Fn(Scan) -> OrderedRead) -> Result<bool, Failure> {
+    let mut left = Some(KeyRange::default());
+    while let Some(range) = left {
+        let page = calls::scan(
+            cluster,
+            &call(Scan {
+                keys_only: true,
+                ..Scan::new(range, 1)
+            }),
+        )
+        .await?;
+        if !page.pairs.is_empty() {
+            return Ok(true);
+        }
+        left = page.rest;
+    }
+    Ok(false)
+}
