@@ -140,7 +140,11 @@ fn every_scenario_has_a_test_and_every_test_of_one_is_explained() {
     // A function that tests two is named `rg_01_and_rg_02_…`.
     for path in files(&root().join("crates/quorate/tests/grpc"), ".py") {
         for name in read(&path).lines().filter_map(|line| line.strip_prefix("def ")) {
-            tests.extend(name.split_inclusive("_and_").filter_map(scenario_of));
+            tests.extend(
+                name.split_inclusive("_and_")
+                    .filter_map(scenario_of)
+                    .map(|(id, _)| id),
+            );
         }
     }
     let unknown: Vec<_> = tests.difference(&listed).collect();
