@@ -10,6 +10,7 @@ mod client_support;
 mod diagnosis;
 mod full_disk;
 mod newer_commands;
+mod ordered;
 mod own_answers;
 mod resp_parity;
 mod resp_parity_random;

@@ -6,7 +6,7 @@ mod replies;
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, ForwardBody, Op, Query};
 use quorate_store::rsm::CONTROLLER;
-use quorate_store::{RouteMode, Target};
+use quorate_store::{ReadFrom, RouteMode, Target};
 
 use super::failure::Failure;
 use super::gather::Part;
@@ -179,11 +179,16 @@ impl ClientSession {
             slot: 0,
             write,
         });
+        let is_raw_read = matches!(&body, ForwardBody::Read(Query::Ordered(read)) if read.is_raw());
         let target = target_of(&body);
         self.send(number, Part { target, body }, self.executing.once, ctx);
-        // MOVED can only name a slot.
         if let Some(request) = ctx.requests.last_mut() {
+            // MOVED can only name a slot.
             request.mode = RouteMode::Proxy;
+            // A replica that lags would show a part of a transaction.
+            if request.read_from == ReadFrom::Stale && !is_raw_read {
+                request.read_from = ReadFrom::Follower;
+            }
         }
         Ok(())
     }

@@ -1,0 +1,33 @@
+//! Which requests RAW and TXN make, whatever the connection has chosen.
+
+use quorate_proto::CLUSTER_VERSION_MAX;
+use quorate_store::{ReadFrom, RouteMode};
+
+use crate::client_support::{Harness, view};
+
+#[test]
+fn a_cluster_that_is_not_upgraded_gets_no_request() {
+    let mut node = Harness::new(view(&[0]), 1);
+    node.line("RAW PUT k v");
+    assert!(node.take().is_empty());
+    assert!(
+        node.output()
+            .starts_with("-CLUSTERDOWN the cluster has no ordered keys yet")
+    );
+}
+
+#[test]
+fn reads_are_never_redirected_and_snapshots_never_stale() {
+    for (line, from) in [
+        ("RAW GET k", ReadFrom::Stale),
+        ("TXN GET 1 k", ReadFrom::Follower),
+    ] {
+        let mut node = Harness::new(view(&[0]), 1);
+        node.view.cluster_version = CLUSTER_VERSION_MAX;
+        node.line("QUORATE MODE cluster");
+        node.line("QUORATE READS stale");
+        node.line(line);
+        let request = node.take().remove(0);
+        assert_eq!((request.mode, request.read_from), (RouteMode::Proxy, from));
+    }
+}
