@@ -17,7 +17,7 @@ fn followers_answer_after_readonly_and_without_a_majority_only_if_asked_for_stal
     for mode in ["proxy", "cluster"] {
         until("a follower serves a read", || {
             let node = follower(&cluster);
-            let served = || metric(&cluster.nodes[node], "quorate_store_reads_by_follower_total");
+            let served = || metric(&cluster.nodes[node], "store_reads_by_follower_total");
             let (mut reader, before) = (cluster.client(node), served());
             assert_eq!(ask(&mut reader, &format!("QUORATE MODE {mode}")), ok());
             assert_eq!(ask(&mut reader, "READONLY"), ok());

@@ -59,7 +59,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "R7: a read goes to a follower while its connection's write is with the leader",
         suite: "followers",
         check: "a connection's requests take effect in order",
-        file: "crates/store/src/requests/followers.rs",
+        file: "crates/store/src/requests/follower_choice.rs",
         original: ".then_some(`StoreId(u64::MAX - queue)`)",
         replacement: "leader.unwrap_or(StoreId(u64::MAX - queue))",
     },

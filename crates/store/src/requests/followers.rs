@@ -1,45 +1,18 @@
 //! Sends reads to the replica on this node, and on to the leader if that cannot answer them.
-//!
-//! R7: to a lane, a follower is one more store. So a read goes there only when the earlier writes of its lane have ended,
-//! and its read index covers them. A follower answers in order, and the rules of `lanes` do the rest.
 
-use quorate_proto::{Feature, ForwardBody, Outcome};
+use quorate_proto::{ForwardBody, Outcome};
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 
 use super::gateway::{Forward, Requests};
-use crate::api::{ClientRequest, ReadFrom, RouteMode};
+use crate::api::{ReadFrom, RouteMode};
 use crate::host::Host;
 use crate::host::errands::RequestEvent;
-use crate::model;
 use crate::pending::routed::Routed;
 use crate::pending::waiters::FollowerRead;
 use crate::shards::Shards;
 use crate::shards::router::Place;
 use crate::workers::notes::Note;
-
-/// If the replica on this node is to get a request instead of `leader`: the id that stands for it in lanes.
-#[inline]
-pub(super) fn follower_for<E: Engine>(
-    host: &Host<E>,
-    shards: &Shards,
-    place: Option<Place>,
-    leader: Option<StoreId>,
-    request: &ClientRequest,
-) -> Option<StoreId> {
-    let is_wanted = match request.read_from {
-        ReadFrom::Leader => false,
-        ReadFrom::Follower => leader? != host.id() && host.knows(Feature::FollowerReads),
-        ReadFrom::Stale => true,
-    };
-    if !is_wanted || !model::suits_follower(&request.body) {
-        return None;
-    }
-    let (shard, _) = shards.epoch_of(place?)?;
-    // The two shards of a split know nothing of each other's reads, and stale reads would pass those that wait.
-    let queue = shard.0 << 1 | u64::from(request.read_from == ReadFrom::Stale);
-    shards.is_in_store(shard).then_some(StoreId(u64::MAX - queue))
-}
 
 impl Requests {
     /// Passes a read to the worker that has its shard. It counts as forwarded, and ends like those if it is late.

@@ -15,7 +15,7 @@ use quorate_proto::{
 use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
-use super::followers::follower_for;
+use super::follower_choice::follower_for;
 use super::lanes::{Lanes, Verdict};
 use super::own_sessions::OwnSessions;
 use super::spread;

@@ -5,7 +5,7 @@
 //! one connection in order. Where that is not enough, six rules keep the order:
 //!
 //! 1. All requests under way are at one store. A request for another store waits until they have ended, because neither
-//!    store would know of the other's requests. A follower that serves reads counts as a store of its own (`followers`).
+//!    store would know of the other's requests. A follower that serves reads counts as a store of its own (R7).
 //! 2. A request that came back is sent again only if no later one is under way, has taken effect, or may have taken
 //!    effect. Otherwise it is refused. (It came back because it was not proposed (O1), or because it has a session
 //!    (O2).) So if a leader is lost with several writes under this node's sessions, each becomes a **question**: the

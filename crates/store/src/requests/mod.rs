@@ -7,11 +7,12 @@
 //! | `lanes` | keeps the requests of a connection in order |
 //! | `attempts` | answers a request or tries it again after an attempt |
 //! | `deferring` | keeps reads whose answers are too long until their client has room |
-//! | `followers` | sends reads to the replica on this node, and on to the leader if that cannot answer |
+//! | `follower_choice`, `followers` | send reads to the replica on this node, and on to the leader if that cannot answer |
 //! | `own_sessions` | the sessions of forwarded writes (S6) |
 
 mod attempts;
 mod deferring;
+mod follower_choice;
 mod followers;
 mod gateway;
 pub(crate) mod lanes;

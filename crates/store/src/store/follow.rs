@@ -3,14 +3,14 @@
 //! The reads that a replica gets in one turn share a question to the leader. That is a forwarded read and no message of the
 //! core, so a leader with a lease needs no round for it. Whatever goes wrong has one cure: the leader gets the reads.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+use std::collections::BTreeMap;
 
 use quorate_proto::{Answer, ForwardBody, Outcome, Query, ReadIndex};
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 
 use super::Store;
+use super::follower_reads::{Batch, QUESTIONS};
 use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 use crate::error::StoreError;
 use crate::model;
@@ -19,49 +19,8 @@ use crate::replica::Replica;
 use crate::time::Times;
 use crate::workers::notes::Note;
 
-/// The request ids of the questions, which are used in turn.
-pub(super) const QUESTIONS: Range<u64> = u64::MAX - (1 << 30)..u64::MAX;
-
 /// Ticks after which reads go to the leader, because their question was lost or the replica lags.
 const PATIENCE_TICKS: u64 = 3;
-
-/// The reads that replicas of this worker are to serve as followers.
-#[derive(Default)]
-pub(super) struct FollowerReads {
-    /// Those of this turn.
-    new: Vec<FollowerRead>,
-    /// Oldest first. No queue is empty.
-    waiting: BTreeMap<ShardId, VecDeque<Batch>>,
-    /// The questions under way.
-    asked: BTreeMap<RequestId, ShardId>,
-    questions: u64,
-}
-
-/// Reads that came before one question was asked.
-struct Batch {
-    question: RequestId,
-    asked_us: u64,
-    /// The tick from which it waits no longer.
-    until_tick: u64,
-    index: Option<ReadIndex>,
-    reads: Vec<FollowerRead>,
-}
-
-impl FollowerReads {
-    pub(super) fn add(&mut self, read: FollowerRead) {
-        self.new.push(read);
-    }
-
-    #[inline]
-    pub(super) fn has_new(&self) -> bool {
-        !self.new.is_empty()
-    }
-
-    #[inline]
-    pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
-    }
-}
 
 impl Batch {
     /// Its index, if the replica may serve it now.

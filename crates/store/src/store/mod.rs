@@ -13,7 +13,7 @@
 //! | `peers` | handles messages of other nodes |
 //! | `workers`, `telling` | exchange messages with the other workers of the store |
 //! | `lead` | takes requests as a leader |
-//! | `follow` | serves reads as a follower |
+//! | `follow`, `follower_reads` | serve reads as a follower |
 //! | `rounds` | takes what a model has held back, and has the driver run its rounds |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
 //! | `listeners` | tells publish/subscribe of the replicas and requests here |
@@ -25,6 +25,7 @@
 
 mod apply;
 mod follow;
+mod follower_reads;
 mod lead;
 mod limited_reads;
 mod listeners;
@@ -72,7 +73,7 @@ use crate::replica::Replica;
 use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
-use crate::store::follow::FollowerReads;
+use crate::store::follower_reads::FollowerReads;
 use crate::store::telling::Telling;
 use crate::time::{SteadyClock, Times};
 use crate::users::{self, UserCopy};
@@ -288,7 +289,7 @@ impl<E: Engine> Store<E> {
         replies: Vec<(RequestId, ClientOutcome)>,
     ) -> Result<(), StoreError> {
         for reply in replies {
-            if follow::QUESTIONS.contains(&reply.0.0) {
+            if follower_reads::QUESTIONS.contains(&reply.0.0) {
                 self.take_read_index(reply.0, &reply.1)?;
                 continue;
             }

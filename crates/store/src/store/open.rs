@@ -8,7 +8,7 @@ use quorate_storage::engine::Engine;
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 
 use super::Store;
-use super::follow::FollowerReads;
+use super::follower_reads::FollowerReads;
 use super::telling::Telling;
 use crate::control::Control;
 use crate::control::survey::Survey;
