@@ -220,6 +220,11 @@ impl Calls {
         self.waiting.push(taken);
     }
 
+    /// Whether a call waits for the outcome of this request.
+    pub(crate) fn awaits(&self, id: RequestId) -> bool {
+        self.in_store.contains_key(&id)
+    }
+
     /// Takes the store's outcome.
     pub(crate) fn complete(&mut self, id: RequestId, outcome: ClientOutcome) {
         if let Some((taken, expected)) = self.in_store.remove(&id) {

@@ -299,8 +299,11 @@ impl Reactor {
             self.users.change_ended(&outcome, self.times.mono_us);
             return self.run_changes();
         }
-        self.count_outcome(&outcome);
-        self.calls.complete(id, outcome);
+        // Otherwise it is a read that was too long. Its caller makes it again, so nothing has failed.
+        if self.calls.awaits(id) {
+            self.count_outcome(&outcome);
+            self.calls.complete(id, outcome);
+        }
         Ok(())
     }
 
