@@ -1,4 +1,4 @@
-//! The gRPC front end: the calls of TinyKV and TiKV (`docs/grpc.md`, ADR 30).
+//! The gRPC front end: the calls of TinyKV and TiKV (`docs/grpc.md`, ADR 21).
 //!
 //! It decodes a call, checks the region that it names against the node's [`Map`], makes typed calls through a [`Node`], and
 //! encodes the outcome. Rights are judged by the workers, and the rules of transactions by the shards.
