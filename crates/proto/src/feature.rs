@@ -6,7 +6,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest version of a cluster that this build supports. It is also the newest version of the peers' protocol
 /// that this build speaks, which tells other nodes that it supports it.
-pub const CLUSTER_VERSION_MAX: u16 = 8;
+pub const CLUSTER_VERSION_MAX: u16 = 9;
 
 /// A feature that needs a version of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,9 +64,6 @@ impl Feature {
             Feature::Queues => 7,
             Feature::Watches
             | Feature::SessionOwners
-            | Feature::OrderedKeys
-            | Feature::FollowerReads
-            | Feature::NamedGroups
             | Feature::FieldDeadlines
             | Feature::Corrections
             | Feature::RestoredUsers
@@ -75,6 +72,7 @@ impl Feature {
             | Feature::ClientLists
             | Feature::Probes
             | Feature::LimitedReads => 8,
+            Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups => 9,
         }
     }
 }
