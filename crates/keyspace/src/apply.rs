@@ -70,6 +70,8 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
+        | Op::Prepare(_)
+        | Op::Finish(_)
         | Op::Ran(_)
         | Op::Split(_) => {}
     }
@@ -220,6 +222,8 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
         | Op::Ordered(_)
+        | Op::Prepare(_)
+        | Op::Finish(_)
         | Op::Ran(_)
         | Op::Split(_) => Ok(Answer::Ok),
     }

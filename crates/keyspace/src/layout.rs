@@ -48,6 +48,7 @@ pub fn longest_key(body: &ForwardBody) -> usize {
             run.keys.iter().map(Bytes::len).max().unwrap_or(0)
         }
         ForwardBody::Read(Query::Wait(wait)) => wait.run.keys.iter().map(Bytes::len).max().unwrap_or(0),
+        ForwardBody::Read(Query::Look(look)) => look.keys.iter().map(Bytes::len).max().unwrap_or(0),
         ForwardBody::Read(query) => key_of_query(query).map_or(0, Bytes::len),
     }
 }
@@ -99,6 +100,7 @@ pub fn slot_of_query(query: &Query) -> Option<u16> {
         Query::Wait(wait) if wait.database > 0 => Some(DATABASES_SLOT),
         Query::Leave { slot, .. } => Some(*slot),
         Query::Backup(backup) => Some(backup.slot),
+        Query::SecondLook(look) => look.slots.first().copied(),
         query => key_of_query(query).map(|key| slot_of(key)),
     }
 }
@@ -114,6 +116,7 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         Query::Run(run) => run.keys.first(),
         Query::RunIn(run_in) => run_in.run.keys.first(),
         Query::Wait(wait) => wait.run.keys.first(),
+        Query::Look(look) => look.keys.first(),
         Query::Scan { .. }
         | Query::ScanIn(_)
         | Query::Listing { .. }
@@ -124,6 +127,10 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Control(_)
         | Query::Timestamps { .. }
         | Query::TxnTimestamps { .. }
+        | Query::Hold(_)
+        | Query::Release(_)
+        | Query::Decision(_)
+        | Query::SecondLook(_)
         | Query::Leave { .. }
         | Query::Replicas { .. }
         | Query::KillScript

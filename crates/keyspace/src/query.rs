@@ -109,6 +109,11 @@ pub fn query_counting(
         Query::Ordered(_) | Query::RawBackup { .. } => Ok(Read::Answer(Answer::Nil)),
         // The leader answers these from what it keeps in memory.
         Query::Wait(_)
+        | Query::Hold(_)
+        | Query::Release(_)
+        | Query::Decision(_)
+        | Query::Look(_)
+        | Query::SecondLook(_)
         | Query::Leave { .. }
         | Query::Replicas { .. }
         | Query::KillScript

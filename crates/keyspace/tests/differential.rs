@@ -178,6 +178,8 @@ impl Model {
             | Op::ForgetSessions { .. }
             | Op::ForgetSessionsAt(_)
             | Op::Ordered(_)
+            | Op::Prepare(_)
+            | Op::Finish(_)
             | Op::Ran(_)
             | Op::SweepDatabases { .. } => unreachable!("not generated"),
         }

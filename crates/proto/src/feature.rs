@@ -6,7 +6,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest version of a cluster that this build supports. It is also the newest version of the peers' protocol
 /// that this build speaks, which tells other nodes that it supports it.
-pub const CLUSTER_VERSION_MAX: u16 = 9;
+pub const CLUSTER_VERSION_MAX: u16 = 10;
 
 /// A feature that needs a version of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +49,8 @@ pub enum Feature {
     NewerCommands,
     /// Libraries of functions.
     Functions,
+    /// Transactions over shards, and key spaces that are one shard.
+    CrossShard,
 }
 
 impl Feature {
@@ -73,6 +75,7 @@ impl Feature {
             | Feature::Probes
             | Feature::LimitedReads => 8,
             Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups => 9,
+            Feature::CrossShard => 10,
         }
     }
 }

@@ -16,6 +16,7 @@ mod control;
 mod controller_answers;
 mod feature;
 mod heartbeat;
+mod holds;
 mod key_events;
 mod library;
 mod membership;
@@ -58,6 +59,10 @@ pub use feature::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, RedisVersio
 pub use heartbeat::{
     HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, Order, ShardHeartbeat, ShardRow,
     StoreCounts, StoreHeartbeat, StoreRow, StoreState,
+};
+pub use holds::{
+    BatchId, FetchedRange, Finish, Held, Hold, HoldTicket, Look, LookMark, Looked, Prepare, PreparedAnswer,
+    Release, RowRange, SecondLook, WatchedKey,
 };
 pub use key_events::KeyEvents;
 pub use library::{Library, LibraryFunction};

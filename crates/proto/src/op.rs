@@ -6,6 +6,7 @@ use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
+use crate::holds::{Finish, Prepare};
 use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
 use crate::{
@@ -184,6 +185,10 @@ wire! {
         /// What commands with scripts have done, which the leader has run. Answers their reply. Proposed by the shard's leader
         /// only.
         Ran(Box<Ran>) = 26,
+        /// Puts aside what a batch writes. Answers Ok, or Nil if its hold is broken.
+        Prepare(Box<Prepare>) = 64,
+        /// Writes or discards what a batch has prepared, if that is still there. Answers Ok.
+        Finish(Box<Finish>) = 65,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
         Split(Box<Split>) = TAG_SPLIT,
         /// [`Op::Settle`] for a write at this address of an ordered key space.
@@ -299,6 +304,7 @@ impl Op {
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
             Op::ForgetSessions { .. } => Some(Feature::Backups),
             Op::Ran(_) => Some(Feature::Queues),
+            Op::Prepare(_) | Op::Finish(_) => Some(Feature::CrossShard),
             Op::Control(command) => command.feature(),
             Op::Split(split) => split.border.key_space().map(|_| Feature::OrderedKeys),
             Op::SettleAt(_) | Op::ForgetSessionsAt(_) => Some(Feature::OrderedKeys),
@@ -342,6 +348,8 @@ impl Op {
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
             | Op::ForgetSessionsAt(_)
+            | Op::Prepare(_)
+            | Op::Finish(_)
             | Op::Ran(_)
             | Op::Split(_) => (None, &[], &[]),
         };

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_request::Address;
 
 use crate::codec::{Fixed, wire};
+use crate::holds::{BatchId, Hold, Look, Release, SecondLook};
 use crate::ordered::OrderedRead;
 use crate::{BackupQuery, BackupStep, ControlQuery, Feature, Run, RunIn, Session};
 
@@ -114,6 +115,16 @@ wire! {
             /// The page.
             page: Box<ScanIn>,
         } = 17,
+        /// Holds slots for a batch. Answers with a [`Held`](crate::Held), or Nil if the hold is broken.
+        Hold(Box<Hold>) = 64,
+        /// Ends a hold. Answers Ok, or Nil if it was broken.
+        Release(Box<Release>) = 65,
+        /// Asks a coordinator about a batch. Answers 1 if it is committed, 0 if it never will be, and otherwise Nil.
+        Decision(BatchId) = 66,
+        /// Reads keys from one state. Answers with a [`Looked`](crate::Looked).
+        Look(Box<Look>) = 67,
+        /// Answers Ok if slots are unchanged, and Nil if they may have changed.
+        SecondLook(Box<SecondLook>) = 68,
         /// Reads nothing, but confirms that the shard answers, for barriers. Answers Ok.
         Barrier = 7,
         /// Asks what a follower must apply before it serves the reads that it has now. Answers with a
@@ -193,6 +204,11 @@ impl Query {
             Query::Listing { .. } => Some(Feature::Corrections),
             Query::ReadIndex => Some(Feature::FollowerReads),
             Query::Backup(_) => Some(Feature::Backups),
+            Query::Hold(_)
+            | Query::Release(_)
+            | Query::Decision(_)
+            | Query::Look(_)
+            | Query::SecondLook(_) => Some(Feature::CrossShard),
             Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {
                 Some(Feature::Queues)
             }

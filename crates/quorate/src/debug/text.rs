@@ -351,6 +351,9 @@ fn op(of: &Op) -> String {
         }
         Op::SettleAt(address) => format!("STATUS at {address}"),
         Op::Settle { key } => format!("STATUS {}", shown(key)),
+        Op::Prepare(prepare) => format!("prepare {} rows of {}", prepare.changes.len(), prepare.batch),
+        Op::Finish(finish) if finish.commits => format!("commit {}", finish.batch),
+        Op::Finish(finish) => format!("abort {}", finish.batch),
         Op::Flush => "FLUSHALL".to_owned(),
         Op::ExpireSessions { clients } => {
             let clients: Vec<String> = clients.iter().map(|client| format!("{client:032x}")).collect();

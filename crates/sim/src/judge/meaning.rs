@@ -111,6 +111,8 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         // No client sends it, and its keys are judged in `queues`.
         | Op::Ran(_)
         | Op::Noop
+        | Op::Prepare(_)
+        | Op::Finish(_)
         | Op::Settle { .. }
         | Op::SettleAt(_)
         | Op::Control(_)

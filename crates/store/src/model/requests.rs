@@ -37,6 +37,7 @@ pub(crate) fn is_ordered(op: &Op) -> bool {
 pub(crate) fn needs_quorum(query: &Query) -> bool {
     match query {
         Query::TxnTimestamps { .. } => true,
+        Query::Release(release) => release.batch_writes,
         Query::Ordered(read) => matches!(**read, OrderedRead::ScanLocks { .. }),
         _ => false,
     }
@@ -47,6 +48,8 @@ pub(crate) fn needs_quorum(query: &Query) -> bool {
 pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
     kv::address_of_op(op).or_else(|| match op {
         Op::Ordered(write) => Some(ordered::address_of_write(write)),
+        Op::Prepare(prepare) => Some(prepare.at.clone()),
+        Op::Finish(finish) => Some(finish.at.clone()),
         Op::SettleAt(address) | Op::ForgetSessionsAt(address) => Some(address.clone()),
         _ => None,
     })
@@ -57,6 +60,8 @@ pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
 pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
     kv::address_of_query(query).or_else(|| match query {
         Query::Ordered(read) => Some(ordered::address_of_read(read)),
+        Query::Hold(hold) => Some(hold.at.clone()),
+        Query::Release(release) => Some(release.at.clone()),
         Query::RawBackup { start, .. } => Some(start.clone()),
         _ => None,
     })
@@ -155,6 +160,9 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         // These are small, and something that frees space may wait for them.
         | Op::Control(_) => true,
         Op::Ordered(write) => write.frees_space(),
+        Op::Prepare(prepare) => prepare.frees_space,
+        // Its slots would stay closed, also for deletes.
+        Op::Finish(_) => true,
         Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),
         Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands, wall_ms),
         Op::Expire { expiry, .. } | Op::GetExpire { expiry: Some(expiry), .. } => match *expiry {

@@ -1,0 +1,311 @@
+//! What the coordinator of transactions over shards says to a shard, and what the shard answers (rules C).
+//!
+//! Rows are named by their keys without the space, as in [`Ran`](crate::Ran).
+
+use bytes::Bytes;
+use quorate_raft::{Index, Term};
+use quorate_request::{Address, Span};
+use quorate_storage::ShardId;
+
+use crate::codec::{DecodeError, Reader, Wire, only, wire};
+use crate::{Answer, Outcome, Publication, ScanIn, SessionWrite};
+
+wire! {
+    /// The name of a batch of transactions. Each batch of a coordinator has a greater one than those before it.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub struct BatchId {
+        /// The shard whose leader coordinates it, and whose log decides it.
+        pub coordinator: ShardId,
+        /// The term of that leader.
+        pub term: Term,
+        /// Counts the batches of the term.
+        pub number: u64,
+    }
+
+    /// Stands for a hold as long as it is unbroken. A leader never holds for a batch again once it has let go, so the
+    /// term is enough to tell two holds of a batch apart.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct HoldTicket {
+        /// The shard.
+        pub shard: ShardId,
+        /// The term of the leader that holds.
+        pub term: Term,
+    }
+
+    /// Holds slots for a batch, and reads under the hold. What belongs to another shard is left out of the answer.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Hold {
+        /// The request is routed by it.
+        pub at: Address,
+        /// The batch.
+        pub batch: BatchId,
+        /// The ticket, if the batch has one of this shard.
+        pub ticket: Option<HoldTicket>,
+        /// The hold ends so long after the answer, unless it is prepared or asked for again.
+        pub silence_us_max: u64,
+        /// Whether all slots of the shard are to be held.
+        pub is_whole: bool,
+        /// Slots to hold, besides those that the batch has already and those of all that is asked for below.
+        pub slots: Vec<u16>,
+        /// Rows to read.
+        pub rows: Vec<Bytes>,
+        /// Ranges to read.
+        pub ranges: Vec<RowRange>,
+        /// Writes to look up in the session table, each with the slot that its answer belongs to.
+        pub sessions: Vec<(u16, SessionWrite)>,
+        /// Watches to judge.
+        pub watched: Vec<WatchedKey>,
+        /// Pages of scans to read. One of database 0 holds all slots, and ends with the shard.
+        pub scans: Vec<ScanIn>,
+        /// Whether to open a view for a backup, from `at` on. That holds all slots.
+        pub opens_view: bool,
+    }
+
+    /// A key that a transaction watches.
+    #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub struct WatchedKey {
+        /// Its database.
+        pub database: u8,
+        /// The key.
+        pub key: Bytes,
+        /// What WATCH got.
+        pub mark: u128,
+    }
+
+    /// Rows of one kind, in `[start, end)`.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct RowRange {
+        /// Inclusive.
+        pub start: Bytes,
+        /// Exclusive.
+        pub end: Bytes,
+        /// Whether to begin at the end.
+        pub is_descending: bool,
+        /// The most rows to read.
+        pub limit: u32,
+        /// Whether keys that hold a string come with an empty one, for commands that only list keys.
+        pub omits_strings: bool,
+    }
+
+    /// The answer to a [`Hold`]. Once it has [`Held::BYTES_MAX`], further rows, ranges and scans are left out.
+    #[derive(Clone, PartialEq, Debug)]
+    pub struct Held {
+        /// For all further requests of the batch to this shard.
+        pub ticket: HoldTicket,
+        /// The shard's span. It does not change under the ticket.
+        pub span: Span,
+        /// The shard's time.
+        pub shard_ms: u64,
+        /// No collection of a held slot has ever had a higher generation.
+        pub generation: u64,
+        /// The rows; `None` for one that does not exist.
+        pub rows: Vec<(Bytes, Option<Bytes>)>,
+        /// The ranges.
+        pub ranges: Vec<FetchedRange>,
+        /// The writes, each with its outcome; `None` if it may run.
+        pub sessions: Vec<(SessionWrite, Option<Outcome>)>,
+        /// The watches, each with its verdict: see [`Run::watched`](crate::Run::watched).
+        pub watched: Vec<(WatchedKey, u128)>,
+        /// The scans, each with what [`Query::ScanIn`](crate::Query::ScanIn) answers.
+        pub scans: Vec<(ScanIn, Answer)>,
+        /// What [`BackupStep::Open`](crate::BackupStep::Open) answers, if a view was asked for.
+        pub view: Option<Answer>,
+    }
+
+    /// The part of a [`RowRange`] that was read.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct FetchedRange {
+        /// Inclusive.
+        pub start: Bytes,
+        /// Exclusive.
+        pub end: Bytes,
+        /// As it was asked for.
+        pub omits_strings: bool,
+        /// All rows in `[start, end)`, in ascending order.
+        pub rows: Vec<(Bytes, Bytes)>,
+    }
+
+    /// Ends the hold on a shard that a batch has only read.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Release {
+        /// The request is routed by it.
+        pub at: Address,
+        /// The batch.
+        pub batch: BatchId,
+        /// Its ticket.
+        pub ticket: HoldTicket,
+        /// Whether the batch writes other shards. Then a quorum confirms the leader, even if it has a lease.
+        pub batch_writes: bool,
+    }
+
+    /// What a batch writes in one shard. It is kept aside, and locks its slots, until a [`Finish`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Prepare {
+        /// The request is routed by it.
+        pub at: Address,
+        /// The batch.
+        pub batch: BatchId,
+        /// Its ticket.
+        pub ticket: HoldTicket,
+        /// Whether database 0 is emptied before the rows are written.
+        pub flushes: bool,
+        /// Rows, in the order in which they are written. `None` removes one.
+        pub changes: Vec<(Bytes, Option<Bytes>)>,
+        /// What the batch publishes through this shard.
+        pub publications: Vec<Publication>,
+        /// What the session table is to keep.
+        pub answers: Vec<PreparedAnswer>,
+        /// The highest generation that the batch has given out, or 0.
+        pub generation: u64,
+        /// Whether a full store takes it (H1).
+        pub frees_space: bool,
+    }
+
+    /// The answer to a session's write in a batch.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct PreparedAnswer {
+        /// The slot that it belongs to.
+        pub slot: u16,
+        /// The write.
+        pub write: SessionWrite,
+        /// Its answer.
+        pub answer: Answer,
+    }
+
+    /// Ends a batch in one shard.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Finish {
+        /// The request is routed by it.
+        pub at: Address,
+        /// The batch.
+        pub batch: BatchId,
+        /// Whether what is prepared is written. Otherwise it is discarded, and a hold of the batch ends too.
+        pub commits: bool,
+    }
+
+    /// The first look of a read that divides by key, at the keys of one shard.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Look {
+        /// Keys of database 0. The request is routed by the first one.
+        pub keys: Vec<Bytes>,
+        /// Whether each is read as by GET. Otherwise as by EXISTS.
+        pub wants_values: bool,
+    }
+
+    /// The answer to a [`Look`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct Looked {
+        /// For the second look.
+        pub mark: LookMark,
+        /// For each key its answer; `None` if it belongs to another shard, or if those before it have
+        /// [`Held::BYTES_MAX`].
+        pub answers: Vec<Option<Answer>>,
+    }
+
+    /// The state that a [`Look`] has read.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct LookMark {
+        /// The shard.
+        pub shard: ShardId,
+        /// The term of its leader.
+        pub term: Term,
+        /// The last entry that was applied.
+        pub index: Index,
+    }
+
+    /// Asks whether slots are as a [`Look`] has found them.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct SecondLook {
+        /// The request is routed by the first one.
+        pub slots: Vec<u16>,
+        /// What the first look answered.
+        pub mark: LookMark,
+    }
+}
+
+impl std::fmt::Display for BatchId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "batch {}.{} of shard {}",
+            self.term, self.number, self.coordinator
+        )
+    }
+}
+
+impl Hold {
+    /// The usual [`Hold::silence_us_max`].
+    pub const SILENCE_US_MAX: u64 = 500_000;
+
+    /// One that asks for nothing. With a ticket, it keeps the hold from timing out.
+    #[must_use]
+    pub fn new(at: Address, batch: BatchId, ticket: Option<HoldTicket>) -> Self {
+        Self {
+            at,
+            batch,
+            ticket,
+            silence_us_max: Self::SILENCE_US_MAX,
+            is_whole: false,
+            slots: Vec::new(),
+            rows: Vec::new(),
+            ranges: Vec::new(),
+            sessions: Vec::new(),
+            watched: Vec::new(),
+            scans: Vec::new(),
+            opens_view: false,
+        }
+    }
+}
+
+impl Held {
+    /// The bytes of rows in an answer, unless it has only one.
+    pub const BYTES_MAX: usize = 4 << 20;
+}
+
+/// These contain answers. As variants of [`Answer`] they could be nested without bound, so they travel as its bytes.
+macro_rules! in_bulk {
+    ($($type:ident),+) => {$(
+        impl $type {
+            /// The answer that carries it.
+            #[must_use]
+            pub fn to_answer(&self) -> Answer {
+                let mut out = Vec::new();
+                self.put(&mut out);
+                Answer::Bulk(out.into())
+            }
+
+            /// What an answer carries; `None` for a refusal.
+            #[must_use]
+            pub fn of(answer: &Answer) -> Option<Self> {
+                let Answer::Bulk(bytes) = answer else { return None };
+                only(Reader::new(bytes), stringify!($type)).ok()
+            }
+        }
+    )+};
+}
+
+in_bulk!(Held, Looked);
+
+/// The newest version of the prepared row that this build reads, and the one it writes.
+const ROW_VERSION: u8 = 1;
+
+impl Prepare {
+    /// The bytes of its row, version first.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = vec![ROW_VERSION];
+        self.put(&mut out);
+        out
+    }
+
+    /// Reads its row.
+    ///
+    /// # Errors
+    ///
+    /// Anything but exactly one row, of a version this build knows.
+    pub fn decode(source: &Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(source);
+        reader.version("row version", ROW_VERSION)?;
+        only(reader, "prepared row")
+    }
+}
