@@ -4,13 +4,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use prost::encoding::{self, DecodeContext, WireType, encode_key, encode_varint, encoded_len_varint};
+use prost::encoding::{self, DecodeContext, WireType, encode_key, encode_varint};
 use tokio::task::JoinSet;
+use tonic::{Code, Status};
 
-use crate::framing::{Inbox, Outbox, PREFIX_BYTES, decode, frame};
+use crate::codec::decode;
+use crate::inbox::Inbox;
 use crate::methods;
+use crate::outbox::Outbox;
 use crate::session::Session;
-use crate::status::{Code, Status};
+use crate::status::malformed;
 
 /// Calls of a stream at a time.
 const RUNNING_MAX: usize = 256;
@@ -35,10 +38,9 @@ struct Ended {
 
 pub(crate) async fn serve(
     session: &Arc<Session>,
-    inbox: &mut Inbox,
+    mut inbox: Inbox,
     outbox: &mut Outbox,
 ) -> Result<(), Status> {
-    session.admit().await?;
     outbox.open()?;
     // Dropping the set cancels its calls.
     let (mut waiting, mut running, mut is_open) = (VecDeque::new(), JoinSet::new(), true);
@@ -56,15 +58,13 @@ pub(crate) async fn serve(
                 None => is_open = false,
             },
             Some(first) = running.join_next() => {
-                let (mut batch, mut bytes, mut next) = (Vec::new(), 0, Some(first));
+                let (mut batch, mut next) = (Vec::new(), Some(first));
                 while let Some(joined) = next {
-                    let ended = joined.map_err(|error| Code::Internal.because(error.to_string()))??;
-                    bytes += ended.bytes();
-                    batch.push(ended);
-                    next = if bytes < BATCH_BYTES { running.try_join_next() } else { None };
+                    let ended = joined.map_err(|error| Status::internal(error.to_string()))??;
+                    ended.write(&mut batch);
+                    next = if batch.len() < BATCH_BYTES { running.try_join_next() } else { None };
                 }
-                let message = frame(&session.budget, bytes, &move |out| batch.iter().for_each(|ended| ended.write(out)))?;
-                outbox.send(message).await?;
+                outbox.send(batch.into_boxed_slice().into()).await?;
             }
         }
     }
@@ -73,20 +73,20 @@ pub(crate) async fn serve(
 fn calls(message: Bytes) -> Result<VecDeque<(u64, Bytes)>, Status> {
     let Requests { calls, ids } = decode(message)?;
     if calls.len() != ids.len() {
-        return Err(Code::InvalidArgument.because("a batch needs one id for each request"));
+        return Err(Status::invalid_argument("a batch needs one id for each request"));
     }
     Ok(ids.into_iter().zip(calls).collect())
 }
 
 /// An error ends the stream, which is the only way to tell the client its cause.
 async fn run(session: Arc<Session>, id: u64, mut call: Bytes) -> Result<Ended, Status> {
-    let ((number, kind), mut request) = (encoding::decode_key(&mut call)?, Bytes::new());
-    encoding::bytes::merge(kind, &mut request, &mut call, DecodeContext::default())?;
+    let ((number, kind), mut request) = (encoding::decode_key(&mut call).map_err(malformed)?, Bytes::new());
+    encoding::bytes::merge(kind, &mut request, &mut call, DecodeContext::default()).map_err(malformed)?;
     let response = match methods::in_batch(number) {
         None => None,
         Some(method) => match method.run(&session, request).await {
-            Ok(response) => Some((number, response.slice(PREFIX_BYTES..))),
-            Err(status) if matches!(status.code, Code::Unauthenticated | Code::PermissionDenied) => {
+            Ok(response) => Some((number, response)),
+            Err(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
                 return Err(status);
             }
             Err(_) => None,
@@ -101,14 +101,6 @@ impl Ended {
         self.response.as_ref().map_or(0, |(number, response)| {
             encoding::bytes::encoded_len(*number, response)
         })
-    }
-
-    fn bytes(&self) -> usize {
-        let response = self.response_bytes();
-        encoding::key_len(1)
-            + encoded_len_varint(response as u64)
-            + response
-            + encoding::uint64::encoded_len(2, &self.id)
     }
 
     fn write(&self, out: &mut Vec<u8>) {

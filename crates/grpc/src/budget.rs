@@ -8,29 +8,36 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
-
-use crate::status::{Code, Status};
+use tonic::Status;
 
 const NODE_BYTES_MAX: usize = 256 << 20;
 /// Room for the largest response, both as pairs and encoded.
 const CONNECTION_BYTES_MAX: usize = 96 << 20;
 /// Smaller messages are bounded by the number of calls, and served whatever others hold.
 const FREE_BYTES_MAX: usize = 1024;
-/// Reads at a time whose answers may have any size.
-const LONG_READS_MAX: usize = 2;
+/// Calls at a time whose answers may have any size.
+const LONG_ANSWERS_MAX: usize = 2;
 
 /// The memory for the messages of all connections of a node.
 #[derive(Debug)]
 pub struct Memory {
     used: AtomicUsize,
-    long_reads: Semaphore,
+    long_answers: Semaphore,
+}
+
+impl Memory {
+    /// What large messages take now.
+    #[must_use]
+    pub fn used_bytes(&self) -> usize {
+        self.used.load(Relaxed)
+    }
 }
 
 impl Default for Memory {
     fn default() -> Self {
         Self {
             used: AtomicUsize::new(0),
-            long_reads: Semaphore::new(LONG_READS_MAX),
+            long_answers: Semaphore::new(LONG_ANSWERS_MAX),
         }
     }
 }
@@ -49,22 +56,38 @@ impl Budget {
         })
     }
 
-    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Result<Charge, Status> {
-        let bytes = if bytes <= FREE_BYTES_MAX { 0 } else { bytes };
+    /// A small message needs no charge.
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Result<Option<Charge>, Status> {
+        if bytes <= FREE_BYTES_MAX {
+            return Ok(None);
+        }
         let [own, all] = [&self.used, &self.node.used].map(|used| used.fetch_add(bytes, Relaxed) + bytes);
         let charge = Charge {
             budget: Arc::clone(self),
             bytes,
         };
-        if bytes > 0 && (own > CONNECTION_BYTES_MAX || all > NODE_BYTES_MAX) {
-            return Err(Code::ResourceExhausted.because("too many large messages are under way; try again"));
+        if own > CONNECTION_BYTES_MAX || all > NODE_BYTES_MAX {
+            return Err(Status::resource_exhausted(
+                "too many large messages are under way; try again",
+            ));
         }
-        Ok(charge)
+        Ok(Some(charge))
     }
 
-    /// Waits for the turn of a long read.
-    pub(crate) async fn long_read(&self) -> Option<SemaphorePermit<'_>> {
-        self.node.long_reads.acquire().await.ok()
+    /// Charges for a buffer as long as any part of it lives.
+    pub(crate) fn hold(self: &Arc<Self>, buffer: Bytes) -> Result<Bytes, Status> {
+        Ok(match self.charge(buffer.len())? {
+            Some(charge) => Bytes::from_owner(Held {
+                buffer,
+                _charge: charge,
+            }),
+            None => buffer,
+        })
+    }
+
+    /// Waits for the turn of a call with a long answer.
+    pub(crate) async fn long_answer(&self) -> Option<SemaphorePermit<'_>> {
+        self.node.long_answers.acquire().await.ok()
     }
 }
 
@@ -74,22 +97,14 @@ pub(crate) struct Charge {
     bytes: usize,
 }
 
-impl Charge {
-    /// Makes the charge last as long as any part of the buffer.
-    pub(crate) fn attach(self, buffer: Vec<u8>) -> Bytes {
-        struct Charged {
-            buffer: Vec<u8>,
-            _charge: Charge,
-        }
-        impl AsRef<[u8]> for Charged {
-            fn as_ref(&self) -> &[u8] {
-                &self.buffer
-            }
-        }
-        Bytes::from_owner(Charged {
-            buffer,
-            _charge: self,
-        })
+struct Held {
+    buffer: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
     }
 }
 

@@ -1,24 +1,33 @@
 //! One HTTP/2 connection, with a task for each call.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use h2::{Ping, PingPong};
+use bytes::Bytes;
+use h2::{Ping, PingPong, RecvStream};
 use quorate_proto::KeySpace;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
+use tonic::codec::CompressionEncoding;
+use tonic::server::{Grpc, UnaryService};
+use tonic::{Code, Status};
 
 use crate::budget::{Budget, Memory};
-use crate::framing::{Inbox, Outbox};
-use crate::methods::{self, Route};
-use crate::session::{Node, Session};
-use crate::status::{Code, Status};
+use crate::codec::Verbatim;
+use crate::inbox::{Inbox, Metered};
+use crate::methods::{self, Method, Route};
+use crate::outbox::Outbox;
+use crate::session::{Node, Pending, Session};
 use crate::{batch, health, timestamps};
 
 /// Calls at a time. Clients queue further ones.
 const STREAMS_MAX: u32 = 256;
 /// The bytes that a client may send ahead in one call. The connection has twice as many.
 const WINDOW_BYTES: u32 = 256 << 10;
+const REQUEST_BYTES_MAX: usize = 16 << 20;
+/// Strangers get none of the memory for large messages.
+const STRANGER_BYTES_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// How long a connection may stay without a login.
 const STRANGER_MAX: Duration = Duration::from_secs(10);
@@ -48,12 +57,12 @@ pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>
     let pings = connection.ping_pong().expect("nobody else takes the pings");
     let calls = async {
         while let Some(Ok((request, respond))) = connection.accept().await {
-            let (session, route) = (Arc::clone(&session), methods::route(request.uri().path()));
-            let mut inbox = Inbox::new(request.into_body(), Arc::clone(&session.budget));
-            let mut outbox = Outbox::new(respond);
+            let session = Arc::clone(&session);
             tokio::spawn(async move {
-                let end = call(&session, route, &mut inbox, &mut outbox).await;
-                outbox.end(end);
+                let mut outbox = Outbox::new(respond, Arc::clone(&session.budget));
+                if let Err(status) = call(&session, request, &mut outbox).await {
+                    let _ = outbox.end(status);
+                }
             });
         }
     };
@@ -69,7 +78,7 @@ async fn until_unwanted(session: &Session, mut pings: PingPong) {
     while !session
         .admit()
         .await
-        .is_err_and(|status| status.code == Code::Unauthenticated)
+        .is_err_and(|status| status.code() == Code::Unauthenticated)
     {
         sleep(PING_EVERY).await;
         if !matches!(timeout(PING_EVERY, pings.ping(Ping::opaque())).await, Ok(Ok(_))) {
@@ -80,28 +89,45 @@ async fn until_unwanted(session: &Session, mut pings: PingPong) {
 
 async fn call(
     session: &Arc<Session>,
-    route: Route,
-    inbox: &mut Inbox,
+    request: http::Request<RecvStream>,
     outbox: &mut Outbox,
 ) -> Result<(), Status> {
-    match route {
+    let path = request.uri().path();
+    let route =
+        methods::route(path).ok_or_else(|| Status::unimplemented("Quorate does not serve this call"))?;
+    let bytes_max = if methods::needs_login(path) {
+        outbox.unless_cancelled(pin!(session.admit())).await??;
+        REQUEST_BYTES_MAX
+    } else {
+        STRANGER_BYTES_MAX
+    };
+    let request = request.map(|stream| Metered::new(stream, Arc::clone(&session.budget), bytes_max));
+    let stream: Pending<'_, _> = match route {
         Route::Unary(method) => {
-            let response = async {
-                session.admit().await?;
-                method.run(session, inbox.only().await?).await
-            };
-            let response = tokio::select! {
-                biased;
-                status = outbox.cancelled() => return Err(status),
-                response = response => response?,
-            };
-            Ok(outbox.open()?.send_data(response, false)?)
+            let mut grpc = Grpc::new(Verbatim(Arc::clone(&session.budget)))
+                .accept_compressed(CompressionEncoding::Gzip)
+                .max_decoding_message_size(bytes_max);
+            let response = outbox
+                .unless_cancelled(pin!(grpc.unary(Unary(session, method), request)))
+                .await?;
+            return outbox.answer(response).await;
         }
-        // Boxed, so that the task of a unary call is small.
-        Route::Batch => Box::pin(batch::serve(session, inbox, outbox)).await,
-        Route::Timestamps => Box::pin(timestamps::serve(session, inbox, outbox)).await,
-        Route::HealthCheck => Box::pin(health::check(session, inbox, outbox)).await,
-        Route::HealthWatch => Box::pin(health::watch(session, inbox, outbox)).await,
-        Route::Unknown => Err(Code::Unimplemented.because("Quorate does not serve this call")),
+        Route::Batch => Box::pin(batch::serve(session, Inbox::new(request), outbox)),
+        Route::Timestamps => Box::pin(timestamps::serve(session, Inbox::new(request), outbox)),
+        Route::HealthWatch => Box::pin(health::watch(session, Inbox::new(request), outbox)),
+    };
+    stream.await?;
+    outbox.end(Status::ok(""))
+}
+
+struct Unary<'a>(&'a Session, &'static Method);
+
+impl<'a> UnaryService<Bytes> for Unary<'a> {
+    type Response = Bytes;
+    type Future = Pending<'a, Result<tonic::Response<Bytes>, Status>>;
+
+    fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
+        let (session, method, request) = (self.0, self.1, request.into_inner());
+        Box::pin(async move { method.run(session, request).await.map(tonic::Response::new) })
     }
 }

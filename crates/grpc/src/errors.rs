@@ -7,10 +7,11 @@ use bytes::Bytes;
 use prost::encoding::{message, string};
 use quorate_api::{Failed, Fault};
 use quorate_proto::ordered::{LockInfo, LockKind, OrderedError};
+use tonic::Status;
 
 use crate::messages::errorpb;
 use crate::messages::kvrpcpb::{self as pb, KeyError, Op};
-use crate::status::{Code, Status};
+use crate::status::failure;
 
 pub(crate) enum Error {
     /// The client is to retry, perhaps elsewhere.
@@ -67,7 +68,7 @@ impl Error {
                             };
                             message::encode(2, &pair, &mut out);
                         }
-                        Refusals::Status => return Err(Code::InvalidArgument.because(error.abort)),
+                        Refusals::Status => return Err(Status::invalid_argument(error.abort)),
                     }
                 }
             }
@@ -87,7 +88,7 @@ impl From<Failed> for Error {
         match failed.fault {
             Fault::Unavailable => Self::region(&failed.text, |_| ()),
             Fault::Refused => Self::invalid(failed.text),
-            Fault::Unauthenticated | Fault::Forbidden | Fault::Unknown => Self::Status(failed.into()),
+            Fault::Unauthenticated | Fault::Forbidden | Fault::Unknown => Self::Status(failure(failed)),
         }
     }
 }

@@ -3,45 +3,42 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tonic::Status;
 
-use crate::framing::{Inbox, Outbox, decode, encode};
+use crate::codec::{decode, encode};
+use crate::inbox::Inbox;
 use crate::messages::health::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
+use crate::outbox::Outbox;
 use crate::session::Session;
-use crate::status::{Code, Status};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Strangers get none of the memory for large messages.
-const REQUEST_BYTES_MAX: usize = 256;
 
-pub(crate) async fn check(session: &Session, inbox: &mut Inbox, outbox: &mut Outbox) -> Result<(), Status> {
-    match status(session, &service(inbox).await?) {
-        ServingStatus::SERVICE_UNKNOWN => Err(Code::NotFound.because("there is no such service")),
-        status => {
-            outbox
-                .send(encode(&session.budget, &HealthCheckResponse { status })?)
-                .await
-        }
+#[allow(clippy::unused_async, reason = "all methods have one form")]
+pub(crate) async fn check(
+    session: &Session,
+    request: HealthCheckRequest,
+) -> Result<HealthCheckResponse, Status> {
+    match status(session, &request.service) {
+        ServingStatus::SERVICE_UNKNOWN => Err(Status::not_found("there is no such service")),
+        status => Ok(HealthCheckResponse { status }),
     }
 }
 
-pub(crate) async fn watch(session: &Session, inbox: &mut Inbox, outbox: &mut Outbox) -> Result<(), Status> {
-    let (service, mut told) = (service(inbox).await?, None);
+pub(crate) async fn watch(session: &Session, mut inbox: Inbox, outbox: &mut Outbox) -> Result<(), Status> {
+    let request = inbox
+        .next()
+        .await?
+        .ok_or_else(|| Status::invalid_argument("this call takes a request"))?;
+    let (HealthCheckRequest { service }, mut told) = (decode(request)?, None);
     loop {
         let status = status(session, &service);
         if told.replace(status) != Some(status) {
-            outbox
-                .send(encode(&session.budget, &HealthCheckResponse { status })?)
-                .await?;
+            outbox.send(encode(&HealthCheckResponse { status })).await?;
         }
         if let Ok(cancelled) = timeout(LOOK_EVERY, outbox.cancelled()).await {
             return Err(cancelled);
         }
     }
-}
-
-async fn service(inbox: &mut Inbox) -> Result<String, Status> {
-    inbox.bytes_max = REQUEST_BYTES_MAX;
-    Ok(decode::<HealthCheckRequest>(inbox.only().await?)?.service)
 }
 
 fn status(session: &Session, service: &str) -> i32 {

@@ -6,30 +6,35 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `connection` | HTTP/2: a task for each call, cancellation, dead clients |
-//! | `framing`, `status`, `budget` | messages in a stream; how a call ends; the memory that messages may take |
+//! | `inbox`, `outbox`, `codec` | what joins tonic to HTTP/2 and to prost |
+//! | `budget`, `timer` | the memory that messages may take; metrics |
 //! | `methods` | the table of calls |
-//! | `raw`, `txn`, `tinykv` | calls on keys |
+//! | `raw`, `txn`, `pessimistic`, `tinykv` | calls on keys |
 //! | `batch` | many of those in one stream |
 //! | `scheduler`, `timestamps`, `health` | the other services |
 //! | `scope` | the region of a call, and the steps in which a range is done |
-//! | `errors` | why a call fails, and where its response says so |
+//! | `errors`, `status` | why a call fails, and where its response says so |
 //! | `session`, `map` | what a connection has of its node |
 //! | `messages` | generated from `proto/` |
 
 mod batch;
 mod budget;
+mod codec;
 mod connection;
 mod errors;
-mod framing;
 mod health;
+mod inbox;
 mod map;
 mod messages;
 mod methods;
+mod outbox;
+mod pessimistic;
 mod raw;
 mod scheduler;
 mod scope;
 mod session;
 mod status;
+mod timer;
 mod timestamps;
 mod tinykv;
 mod txn;
@@ -38,3 +43,4 @@ pub use budget::Memory;
 pub use connection::{Socket, serve};
 pub use map::{Map, Reach};
 pub use session::{Node, Pending};
+pub use timer::Ending;

@@ -2,20 +2,19 @@
 
 use bytes::Bytes;
 use quorate_api::ordered::Call;
+use tonic::Status;
 
+use crate::codec::{decode, encode};
 use crate::errors::{Error, Refusals};
-use crate::framing::{decode, encode, frame};
 use crate::session::{Pending, Session};
-use crate::status::Status;
-use crate::{raw, scheduler, tinykv, txn};
+use crate::timer::{Ending, Timer};
+use crate::{health, pessimistic, raw, scheduler, tinykv, txn};
 
 pub(crate) enum Route {
     Unary(&'static Method),
     Batch,
     Timestamps,
-    HealthCheck,
     HealthWatch,
-    Unknown,
 }
 
 /// A call with one request and one response.
@@ -34,7 +33,7 @@ macro_rules! methods {
             number: $number,
             refusals: Refusals::$refusals,
             handler: |session, request| Box::pin(async move {
-                Ok(encode(&session.budget, &$handler(session, decode(request)?).await?)?)
+                Ok(encode(&$handler(session, decode(request)?).await?))
             }),
         }),*]
     };
@@ -71,8 +70,8 @@ static TIKV: &[Method] = methods! {
     KvBatchGet, 7, Pairs, txn::batch_get;
     KvScanLock, 9, Keys, txn::scan_locks;
     KvDeleteRange, 12, Text, txn::delete_range;
-    KvPessimisticLock, 23, Keys, txn::pessimistic_lock;
-    KVPessimisticRollback, 24, Keys, txn::pessimistic_rollback;
+    KvPessimisticLock, 23, Keys, pessimistic::lock;
+    KVPessimisticRollback, 24, Keys, pessimistic::rollback;
     KvCheckTxnStatus, 25, Keys, txn::check_status;
     KvTxnHeartBeat, 26, Keys, txn::heartbeat;
 };
@@ -106,25 +105,33 @@ static ETCD: &[Method] = methods! {
     MemberList, 0, Status, scheduler::etcd_members;
 };
 
-pub(crate) fn route(path: &str) -> Route {
-    let (service, name) = path.rsplit_once('/').unwrap_or_default();
+static HEALTH: &[Method] = methods! {
+    Check, 0, Status, health::check;
+};
+
+pub(crate) fn needs_login(path: &str) -> bool {
+    !path.starts_with("/grpc.health.v1.Health/")
+}
+
+pub(crate) fn route(path: &str) -> Option<Route> {
+    let (service, name) = path.rsplit_once('/')?;
     let tables = match (service, name) {
-        ("/tikvpb.Tikv", "BatchCommands") => return Route::Batch,
-        ("/pdpb.PD" | "/schedulerpb.Scheduler", "Tso") => return Route::Timestamps,
-        ("/grpc.health.v1.Health", "Check") => return Route::HealthCheck,
-        ("/grpc.health.v1.Health", "Watch") => return Route::HealthWatch,
+        ("/tikvpb.Tikv", "BatchCommands") => return Some(Route::Batch),
+        ("/pdpb.PD" | "/schedulerpb.Scheduler", "Tso") => return Some(Route::Timestamps),
+        ("/grpc.health.v1.Health", "Check") => [HEALTH, &[]],
+        ("/grpc.health.v1.Health", "Watch") => return Some(Route::HealthWatch),
         ("/tikvpb.Tikv", _) => [STORE, TIKV],
         ("/tinykvpb.TinyKv", _) => [STORE, TINYKV],
         ("/pdpb.PD", _) => [SCHEDULER, PD],
         ("/schedulerpb.Scheduler", _) => [SCHEDULER, TINYKV_SCHEDULER],
         ("/etcdserverpb.KV", "Range") | ("/etcdserverpb.Cluster", "MemberList") => [ETCD, &[]],
-        _ => return Route::Unknown,
+        _ => return None,
     };
     tables
         .into_iter()
         .flatten()
         .find(|method| method.name == name)
-        .map_or(Route::Unknown, Route::Unary)
+        .map(Route::Unary)
 }
 
 pub(crate) fn in_batch(number: u32) -> Option<&'static Method> {
@@ -132,9 +139,18 @@ pub(crate) fn in_batch(number: u32) -> Option<&'static Method> {
 }
 
 impl Method {
-    /// The response, with its prefix.
     pub(crate) async fn run(&self, session: &Session, request: Bytes) -> Result<Bytes, Status> {
-        let mut error = match (self.handler)(session, request).await {
+        let timer = Timer::start(session, self.name);
+        let handled = (self.handler)(session, request)
+            .await
+            .and_then(|response| Ok(session.budget.hold(response)?));
+        timer.end(match handled {
+            Ok(_) => Ending::Ok,
+            Err(Error::Region(_)) => Ending::RegionError,
+            Err(Error::Keys(_)) => Ending::Refused,
+            Err(Error::Status(_)) => Ending::Failed,
+        });
+        let mut error = match handled {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
@@ -144,9 +160,6 @@ impl Method {
         {
             error = failed.into();
         }
-        let response = error.response(self.refusals)?;
-        frame(&session.budget, response.len(), &|out| {
-            out.extend_from_slice(&response)
-        })
+        session.budget.hold(error.response(self.refusals)?.into())
     }
 }

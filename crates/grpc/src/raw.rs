@@ -134,6 +134,7 @@ pub(crate) async fn compare_and_swap(
         key: request.key,
         expected: (!request.previous_not_exist).then_some(request.previous_value),
         value: Some(request.value),
+        bytes_max: u32::MAX,
     };
     let OrderedAnswer::Swapped { succeeded, previous } = scope.write(write).await? else {
         return Err(misfit().into());

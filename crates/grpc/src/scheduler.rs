@@ -9,12 +9,13 @@ use quorate_api::ordered::Call;
 use quorate_proto::{Answer, SafePointCommand, Service, decode_store_rows};
 use quorate_storage::StoreId;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::Status;
 
 use crate::map::{Located, Map};
 use crate::messages::metapb::{Store, StoreState};
 use crate::messages::{etcdserverpb as etcd, pdpb as pb};
 use crate::session::Session;
-use crate::status::{Code, Status};
+use crate::status::failure;
 
 /// How long a look-up waits for a new key space, or for the other half of a split. Clients wait two seconds or more.
 const REGION_WAIT: Duration = Duration::from_millis(1500);
@@ -32,14 +33,20 @@ pub(crate) fn check_cluster(map: &Map, header: Option<pb::RequestHeader>) -> Res
     match header.unwrap_or_default().cluster_id {
         id if id == map.cluster => Ok(()),
         // Clients know these words.
-        id => Err(Code::FailedPrecondition
-            .because(format!("mismatch cluster id, need {} but got {id}", map.cluster))),
+        id => Err(Status::failed_precondition(format!(
+            "mismatch cluster id, need {} but got {id}",
+            map.cluster
+        ))),
     }
 }
 
 /// The map, if the client may see it.
 async fn look(session: &Session) -> Result<Arc<Map>, Status> {
-    session.node.call(Call::Locate(Some(session.space))).await?;
+    session
+        .node
+        .call(Call::Locate(Some(session.space)))
+        .await
+        .map_err(failure)?;
     Ok(session.node.map())
 }
 
@@ -193,7 +200,7 @@ pub(crate) async fn store(
         .find(|store| store.id == id)
     {
         // Not in PD's words, after which the Go client never asks for the store again.
-        None => Err(Code::Unknown.because(format!("this node knows no store {id}"))),
+        None => Err(Status::unknown(format!("this node knows no store {id}"))),
         store => Ok(pb::GetStoreResponse {
             header: header(&map),
             store,
@@ -300,7 +307,7 @@ pub(crate) async fn etcd_range(
     request: etcd::RangeRequest,
 ) -> Result<etcd::RangeResponse, Status> {
     if !request.key.ends_with(b"/tidb/store/gcworker/saved_safe_point") {
-        return Err(Code::Unimplemented.because("Quorate does not serve etcd's keys"));
+        return Err(Status::unimplemented("Quorate does not serve etcd's keys"));
     }
     let cluster_id = look(session).await?.cluster;
     Ok(etcd::RangeResponse {

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use quorate_api::Done;
 use quorate_api::ordered::{Call, ReadFrom};
 use quorate_proto::ordered::{
-    ANSWER_BYTES_MAX, Found, KeyRange, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite, ReadAt, Scan,
-    Stop,
+    ANSWER_BYTES_MAX, Found, KeyRange, Limit, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
+    PessimisticLock, ReadAt, Scan, Stop,
 };
 use quorate_proto::{Answer, KeySpace};
+use tonic::Status;
 
 use crate::budget::Charge;
 use crate::errors::{Error, Subject, key_error, locked};
@@ -18,9 +19,9 @@ use crate::map::{Map, borders};
 use crate::messages::errorpb::{EpochNotMatch, KeyNotInRegion, NotLeader, RegionNotFound, StoreNotMatch};
 use crate::messages::kvrpcpb::{APIVersion, Context, KvPair};
 use crate::session::Session;
-use crate::status::{Code, misfit};
+use crate::status::misfit;
 
-/// A read with a longer answer waits for its turn, and is made again.
+/// A call with a longer answer waits for its turn, and is made again.
 const SHORT_BYTES_MAX: u32 = 256 << 10;
 /// How many regions an `EpochNotMatch` lists.
 const SUCCESSORS_MAX: u64 = 16;
@@ -82,11 +83,22 @@ impl<'a> Scope<'a> {
     pub(crate) async fn write(&self, write: OrderedWrite) -> Result<OrderedAnswer, Error> {
         write.keys().try_for_each(|key| self.check_key(key))?;
         let (subject, is_commit) = (subject(&write), matches!(write, OrderedWrite::Commit { .. }));
-        match ordered(self.session.node.call(Call::Write(write)).await?)? {
+        let call = |write| self.session.node.call(Call::Write(write));
+        let answer = match with_short_answer(&write) {
+            None => ordered(call(write).await?)?,
+            Some(short) => match ordered(call(short).await?)? {
+                OrderedAnswer::Refused(errors) if errors == [OrderedError::TooLarge(Limit::Answer)] => {
+                    let _turn = self.session.budget.long_answer().await;
+                    ordered(call(write).await?)?
+                }
+                answer => answer,
+            },
+        };
+        match answer {
             OrderedAnswer::Refused(errors) => Err(match &errors[..] {
                 // An earlier attempt may have succeeded, and its record been collected.
                 [error @ OrderedError::TooOld { .. }] if is_commit => {
-                    Code::Unknown.because(error.to_string()).into()
+                    Status::unknown(error.to_string()).into()
                 }
                 _ => self.refused(errors, &subject),
             }),
@@ -106,9 +118,11 @@ impl<'a> Scope<'a> {
                 Ok(OrderedAnswer::Step { rest }) => rest,
                 Ok(_) => return Err(misfit().into()),
                 Err(Error::Region(error)) if has_begun => {
-                    return Err(Code::Unknown
-                        .because(format!("only a part of the range was done: {}", error.message))
-                        .into());
+                    return Err(Status::unknown(format!(
+                        "only a part of the range was done: {}",
+                        error.message
+                    ))
+                    .into());
                 }
                 Err(error) => return Err(error),
             };
@@ -133,7 +147,7 @@ impl<'a> Scope<'a> {
         };
         let mut done = call(read.clone(), Some(SHORT_BYTES_MAX)).await?;
         if matches!(done, Done::TooLong) {
-            let _turn = self.session.budget.long_read().await;
+            let _turn = self.session.budget.long_answer().await;
             done = call(read, None).await?;
         }
         match ordered(done)? {
@@ -177,6 +191,7 @@ impl<'a> Scope<'a> {
             }
             self.keep(bytes + page.pairs.len() * size_of::<KvPair>())?;
             scan.limit = scan.limit.saturating_sub(page.pairs.len() as u32);
+            pairs.reserve(page.pairs.len());
             pairs.extend(page.pairs.into_iter().filter_map(pair));
             left = page.rest;
         }
@@ -189,7 +204,7 @@ impl<'a> Scope<'a> {
         if self.kept_bytes > ANSWER_BYTES_MAX {
             return Err(too_many_pairs());
         }
-        self.charges.push(self.session.budget.charge(bytes)?);
+        self.charges.extend(self.session.budget.charge(bytes)?);
         Ok(())
     }
 
@@ -296,6 +311,16 @@ fn check_region(map: &Map, space: KeySpace, context: &Context) -> Result<KeyRang
 /// TiKV's stale read promises a whole snapshot, so it is served like a replica read.
 fn takes_replica(context: &Context) -> bool {
     context.replica_read || context.stale_read
+}
+
+/// For a write that answers with values: the same, but refused if they are long.
+fn with_short_answer(write: &OrderedWrite) -> Option<OrderedWrite> {
+    use OrderedWrite::{PessimisticLock as Lock, RawCompareAndSwap as Swap};
+    let mut short = matches!(write, Swap { .. } | Lock(_)).then(|| write.clone())?;
+    if let Swap { bytes_max, .. } | Lock(PessimisticLock { bytes_max, .. }) = &mut short {
+        *bytes_max = SHORT_BYTES_MAX;
+    }
+    Some(short)
 }
 
 fn subject(write: &OrderedWrite) -> Subject {

@@ -3,14 +3,17 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use quorate_api::ordered::Call;
 use quorate_api::{Done, Outcome};
 use quorate_proto::{Answer, KeySpace};
+use tonic::Status;
 
 use crate::budget::Budget;
 use crate::map::Map;
-use crate::status::{Status, misfit};
+use crate::status::{failure, misfit};
+use crate::timer::Ending;
 
 /// A result that is yet to come.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -19,6 +22,8 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub trait Node: Send + Sync {
     /// Makes a typed call in the client's name. Dropping the future cancels it.
     fn call(&self, call: Call) -> Pending<'_, Outcome>;
+    /// Notes a call that has ended.
+    fn count(&self, method: &'static str, ending: Ending, took: Duration);
     /// The newest map.
     fn map(&self) -> Arc<Map>;
     /// Whether clients should come here.
@@ -48,7 +53,7 @@ impl Session {
     /// Keeps strangers from sending messages. It grants nothing: each call is judged anew.
     pub(crate) async fn admit(&self) -> Result<(), Status> {
         if !self.is_admitted.load(Relaxed) {
-            self.node.call(Call::Locate(None)).await?;
+            self.node.call(Call::Locate(None)).await.map_err(failure)?;
             self.is_admitted.store(true, Relaxed);
         }
         Ok(())
@@ -56,7 +61,7 @@ impl Session {
 
     /// Makes a call whose answer is a number.
     pub(crate) async fn number(&self, call: Call) -> Result<u64, Status> {
-        match self.node.call(call).await? {
+        match self.node.call(call).await.map_err(failure)? {
             Done::Answer(Answer::Int(number)) => Ok(number as u64),
             _ => Err(misfit()),
         }

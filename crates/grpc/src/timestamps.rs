@@ -1,23 +1,27 @@
 //! The scheduler's stream of timestamps. Requests that have arrived together share one round to the controller.
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use quorate_api::ordered::Call;
 use quorate_proto::{TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX};
+use tonic::Status;
 
-use crate::framing::{Inbox, Outbox, decode, encode};
+use crate::codec::{decode, encode};
+use crate::inbox::Inbox;
 use crate::map::Map;
 use crate::messages::pdpb::{Timestamp, TsoRequest, TsoResponse};
+use crate::outbox::Outbox;
 use crate::scheduler::{check_cluster, header};
 use crate::session::Session;
-use crate::status::{Code, Status};
+use crate::timer::{Ending, Timer};
 
 const COUNT_MAX: u32 = TIMESTAMPS_MAX / 4;
 /// A round takes no more requests once it has so many timestamps.
 const ROUND_MAX: u32 = 1024;
 const PER_MILLISECOND: u64 = 1 << TIMESTAMP_COUNT_BITS;
 
-pub(crate) async fn serve(session: &Session, inbox: &mut Inbox, outbox: &mut Outbox) -> Result<(), Status> {
-    session.admit().await?;
+pub(crate) async fn serve(session: &Session, mut inbox: Inbox, outbox: &mut Outbox) -> Result<(), Status> {
     outbox.open()?;
     while let Some(request) = inbox.next().await? {
         let map = session.node.map();
@@ -32,7 +36,10 @@ pub(crate) async fn serve(session: &Session, inbox: &mut Inbox, outbox: &mut Out
                 () = async {} => None,
             };
         }
-        let mut next = within_a_millisecond(session.number(Call::Timestamps(2 * total - 1)).await?, total);
+        let (timer, round) = (Timer::start(session, "Tso"), Call::Timestamps(2 * total - 1));
+        let first = outbox.unless_cancelled(pin!(session.number(round))).await?;
+        timer.end(if first.is_ok() { Ending::Ok } else { Ending::Failed });
+        let mut next = within_a_millisecond(first?, total);
         for count in counts {
             next += u64::from(count);
             let last = Timestamp {
@@ -44,7 +51,7 @@ pub(crate) async fn serve(session: &Session, inbox: &mut Inbox, outbox: &mut Out
                 count,
                 timestamp: Some(last),
             };
-            outbox.send(encode(&session.budget, &response)?).await?;
+            outbox.send(encode(&response)).await?;
         }
     }
     Ok(())
@@ -54,7 +61,9 @@ fn count(map: &Map, request: Bytes) -> Result<u32, Status> {
     let request: TsoRequest = decode(request)?;
     check_cluster(map, request.header)?;
     if !(1..=COUNT_MAX).contains(&request.count) {
-        return Err(Code::InvalidArgument.because(format!("count must be 1 to {COUNT_MAX}")));
+        return Err(Status::invalid_argument(format!(
+            "count must be 1 to {COUNT_MAX}"
+        )));
     }
     Ok(request.count)
 }

@@ -1,9 +1,10 @@
 //! The calls in which TinyKV differs from TiKV.
 
+use tonic::Status;
+
 use crate::errors::Error;
 use crate::messages::{kvrpcpb as tikv, metapb, pdpb, tinykvpb as pb};
 use crate::session::Session;
-use crate::status::Status;
 use crate::{raw, scheduler, txn};
 
 pub(crate) async fn raw_scan(

@@ -1,23 +1,18 @@
 //! TiKV's transactional calls.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_proto::KeySpace::Txn;
 use quorate_proto::ordered::{
-    Change, CheckStatus, Found, Guard, KeyRange, Mutation, OrderedAnswer, OrderedRead, OrderedWrite,
-    PessimisticLock, Prewrite, Scan, TxnStatus,
+    Change, CheckStatus, Guard, KeyRange, Mutation, OrderedAnswer, OrderedRead, OrderedWrite, Prewrite, Scan,
+    TxnStatus,
 };
-use tokio::time::{Instant, sleep};
 
 use crate::errors::{Error, lock_info, locked};
-use crate::messages::kvrpcpb::{self as pb, Action, Assertion, Op, PessimisticAction};
+use crate::messages::kvrpcpb::{self as pb, Action, Op, PessimisticAction};
 use crate::scope::Scope;
 use crate::session::Session;
 use crate::status::misfit;
-
-/// The longest that a pessimistic lock waits for another. Then its client looks whether the holder lives, and asks again.
-const LOCK_WAIT_MS_MAX: i64 = 1000;
 
 pub(crate) async fn get(session: &Session, request: pb::GetRequest) -> Result<pb::GetResponse, Error> {
     let scope = Scope::new(session, Txn, request.context)?;
@@ -254,79 +249,6 @@ pub(crate) async fn scan_locks(
     Ok(response)
 }
 
-pub(crate) async fn pessimistic_lock(
-    session: &Session,
-    request: pb::PessimisticLockRequest,
-) -> Result<pb::PessimisticLockResponse, Error> {
-    if request.lock_only_if_exists || request.wake_up_mode != pb::PessimisticLockWakeUpMode::WakeUpModeNormal
-    {
-        return Err(Error::invalid(
-            "lock_only_if_exists and fair locking are not supported",
-        ));
-    }
-    let scope = Scope::new(session, Txn, request.context)?;
-    let lock = PessimisticLock {
-        start_ts: request.start_version,
-        primary: request.primary_lock,
-        ttl_ms: request.lock_ttl,
-        for_update_ts: request.for_update_ts,
-        keys: request
-            .mutations
-            .into_iter()
-            .map(|mutation| (mutation.key, mutation.assertion == Assertion::NotExist))
-            .collect(),
-        returns_values: request.return_values,
-    };
-    let wait_ms = match request.wait_timeout {
-        0 => LOCK_WAIT_MS_MAX,
-        asked => asked.clamp(0, LOCK_WAIT_MS_MAX),
-    };
-    let mut response = pb::PessimisticLockResponse::default();
-    for found in lock_within(&scope, lock, Duration::from_millis(wait_ms as u64)).await? {
-        let value = if let Found::Value(value) = found {
-            Some(value)
-        } else {
-            None
-        };
-        if request.return_values || request.check_existence {
-            response.not_founds.push(value.is_none());
-        }
-        if request.return_values {
-            response.values.push(value.unwrap_or_default());
-        }
-    }
-    Ok(response)
-}
-
-/// Shards keep no queue of waiters, so this tries again after pauses that double.
-async fn lock_within(scope: &Scope<'_>, lock: PessimisticLock, wait: Duration) -> Result<Vec<Found>, Error> {
-    let (deadline, mut pause) = (Instant::now() + wait, Duration::from_millis(2));
-    loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        match scope.write(OrderedWrite::PessimisticLock(lock.clone())).await {
-            Ok(OrderedAnswer::Values(values)) => return Ok(values),
-            Ok(_) => return Err(misfit().into()),
-            Err(Error::Keys(errors))
-                if !left.is_zero() && errors.iter().all(|error| error.locked.is_some()) => {}
-            Err(error) => return Err(error),
-        }
-        sleep(pause.min(left)).await;
-        pause *= 2;
-    }
-}
-
-pub(crate) async fn pessimistic_rollback(
-    session: &Session,
-    request: pb::PessimisticRollbackRequest,
-) -> Result<(), Error> {
-    let rollback = OrderedWrite::PessimisticRollback {
-        start_ts: request.start_version,
-        for_update_ts: request.for_update_ts,
-        keys: request.keys,
-    };
-    write(session, request.context, rollback).await
-}
-
 pub(crate) async fn delete_range(session: &Session, request: pb::DeleteRangeRequest) -> Result<(), Error> {
     let scope = Scope::new(session, Txn, request.context)?;
     if request.notify_only {
@@ -338,7 +260,11 @@ pub(crate) async fn delete_range(session: &Session, request: pb::DeleteRangeRequ
         .await
 }
 
-async fn write(session: &Session, context: Option<pb::Context>, write: OrderedWrite) -> Result<(), Error> {
+pub(crate) async fn write(
+    session: &Session,
+    context: Option<pb::Context>,
+    write: OrderedWrite,
+) -> Result<(), Error> {
     Scope::new(session, Txn, context)?.write(write).await.map(drop)
 }
 

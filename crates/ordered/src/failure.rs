@@ -3,6 +3,9 @@
 use quorate_proto::ordered::{OrderedAnswer, OrderedError};
 use quorate_storage::engine::EngineError;
 
+/// Each lock names its primary key, so refusals can be far longer than their call. Those behind so many bytes are left out.
+const REFUSALS_BYTES: usize = 256 << 10;
+
 pub(crate) type Outcome<T = OrderedAnswer> = Result<T, Failure>;
 
 pub(crate) enum Failure {
@@ -35,10 +38,16 @@ impl From<EngineError> for Failure {
 
 /// Fails with all refusals at once, so that a client can resolve all locks in its way before it tries again.
 pub(crate) fn all_pass(verdicts: impl Iterator<Item = Outcome<()>>) -> Outcome<()> {
-    let mut all = Vec::new();
+    let (mut all, mut bytes) = (Vec::new(), 0);
     for verdict in verdicts {
         match verdict {
-            Err(Failure::Refused(errors)) => all.extend(errors),
+            Err(Failure::Refused(errors)) => {
+                bytes += errors.iter().map(OrderedError::bytes).sum::<usize>();
+                all.extend(errors);
+                if bytes > REFUSALS_BYTES {
+                    break;
+                }
+            }
             other => other?,
         }
     }

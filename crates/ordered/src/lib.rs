@@ -73,7 +73,16 @@ fn try_apply(txn: &mut Txn<'_>, shard: Shard<'_>, write: &OrderedWrite) -> Outco
             key,
             expected,
             value,
-        } => raw::compare_and_swap(txn, shard, *column, key, expected.as_ref(), value.clone()),
+            bytes_max,
+        } => raw::compare_and_swap(
+            txn,
+            shard,
+            *column,
+            key,
+            expected.as_ref(),
+            value.clone(),
+            *bytes_max,
+        ),
         OrderedWrite::Prewrite(call) => prewrite::prewrite(txn, shard, call),
         OrderedWrite::Commit {
             start_ts,

@@ -1,7 +1,9 @@
 //! Answers of bounded size, for both key spaces.
 
 use bytes::Bytes;
-use quorate_proto::ordered::{ANSWER_BYTES_MAX, Found, KeyRange, Limit, OrderedAnswer, Scan, ScanPage, Stop};
+use quorate_proto::ordered::{
+    ANSWER_BYTES_MAX, Found, KeyRange, Limit, OrderedAnswer, OrderedError, Scan, ScanPage, Stop,
+};
 use quorate_shard::txn::Order;
 use quorate_storage::engine::{EngineError, Pair, View};
 
@@ -11,15 +13,23 @@ use crate::failure::Outcome;
 use crate::rows::layout::Family;
 
 /// All values, or a refusal as soon as they are too large.
-pub(crate) fn values(found: impl Iterator<Item = Result<Found, EngineError>>) -> Outcome {
+pub(crate) fn values(bytes_max: u32, found: impl Iterator<Item = Result<Found, EngineError>>) -> Outcome {
     let (mut values, mut bytes) = (Vec::new(), 0);
     for found in found {
         let found = found?;
         bytes += found.bytes();
-        Limit::Answer.check(bytes)?;
+        check_room(bytes, bytes_max)?;
         values.push(found);
     }
     Ok(OrderedAnswer::Values(values))
+}
+
+/// Refuses an answer that is longer than its caller, or any, has room for.
+pub(crate) fn check_room(bytes: usize, bytes_max: u32) -> Result<(), OrderedError> {
+    if bytes > bytes_max as usize {
+        return Err(OrderedError::TooLarge(Limit::Answer));
+    }
+    Limit::Answer.check(bytes)
 }
 
 /// A page of what `find` makes of the keys and rows of a family.

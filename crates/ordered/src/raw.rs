@@ -15,10 +15,13 @@ use crate::{Shard, page};
 const PAGE: Budget = Budget::new(65_536, 8 * ANSWER_BYTES_MAX);
 
 pub(crate) fn get(view: &dyn View, shard: Shard<'_>, column: Column, keys: &[Bytes]) -> Outcome {
-    page::values(keys.iter().map(|key| {
-        let value = view.get(&Family::from(column).row(shard.space, key))?;
-        Ok(value.map_or(Found::Nothing, Found::Value))
-    }))
+    page::values(
+        u32::MAX,
+        keys.iter().map(|key| {
+            let value = view.get(&Family::from(column).row(shard.space, key))?;
+            Ok(value.map_or(Found::Nothing, Found::Value))
+        }),
+    )
 }
 
 pub(crate) fn scan(view: &dyn View, shard: Shard<'_>, column: Column, scan: &Scan) -> Outcome {
@@ -55,9 +58,11 @@ pub(crate) fn compare_and_swap(
     key: &[u8],
     expected: Option<&Bytes>,
     value: Option<Bytes>,
+    bytes_max: u32,
 ) -> Outcome {
     let row = Family::from(column).row(shard.space, key);
     let previous = txn.get(&row)?;
+    page::check_room(previous.as_ref().map_or(0, Bytes::len), bytes_max)?;
     let succeeded = previous.as_ref() == expected;
     if succeeded {
         txn.change(row.into(), value);

@@ -294,6 +294,7 @@ pub(crate) fn lock_for_update(names: &str, start_ts: u64, for_update_ts: u64) ->
         for_update_ts,
         keys,
         returns_values: true,
+        bytes_max: u32::MAX,
     })
 }
 

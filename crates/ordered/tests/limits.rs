@@ -99,3 +99,39 @@ fn a_page_ends_among_many_invisible_keys() {
     assert_eq!((first.pairs.len(), first.stop), (0, Stop::Budget));
     assert_eq!(shown_pairs(&scan(first.rest.unwrap()).pairs), "z=Z");
 }
+
+#[test]
+fn a_write_whose_answer_has_no_room_changes_nothing() {
+    let swap = |bytes_max| OrderedWrite::RawCompareAndSwap {
+        column: Column::Default,
+        key: bytes("a"),
+        expected: Some(bytes("four")),
+        value: None,
+        bytes_max,
+    };
+    let mut region = empty();
+    region.ok(raw_write(Column::Default, "a=four"));
+    region.only_answers(swap(3), TooLarge(Limit::Answer));
+    assert_eq!(region.apply(swap(4)).bytes(), 4);
+
+    let lock = |bytes_max| match lock_for_update("a b", 3, 3) {
+        OrderedWrite::PessimisticLock(call) => {
+            OrderedWrite::PessimisticLock(PessimisticLock { bytes_max, ..call })
+        }
+        other => other,
+    };
+    // Each value is padded to 256 bytes.
+    let mut region = empty().put("a=AA b=BB", 1, 2);
+    region.only_answers(lock(511), TooLarge(Limit::Answer));
+    assert_eq!(region.apply(lock(512)).bytes(), 512);
+}
+
+#[test]
+fn a_refusal_names_only_the_first_of_many_long_locks() {
+    let mut region = empty();
+    region.ok(prewrite_with(&many(100), 1, |call| {
+        call.primary = zeros(KEY_BYTES_MAX)
+    }));
+    let answer = region.apply(prewrite(&many(100), 2));
+    assert!(matches!(answer, OrderedAnswer::Refused(errors) if errors.len() == 32));
+}

@@ -136,6 +136,7 @@ fn compare_and_swap_tells_an_empty_value_from_none() {
             key: bytes("kiwi"),
             expected,
             value,
+            bytes_max: 0,
         };
         assert_eq!(region.apply(swap), OrderedAnswer::Swapped { succeeded, previous });
     }

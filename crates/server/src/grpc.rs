@@ -3,23 +3,26 @@
 //! There is a thread for each worker, and each takes connections from all ports. Its runtime runs tasks in the order in which
 //! they become ready, so the responses of one turn share a write.
 
+mod figures;
 mod map;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use quorate_api::ordered::Call;
 use quorate_api::{Outcome, Request};
-use quorate_grpc::{Map, Memory, Node, Pending, Socket};
+use quorate_grpc::{Ending, Map, Node, Pending, Socket};
 use quorate_proto::KeySpace;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+pub(crate) use self::figures::Figures;
 pub(crate) use self::map::MapKeeper;
 use crate::calls::{Caller, Inlet, Line, Proof};
 use crate::certificates::Certificates;
@@ -55,7 +58,6 @@ struct Door {
     certificates: Arc<Certificates>,
     serves_plain: bool,
     places: Semaphore,
-    memory: Arc<Memory>,
 }
 
 /// Binds the ports and serves them.
@@ -75,7 +77,6 @@ pub(crate) fn spawn(
         certificates: Arc::clone(certificates),
         serves_plain: config.security.serves_plain(),
         places: Semaphore::new(descriptors::share(CONNECTIONS_MAX, 16)),
-        memory: Arc::default(),
     });
     let mut listeners = Vec::new();
     for port in &config.grpc {
@@ -121,7 +122,6 @@ fn start_thread(
 }
 
 async fn accept(door: Arc<Door>, space: KeySpace, mut listener: TcpListener) {
-    let mut refused = 0;
     loop {
         let (socket, address) = axum::serve::Listener::accept(&mut listener).await;
         if door.places.available_permits() > 0 {
@@ -130,7 +130,7 @@ async fn accept(door: Arc<Door>, space: KeySpace, mut listener: TcpListener) {
             tokio::task::yield_now().await;
             continue;
         }
-        refused += 1;
+        let refused = door.shared.grpc.connections_refused.fetch_add(1, Relaxed) + 1;
         if crate::is_told(refused) {
             tracing::warn!(times = refused, "gRPC connection refused: too many are open");
         }
@@ -161,7 +161,10 @@ async fn greet(door: Arc<Door>, space: KeySpace, socket: TcpStream, address: Soc
             Box::new(socket)
         }
     };
-    quorate_grpc::serve(socket, space, Box::new(client), Arc::clone(&door.memory)).await;
+    let figures = &door.shared.grpc;
+    figures.connections_open.fetch_add(1, Relaxed);
+    quorate_grpc::serve(socket, space, Box::new(client), Arc::clone(&figures.memory)).await;
+    figures.connections_open.fetch_sub(1, Relaxed);
     Ok(())
 }
 
@@ -174,6 +177,14 @@ struct Client {
 impl Node for Client {
     fn call(&self, call: Call) -> Pending<'_, Outcome> {
         Box::pin(self.door.line.call(self.caller.clone(), Request::Ordered(call)))
+    }
+
+    fn count(&self, method: &'static str, ending: Ending, took: Duration) {
+        let mut durations = self.door.shared.grpc.durations();
+        durations
+            .entry((method, ending))
+            .or_default()
+            .record(took.as_micros() as u64, 1);
     }
 
     fn map(&self) -> Arc<Map> {

@@ -1,11 +1,13 @@
 //! A node's account of itself in Prometheus's text format.
 
 use std::fmt::Write as _;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use quorate_resp::histogram::{BOUNDS_US, Histogram};
 use quorate_store::Counter;
 
+use crate::grpc;
 use crate::process::Usage;
 use crate::status::{NodeStatus, ShardRole, ShardRow, Shared};
 
@@ -39,6 +41,7 @@ pub fn prometheus(shared: &Shared) -> String {
         f64::from(shared.ready().is_ok()),
     );
     out.process(shared);
+    out.grpc(&shared.grpc);
     if let Some(status) = shared.status() {
         out.value(
             "quorate_node_store_id",
@@ -107,6 +110,38 @@ impl Exposition {
             .map_or(String::new(), |labels| format!("{{{labels}}}"));
         self.line(name, &format!("_sum{labels}"), histogram.sum_us as f64 / 1e6);
         self.line(name, &format!("_count{labels}"), total as f64);
+    }
+
+    fn grpc(&mut self, figures: &grpc::Figures) {
+        self.value(
+            "quorate_grpc_connections_open",
+            "gRPC connections open now.",
+            figures.connections_open.load(Relaxed) as f64,
+        );
+        self.value(
+            "quorate_grpc_connections_refused_total",
+            "gRPC connections refused, too many.",
+            figures.connections_refused.load(Relaxed) as f64,
+        );
+        self.value(
+            "quorate_grpc_message_bytes",
+            "Memory of gRPC messages over 1 KiB that are under way.",
+            figures.memory.used_bytes() as f64,
+        );
+        let name = "quorate_grpc_call_duration_seconds";
+        self.head(
+            name,
+            "From the arrival of a gRPC request until its response is ready.",
+            "histogram",
+        );
+        let durations = figures.durations().clone();
+        for ((method, ending), histogram) in &durations {
+            self.histogram(
+                name,
+                &format!("method=\"{method}\",result=\"{}\",", ending.name()),
+                histogram,
+            );
+        }
     }
 
     fn durations(&mut self, status: &NodeStatus) {
@@ -308,6 +343,10 @@ mod tests {
             shards_depending_on_zone: [("a".to_owned(), 0)].into(),
             ..NodeStatus::default()
         });
+        shared
+            .grpc
+            .durations()
+            .insert(("RawGet", quorate_grpc::Ending::Ok), Histogram::default());
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/monitoring.md");
         let page = std::fs::read_to_string(path).unwrap();
         let begin = page.find("| `quorate_").unwrap();

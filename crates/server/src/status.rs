@@ -13,6 +13,7 @@ use quorate_access::Table;
 use quorate_store::{Counter, ShardRoute, counters};
 use serde::{Serialize, Serializer};
 
+use crate::grpc;
 use crate::rates::History;
 pub use quorate_resp::histogram::Histogram;
 pub use quorate_resp::latency::Latencies;
@@ -218,6 +219,7 @@ pub struct NodeStatus {
 pub struct Shared {
     started: Instant,
     pub(crate) started_wall: SystemTime,
+    pub(crate) grpc: grpc::Figures,
     history: Mutex<History>,
     stopping: AtomicBool,
     users: Mutex<Option<Arc<Table>>>,
@@ -229,6 +231,7 @@ impl Default for Shared {
         Self {
             started: Instant::now(),
             started_wall: SystemTime::now(),
+            grpc: grpc::Figures::default(),
             history: Mutex::default(),
             stopping: AtomicBool::new(false),
             users: Mutex::default(),

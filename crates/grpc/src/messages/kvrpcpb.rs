@@ -337,10 +337,21 @@ pub(crate) struct KeyError {
     pub(crate) conflict: Option<WriteConflict>,
     #[prost(message, tag = "5")]
     pub(crate) already_exist: Option<AlreadyExist>,
+    #[prost(message, tag = "6")]
+    pub(crate) deadlock: Option<Deadlock>,
     #[prost(message, tag = "8")]
     pub(crate) txn_not_found: Option<TxnNotFound>,
     #[prost(message, tag = "11")]
     pub(crate) primary_mismatch: Option<PrimaryMismatch>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct Deadlock {
+    #[prost(uint64, tag = "1")]
+    pub(crate) lock_ts: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) lock_key: bytes::Bytes,
 }
 
 #[derive(prost::Message)]

@@ -17,6 +17,7 @@ const PAGE: Budget = Budget::new(4096, 4 << 20);
 pub(crate) fn get(view: &dyn View, shard: Shard<'_>, at: &ReadAt, keys: &[Bytes]) -> Outcome {
     safe_point::check(view, shard, at.ts)?;
     page::values(
+        u32::MAX,
         keys.iter()
             .map(|key| find(view, &History::load(view, shard.space, key)?, at, Wanted::Value)),
     )

@@ -34,13 +34,16 @@ pub(crate) fn lock(txn: &mut Txn<'_>, shard: Shard<'_>, call: &PessimisticLock) 
     } else {
         Wanted::Presence
     };
-    let values = page::values(call.keys.iter().map(|(key, _)| {
-        let history = &histories[histories.partition_point(|history| history.key < key)];
-        match &history.head.version {
-            Some(version) => history.found(txn, version.start_ts, version.value.clone(), wanted),
-            None => Ok(Found::Nothing),
-        }
-    }))?;
+    let values = page::values(
+        call.bytes_max,
+        call.keys.iter().map(|(key, _)| {
+            let history = &histories[histories.partition_point(|history| history.key < key)];
+            match &history.head.version {
+                Some(version) => history.found(txn, version.start_ts, version.value.clone(), wanted),
+                None => Ok(Found::Nothing),
+            }
+        }),
+    )?;
     for history in histories {
         let is_later = |lock: &Lock| lock.kind != LockKind::Pessimistic || lock.for_update_ts > for_update_ts;
         if history.lock_of(call.start_ts).is_some_and(is_later) {

@@ -36,6 +36,8 @@ wire! {
             expected: Option<Bytes>,
             /// `None` deletes.
             value: Option<Bytes>,
+            /// It is refused if the previous value is longer.
+            bytes_max: u32,
         } = 3,
         /// The first phase of a commit: locks keys and puts their values aside. Answers `Done`.
         Prewrite(Prewrite) = 4,
@@ -198,6 +200,8 @@ wire! {
         pub keys: Vec<(Bytes, bool)>,
         /// Otherwise values are answered as empty.
         pub returns_values: bool,
+        /// It is refused if the values are longer in all.
+        pub bytes_max: u32,
     }
 }
 

@@ -90,10 +90,12 @@ def tx_71_the_sum_never_changes(cluster, binary, rounds, stack):
     counts, addresses = {"optimistic": 4, "doomed": 4, "pessimistic": 2, "reader": 1}, cluster.addresses("txn")
 
     def open_accounts():
-        transaction = tikv_client.TransactionClient.connect(addresses).begin()
+        client = tikv_client.TransactionClient.connect(addresses)
+        transaction = client.begin()
         for account in ACCOUNTS:
             transaction.put(account, b"100")
         transaction.commit()
+        return client, client.current_timestamp()
 
     def start(role):
         with open(cluster.directory / role, "a") as out:
@@ -119,6 +121,15 @@ def tx_71_the_sum_never_changes(cluster, binary, rounds, stack):
         until("a move", lambda: cluster.attempt("REPLICA", "MOVE", region, source, target) or source not in holders(region))
         until("its end", lambda: source not in holders(region))
 
+    def page(start, limit):
+        def scan():
+            return opener.snapshot(opened, False).scan(start, b"b", limit)
+
+        return eventually(scan)
+
+    def region_ids():
+        return {region.id for region in cluster.scheduler("txn").ScanRegions().region_metas}
+
     def leader():
         return random.choice(cluster.scheduler("txn").ScanRegions().leaders).store_id
 
@@ -127,12 +138,16 @@ def tx_71_the_sum_never_changes(cluster, binary, rounds, stack):
         return dict(client.snapshot(client.current_timestamp(), False).scan(b"a", b"z", 10_000))
 
     cluster.split("txn", ACCOUNTS[2:16:2])
-    eventually(open_accounts)
+    opener, opened = eventually(open_accounts)
     workers = {role: start(role) for role in counts}
     for border in ACCOUNTS[1::2][:rounds]:
         progress()
+        # A scan of the first snapshot goes on in a region that has been split off and moved since its last page.
+        pairs = page(b"a", ACCOUNTS.index(border))
+        regions = region_ids()
         cluster.split("txn", [border])
-        move(random.choice(cluster.scheduler("txn").ScanRegions().region_metas).id)
+        move(min(region_ids() - regions))
+        assert pairs + page(border, 99) == [(account, b"100") for account in ACCOUNTS]
         cluster.stop(victim := leader())
         workers["doomed"].kill()
         workers["doomed"] = start("doomed")

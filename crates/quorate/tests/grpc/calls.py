@@ -1,6 +1,7 @@
 """The calls of TinyKV and TiKV on three nodes, by a generated client. usage: calls.py BINARY BASE_PORT"""
 
 import os
+import queue
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -87,6 +88,16 @@ def prewrite(service, start, *mutations, **fields):
     mutations = [{"op": op, "key": key, "value": key.upper()} for op, key in mutations]
     fields = {"primary_lock": mutations[0]["key"], "lock_ttl": 600_000} | fields
     return service.KvPrewrite(start_version=start, mutations=mutations, **fields)
+
+
+def lock_for_update(start, primary, key, **fields):
+    fields = {"for_update_ts": start, "lock_ttl": 600_000, "wait_timeout": 1} | fields
+    return tikv.KvPessimisticLock(start_version=start, primary_lock=primary, mutations=[{"key": key}], **fields)
+
+
+def metric(name):
+    lines = (line.split() for line in cluster.page(1, "metrics").splitlines())
+    return sum(float(words[1]) for words in lines if words[0] == f"quorate_grpc_{name}")
 
 
 @check
@@ -226,6 +237,35 @@ def tx_70_a_commit_with_an_old_context_is_told_the_cure():
 
 
 @check
+def a_deadlock_across_regions_ends_for_the_younger_transaction():
+    # They began six seconds ago.
+    older, younger, newcomer = (start - (6000 << 18) for start in timestamps(3))
+    succeeds(lock_for_update(older, b"left", b"left"))
+    succeeds(lock_for_update(younger, b"right", b"right"))
+    assert lock_for_update(older, b"left", b"right").errors[0].locked.lock_version == younger
+    assert lock_for_update(newcomer, b"left", b"left").errors[0].locked.lock_version == older
+    for not_waited in ({"for_update_ts": now() + (600_000 << 18)}, {"wait_timeout": -1}):
+        assert lock_for_update(younger, b"right", b"left", **not_waited).errors[0].locked.lock_version == older
+    until("a deadlock", lambda: lock_for_update(younger, b"right", b"left").errors[0].deadlock.lock_ts == older)
+    succeeds(tikv.KVPessimisticRollback(keys=[b"right"], start_version=younger))
+    succeeds(lock_for_update(older, b"left", b"right"))
+    for key in (b"left", b"right"):
+        succeeds(tikv.KVPessimisticRollback(keys=[key], start_version=older))
+
+
+@check
+def a_reader_rolls_a_dead_client_back_and_its_late_calls_fail():
+    start, both = now(), [("Put", b"f"), ("Put", b"g")]
+    succeeds(prewrite(tiny, start, *both, lock_ttl=1))
+    lock = tiny.KvGet(key=b"g", version=now()).error.locked
+    until("expiry", lambda: not tiny.KvCheckTxnStatus(primary_key=lock.primary_lock, lock_ts=start, current_ts=now()).lock_ttl)
+    succeeds(tiny.KvResolveLock(start_version=lock.lock_version))
+    assert [error.conflict.key for error in prewrite(tiny, start, *both).errors] == [b"f", b"g"]
+    assert tiny.KvCommit(keys=[b"f"], start_version=start, commit_version=now()).error.retryable
+    assert tiny.KvGet(key=b"g", version=now()).not_found
+
+
+@check
 def a_batch_answers_each_call_under_its_id():
     calls = [{"Get": {"key": [b"a", b"yew"][at % 2], "version": NEWEST}} for at in range(600)] + [{"RawGet": {"cf": "other"}}]
     batches = tikv.BatchCommands([{"requests": calls, "request_ids": range(601)}])
@@ -249,10 +289,44 @@ def what_is_too_large_or_malformed_is_refused():
     assert "a value may have" in tiny.RawPut(key=b"k", value=bytes(11 << 20)).error
     assert "16384 keys" in tikv.RawBatchDelete(keys=[b""] * 20_000).error
     assert "16384 keys" in fails("RESOURCE_EXHAUSTED", tikv.RawBatchDelete, keys=[b""] * 100_000)
-    assert "a request may have" in fails("RESOURCE_EXHAUSTED", tiny.RawPut, value=bytes(17 << 20))
+    assert "too large" in fails("OUT_OF_RANGE", tiny.RawPut, value=bytes(17 << 20))
     fails("INVALID_ARGUMENT", tiny.channel.unary_unary("/tinykvpb.TinyKv/RawGet"), b"\x12\x7f")
     fails("UNIMPLEMENTED", tiny.channel.unary_unary("/tinykvpb.TinyKv/Coprocessor"), b"")
-    fails("UNIMPLEMENTED", tiny.stub.RawPut, tiny.request("RawPut", value=bytes(999)), compression=grpc.Compression.Gzip)
+    fails("OUT_OF_RANGE", tikv.BatchCommands, [{"requests": [{"RawPut": {"value": bytes(17 << 20)}}]}])
+    fails("OUT_OF_RANGE", Service("health.Health", cluster.address("raw")).Check, service="x" * 999)
+
+
+@check
+def requests_may_be_compressed_with_gzip():
+    gzip, put = {"compression": grpc.Compression.Gzip}, {"value": bytes(9999), "ttl": 1}
+    assert "TTL" in tikv.stub.RawPut(tikv.request("RawPut", **put), **gzip).error
+    batch = tikv.request("BatchCommands", requests=[{"RawPut": put}], request_ids=[1])
+    answers = tikv.stub.BatchCommands(iter([batch] * 2), **gzip)
+    assert ["TTL" in one.RawPut.error for answer in answers for one in answer.responses] == [True, True]
+    assert "size limit" in fails("RESOURCE_EXHAUSTED", tikv.stub.RawPut, tikv.request("RawPut", value=bytes(17 << 20)), **gzip)
+    fails("UNIMPLEMENTED", tikv.stub.RawPut, tikv.request("RawPut", **put), compression=grpc.Compression.Deflate)
+
+
+@check
+def a_write_may_answer_with_a_long_value():
+    value, (start, commit, later) = bytes(300 << 10), timestamps(3)
+    succeeds(tikv.RawPut(key=b"long", value=value))
+    assert tikv.RawCompareAndSwap(key=b"long", previous_not_exist=True).previous_value == value
+    succeeds(tikv.KvPrewrite(start_version=start, primary_lock=b"long", mutations=[{"key": b"long", "value": value}]))
+    succeeds(tikv.KvCommit(keys=[b"long"], start_version=start, commit_version=commit))
+    assert lock_for_update(later, b"long", b"long", return_values=True).values == [value]
+    succeeds(tikv.KVPessimisticRollback(keys=[b"long"], start_version=later))
+
+
+@check
+def an_idle_stream_holds_no_memory():
+    requests = queue.Queue()
+    answers = tikv.BatchCommands(iter(requests.get, None))
+    requests.put({"requests": [{"RawBatchGet": {"keys": [b"long", b"l" * 5000]}}], "request_ids": [7]})
+    assert next(answers).request_ids == [7]
+    until("free memory", lambda: metric("message_bytes") == 0)
+    requests.put(None)
+    assert not list(answers)
 
 
 @check
@@ -265,6 +339,14 @@ def cancelled_calls_give_their_places_and_memory_back():
             for call in calls:
                 call.cancel()
     assert "a value may have" in tiny.RawPut(key=b"k", value=bytes(15 << 20)).error
+    until("free memory", lambda: metric("message_bytes") == 0)
+
+
+@check
+def metrics_count_calls_by_their_results():
+    for method, result in [("Tso", "ok"), ("RawPut", "refused"), ("KvCommit", "region_error"), ("GetRegion", "failed")]:
+        assert metric(f'call_duration_seconds_count{{method="{method}",result="{result}"}}'), method
+    assert metric("connections_open") >= 4
 
 
 @check

@@ -89,6 +89,7 @@ async fn pessimistic(line: &Line) -> Option<()> {
             for_update_ts,
             keys: vec![(key.clone(), false)],
             returns_values: true,
+            bytes_max: u32::MAX,
         };
         let OrderedAnswer::Values(values) = ask(OrderedWrite::PessimisticLock(lock)).await? else {
             return None;

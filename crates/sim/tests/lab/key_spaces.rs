@@ -149,6 +149,7 @@ fn a_write_runs_once_across_a_split(seed: u64) -> Result<(), Violation> {
             key: key(7),
             expected: None,
             value: Some(key(7)),
+            bytes_max: u32::MAX,
         }
         .into()
     };

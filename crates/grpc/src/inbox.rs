@@ -1,0 +1,177 @@
+//! The requests of a call, on their way from HTTP/2 through tonic.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use h2::RecvStream;
+use http_body::{Body, Frame};
+use tokio::time::{Sleep, sleep};
+use tonic::codec::CompressionEncoding;
+use tonic::{Status, Streaming};
+
+use crate::budget::{Budget, Charge};
+use crate::codec::Verbatim;
+use crate::status::broken;
+
+/// A flag and a length.
+const PREFIX_BYTES: usize = 5;
+/// How long a large message may take from its first byte to its last.
+const ARRIVAL_MAX: Duration = Duration::from_secs(60);
+
+/// The requests of a streaming call. Each gets a decoder of its own, because one of tonic's keeps its largest buffer, and
+/// streams last for days.
+pub(crate) struct Inbox {
+    body: Metered,
+    encoding: Option<CompressionEncoding>,
+    decoder: Option<Streaming<Bytes>>,
+}
+
+impl Inbox {
+    pub(crate) fn new(request: http::Request<Metered>) -> Self {
+        let encoding = request.headers().get("grpc-encoding");
+        Self {
+            encoding: encoding
+                .is_some_and(|name| name == "gzip")
+                .then_some(CompressionEncoding::Gzip),
+            body: request.into_body(),
+            decoder: None,
+        }
+    }
+
+    /// Nothing is lost if the future is dropped.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let decoder = self.decoder.get_or_insert_with(|| {
+            let meter = self.body.meter();
+            let codec = Verbatim(Arc::clone(&meter.budget));
+            Streaming::new_request(codec, self.body.clone(), self.encoding, Some(meter.bytes_max))
+        });
+        let message = decoder.message().await;
+        self.decoder = None;
+        self.body.meter().reserved.clear();
+        message
+    }
+}
+
+/// The body of a request. tonic allocates what a prefix announces, so that is charged before tonic sees it.
+#[derive(Clone)]
+pub(crate) struct Metered(Arc<Mutex<Meter>>);
+
+struct Meter {
+    stream: RecvStream,
+    budget: Arc<Budget>,
+    /// tonic refuses a longer message.
+    bytes_max: usize,
+    unread: Bytes,
+    place: Place,
+    /// The decoder's large buffers, each with the end of its time.
+    reserved: Vec<(Charge, Pin<Box<Sleep>>)>,
+}
+
+impl Metered {
+    pub(crate) fn new(stream: RecvStream, budget: Arc<Budget>, bytes_max: usize) -> Self {
+        Self(Arc::new(Mutex::new(Meter {
+            stream,
+            budget,
+            bytes_max,
+            unread: Bytes::new(),
+            place: Place::default(),
+            reserved: Vec::new(),
+        })))
+    }
+
+    fn meter(&self) -> MutexGuard<'_, Meter> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Body for Metered {
+    type Data = Bytes;
+    type Error = Status;
+
+    /// No frame has bytes of two messages.
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let meter = &mut *self.meter();
+        if let Some((_, deadline)) = meter.reserved.first_mut()
+            && deadline.as_mut().poll(context).is_ready()
+        {
+            return Poll::Ready(Some(Err(Status::deadline_exceeded(
+                "the rest of the request has not come",
+            ))));
+        }
+        if meter.unread.is_empty() {
+            let Some(chunk) = ready!(meter.stream.poll_data(context)) else {
+                return Poll::Ready(None);
+            };
+            meter.unread = chunk.map_err(broken)?;
+            meter
+                .stream
+                .flow_control()
+                .release_capacity(meter.unread.len())
+                .map_err(broken)?;
+        }
+        let (passed, announced) = meter.place.advance(&meter.unread);
+        if announced <= meter.bytes_max
+            && let Some(charge) = meter.budget.charge(announced)?
+        {
+            meter.reserved.push((charge, Box::pin(sleep(ARRIVAL_MAX))));
+        }
+        Poll::Ready(Some(Ok(Frame::data(meter.unread.split_to(passed)))))
+    }
+}
+
+/// How much of a message has gone by.
+#[derive(Default)]
+struct Place {
+    prefix_bytes: usize,
+    /// The bytes that are yet to come, once the prefix is whole.
+    left: u32,
+}
+
+impl Place {
+    /// Returns how many bytes of a chunk belong to the message, and its length if the prefix ends among them, or else 0.
+    fn advance(&mut self, mut chunk: &[u8]) -> (usize, usize) {
+        let of_prefix = chunk.len().min(PREFIX_BYTES - self.prefix_bytes);
+        for _ in 0..of_prefix {
+            // The last byte shifts the flag out.
+            self.left = (self.left << 8) | u32::from(chunk.get_u8());
+        }
+        self.prefix_bytes += of_prefix;
+        if self.prefix_bytes < PREFIX_BYTES {
+            return (of_prefix, 0);
+        }
+        let announced = if of_prefix > 0 { self.left as usize } else { 0 };
+        let of_message = chunk.len().min(self.left as usize);
+        self.left -= of_message as u32;
+        if self.left == 0 {
+            self.prefix_bytes = 0;
+        }
+        (of_prefix + of_message, announced)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_length_is_seen_once_however_the_stream_is_cut() {
+        let stream = [&[1, 0, 0, 1, 2][..], &[7; 258], &[0; 5], &[0, 0, 0, 0, 1, 7]].concat();
+        for size in 1..=stream.len() {
+            let (mut place, mut at, mut cuts, mut lengths) = (Place::default(), 0, Vec::new(), Vec::new());
+            while at < stream.len() {
+                let (passed, announced) = place.advance(&stream[at..stream.len().min(at + size)]);
+                at += passed;
+                cuts.push(at);
+                lengths.extend((announced > 0).then_some(announced));
+            }
+            assert_eq!(lengths, [258, 1], "chunks of {size}");
+            assert!(cuts.contains(&263) && cuts.contains(&268), "{cuts:?}");
+        }
+    }
+}
