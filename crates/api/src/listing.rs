@@ -88,7 +88,7 @@ fn number(value: impl Into<u64>) -> Field {
 
 /// A row that begins with a shard and what it holds. Only ordered shards have the fields for keys, whose bytes are escaped.
 fn of_shard(shard: ShardId, span: &Span, rest: impl IntoIterator<Item = (&'static str, Field)>) -> Row {
-    let slot = |slot: u16| Field::Number((span.slot_count() > 0).then_some(slot.into()));
+    let slot = |slot: u16| Field::Number(span.has_hash_slots().then_some(slot.into()));
     let key = |key: &[u8]| Field::Text(key.escape_ascii().collect());
     let mut row = vec![
         ("shard", number(shard.0)),
@@ -102,6 +102,10 @@ fn of_shard(shard: ShardId, span: &Span, rest: impl IntoIterator<Item = (&'stati
             ("end-key", key(span.end_key())),
         ]);
     }
+    row.extend(
+        span.as_whole()
+            .map(|whole| ("key-space", Field::Text(whole.to_string().into()))),
+    );
     row.extend(rest);
     row
 }

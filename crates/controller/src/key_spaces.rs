@@ -1,4 +1,4 @@
-//! Makes the ordered key spaces (docs/adr/0020).
+//! Makes the key spaces that a cluster does not begin with (docs/adr/0019).
 //!
 //! A key space begins with one shard. One entry fixes its id and its replicas, and puts it into the config. Its stores are
 //! told with each heartbeat, until the shard has reported. From then on it is a shard like any other.
@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    Answer, CommandError, ControlCommand, Delta, FirstRegion, GroupId, KeySpace, Place, Service, StoreState,
+    Answer, CommandError, ControlCommand, Delta, FirstRegion, GroupId, OnDemand, Place, Service, StoreState,
 };
 use quorate_raft::ReplicaId;
-use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::{Leadership, RowChanges};
 
@@ -20,7 +19,7 @@ use crate::state::Controller;
 impl Controller {
     /// The stores for the first shard of a key space: in the group with the fewest shards in which a majority of them is up.
     /// `None` if there is no such group, or this leader cannot rule out that the key space exists.
-    pub(crate) fn stores_for(&self, leadership: Leadership, space: KeySpace) -> Option<Vec<StoreId>> {
+    pub(crate) fn stores_for(&self, leadership: Leadership, space: OnDemand) -> Option<Vec<StoreId>> {
         let overview = self.heard_in(leadership)?;
         if !overview.is_warm(leadership.now_us) || overview.map.has_part_of(space) {
             return None;
@@ -57,7 +56,7 @@ impl Controller {
     /// Makes a key space on these stores, unless it exists.
     pub(crate) fn make_key_space(
         &mut self,
-        space: KeySpace,
+        space: OnDemand,
         stores: &[StoreId],
         rows: &mut RowChanges,
     ) -> Result<Answer, CommandError> {
@@ -106,7 +105,7 @@ impl Controller {
     }
 
     fn put_key_space(&mut self, first: FirstRegion, group: Option<GroupId>, rows: &mut RowChanges) {
-        let span = Span::whole(first.space);
+        let span = first.space.span();
         let shards = BTreeMap::from([(first.shard, Place { span, group })]);
         self.push_config(
             Delta {
@@ -122,11 +121,9 @@ impl Controller {
 
     /// Commands for key spaces that heartbeats have reported and the config lacks. Their splits are recorded afterwards.
     pub(crate) fn unrecorded_key_spaces(&self, overview: &Overview) -> Vec<ControlCommand> {
-        let unknown = KeySpace::ALL
-            .into_iter()
-            .filter(|space| !self.key_spaces.contains_key(space));
-        let record = |space| {
-            let last = &overview.map.at(Span::whole(space).start())?.last;
+        let unknown = OnDemand::all().filter(|space| !self.key_spaces.contains_key(space));
+        let record = |space: OnDemand| {
+            let last = &overview.map.at(space.span().start())?.last;
             let members = last
                 .members
                 .iter()

@@ -167,7 +167,7 @@ impl Overview {
                 let found = self
                     .map
                     .at_and_behind(&Address::from_slot(slot))
-                    .take_while(|known| known.last.span.key_space().is_none())
+                    .take_while(|known| known.last.span.has_hash_slots())
                     .take(usize::from(limit));
                 found.map(|known| row(now_us, known)).collect()
             }

@@ -7,7 +7,7 @@
 //! 'd' store:u64 BE  ->  what the store is used for: version:u8, Service; no row for an active store
 //! 'g'  ->  the safe point and its holds: version:u8, SafePoint; no row before their first change
 //! 'i'  ->  the next id: version:u8 next_id:u64 LE
-//! 'k' shard:u64 BE  ->  the shard with which an ordered key space began: version:u8, FirstRegion
+//! 'k' shard:u64 BE  ->  the shard with which a key space began: version:u8, FirstRegion
 //! 'r' shard:u64 BE  ->  how the shard went on after it lost its majority: version:u8, Recovery
 //! 's' store:u64 BE  ->  the store's newest registration: version:u8, StoreRecord
 //! 'version of the cluster: start a newer quorate'  ->  the version that the cluster has switched to: version:u8 number:u16 LE;
@@ -55,7 +55,7 @@ pub(crate) const SERVICE: u8 = b'd';
 
 /// First byte of the row of a shard's recovery.
 pub(crate) const RECOVERY: u8 = b'r';
-/// First byte of the row of an ordered key space.
+/// First byte of the row of a key space.
 pub(crate) const KEY_SPACE: u8 = b'k';
 
 /// The version of the rows that this module encodes itself.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorate_proto::{Epoch, MemberRole, ShardHeartbeat, StoreCounts};
 use quorate_raft::{ReplicaId, Term};
-use quorate_request::{Address, KeySpace, Span};
+use quorate_request::{Address, KeySpace, OnDemand, Span};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
@@ -264,8 +264,8 @@ impl ShardMap {
 
     /// Whether a shard of this key space was reported.
     #[must_use]
-    pub fn has_part_of(&self, space: KeySpace) -> bool {
-        let whole = Span::whole(space);
+    pub fn has_part_of(&self, space: impl Into<OnDemand>) -> bool {
+        let whole = space.into().span();
         self.by_start.range(whole.start()..whole.end()).next().is_some()
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Delta, Epoch, FirstRegion,
-    FirstState, Heartbeat, IDS_MAX, KeySpace, Order, PlacementCommand, Recovery, SafePoint, SafePointCommand,
+    FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery, SafePoint, SafePointCommand,
     Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, Users, encode_config, encode_losses, encode_moves,
     encode_plan, encode_shards, encode_store_rows,
 };
@@ -36,8 +36,8 @@ pub struct Controller {
     pub(crate) services: BTreeMap<StoreId, Service>,
     /// All configs.
     pub(crate) history: History,
-    /// The ordered key spaces that exist.
-    pub(crate) key_spaces: BTreeMap<KeySpace, FirstRegion>,
+    /// The key spaces that were made.
+    pub(crate) key_spaces: BTreeMap<OnDemand, FirstRegion>,
     /// How each shard that lost its majority went on; the last time counts.
     pub(crate) recoveries: BTreeMap<ShardId, Recovery>,
     /// The version that the cluster has switched to; 0 before the first switch.

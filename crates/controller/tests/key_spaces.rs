@@ -34,7 +34,7 @@ fn warm() -> Hosted {
 
 fn make(hosted: &mut Hosted) -> Answer {
     let mut command = ControlCommand::MakeKeySpace {
-        space: KeySpace::Raw,
+        space: KeySpace::Raw.into(),
         stores: Vec::new(),
     };
     hosted.machine.complete(LEADERSHIP, &mut command);

@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use quorate_proto::Op;
+pub use quorate_request::DATABASES;
 use quorate_storage::engine::{EngineError, Pair, View};
 
 use crate::collections::{Generations, MARKS_SWEPT, ROWS_SWEPT, generations_of, remove_marked};
@@ -17,9 +18,6 @@ use crate::keys::Keys;
 use crate::layout::{HEADER_BYTES, Space, range_of};
 use crate::txn::{Order, Txn};
 use crate::value::{Stored, malformed};
-
-/// How many databases there are. The first one is number 0.
-pub const DATABASES: u8 = 16;
 
 /// Those that lie together.
 const TOGETHER: usize = DATABASES as usize - 1;

@@ -8,7 +8,7 @@ use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::wire;
 use crate::{
-    Edition, Epoch, Feature, FirstRegion, KeySpace, PlacementCommand, Recovery, SafePointCommand, Service,
+    Edition, Epoch, Feature, FirstRegion, OnDemand, PlacementCommand, Recovery, SafePointCommand, Service,
     StoreRecord,
 };
 
@@ -91,10 +91,10 @@ wire! {
             /// See [`Users::table`](crate::Users::table).
             table: Bytes,
         } = 19,
-        /// Makes the first shard of an ordered key space. Answers Ok, also if the key space exists.
+        /// Makes the first shard of a key space. Answers Ok, also if the key space exists.
         MakeKeySpace {
             /// The key space.
-            space: KeySpace,
+            space: OnDemand,
             /// The stores of its replicas, in one group. The controller's leader fills them in.
             stores: Vec<StoreId>,
         } = 56,
@@ -182,17 +182,18 @@ impl ControlCommand {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Self::SetUsers { .. } => Some(Feature::Users),
-            Self::MakeKeySpace { .. }
-            | Self::RecordKeySpace(_)
-            | Self::SafePoint(_)
-            | Self::RaiseTimestamps { .. } => Some(Feature::OrderedKeys),
+            Self::MakeKeySpace { space, .. } | Self::RecordKeySpace(FirstRegion { space, .. }) => {
+                Some(Feature::of_key_space(*space))
+            }
+            Self::SafePoint(_) | Self::RaiseTimestamps { .. } => Some(Feature::OrderedKeys),
             Self::Place(PlacementCommand::Split { border, .. }) => {
                 border.key_space().map(|_| Feature::OrderedKeys)
             }
             Self::Recover { shards, .. } => shards
                 .iter()
-                .find_map(|of| of.span.key_space())
-                .map(|_| Feature::OrderedKeys),
+                .filter_map(|of| OnDemand::of(&of.span))
+                .map(Feature::of_key_space)
+                .max_by_key(|feature| feature.since()),
             _ => None,
         }
     }

@@ -1,6 +1,8 @@
 //! Features that depend on the version of the cluster. A node stops at an entry that it cannot read, so new kinds of
 //! entries, rows and messages are written only after the cluster has switched to the version that introduced them.
 
+use quorate_request::OnDemand;
+
 /// The first version of a cluster.
 pub const CLUSTER_VERSION_MIN: u16 = 1;
 
@@ -54,6 +56,15 @@ pub enum Feature {
 }
 
 impl Feature {
+    /// The one that introduced a key space.
+    #[must_use]
+    pub const fn of_key_space(space: OnDemand) -> Self {
+        match space {
+            OnDemand::Ordered(_) => Self::OrderedKeys,
+            OnDemand::Whole(_) => Self::CrossShard,
+        }
+    }
+
     /// The version that introduced it.
     #[must_use]
     pub const fn since(self) -> u16 {

@@ -1,7 +1,7 @@
 //! Shards of ordered key spaces, which their clients call regions.
 
 use quorate_raft::ReplicaId;
-use quorate_request::{KeySpace, Span};
+use quorate_request::{OnDemand, Span};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::Epoch;
@@ -27,7 +27,7 @@ wire! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct FirstRegion {
         /// The key space.
-        pub space: KeySpace,
+        pub space: OnDemand,
         /// The shard.
         pub shard: ShardId,
         /// Its replicas and their stores, sorted by replica.

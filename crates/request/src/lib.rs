@@ -21,6 +21,7 @@ mod prefix;
 mod sessions;
 mod slots;
 mod span;
+mod whole;
 
 pub use address::Address;
 pub use key_space::KeySpace;
@@ -29,6 +30,7 @@ pub use prefix::end_of_prefix;
 pub use sessions::{Identity, Sessions, opened_ms, session_id};
 pub use slots::{DATABASES_SLOT, SLOTS, slot_of};
 pub use span::Span;
+pub use whole::{COORDINATOR_SLOT, DATABASES, OnDemand, Whole};
 
 /// The most answers that a shard keeps for one session. If there are more, those of the lowest number are dropped, as
 /// if the client had acknowledged them.

@@ -6,6 +6,7 @@ use std::ops::Range;
 use crate::address::Address;
 use crate::key_space::KeySpace;
 use crate::slots::SLOTS;
+use crate::whole::{OnDemand, Whole};
 
 /// The addresses `[start, end)` of one key space. Spans are ordered by their start, then by their end.
 ///
@@ -62,7 +63,10 @@ impl Span {
     /// Whether its borders are in order and within the key space.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        self.start <= self.end && self.key_space().map_or(Self::ALL_SLOTS, Self::whole).covers(self)
+        self.start <= self.end
+            && OnDemand::of(self)
+                .map_or(Self::ALL_SLOTS, OnDemand::span)
+                .covers(self)
     }
 
     /// Whether the address lies in it.
@@ -220,6 +224,20 @@ impl Span {
         }
     }
 
+    /// The key space of one shard that it is.
+    #[inline]
+    #[must_use]
+    pub fn as_whole(&self) -> Option<Whole> {
+        Whole::at(self.first_slot())
+    }
+
+    /// Whether it has any of the slots that keys hash to.
+    #[inline]
+    #[must_use]
+    pub fn has_hash_slots(&self) -> bool {
+        self.slot_count() > 0 && self.first_slot() < SLOTS
+    }
+
     /// Its slots.
     #[inline]
     #[must_use]
@@ -251,6 +269,9 @@ impl Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(whole) = self.as_whole() {
+            return write!(f, "{whole}");
+        }
         let Some(space) = self.key_space() else {
             return write!(f, "slots {:?}", self.slots());
         };

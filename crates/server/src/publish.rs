@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_proto::CLUSTER_VERSION_MAX;
+use quorate_proto::{CLUSTER_VERSION_MAX, OnDemand};
 use quorate_raft::{Index, Role};
 use quorate_resp::client::NodeView;
 use quorate_storage::ShardId;
@@ -258,10 +258,10 @@ fn without_leader(view: &NodeView, replicas: &[ReplicaStatus]) -> u64 {
 
 fn shard(from: &Sources<'_>, row: &ReplicaStatus) -> ShardRow {
     let descriptor = from.store.descriptor(row.shard);
-    let span = descriptor.map(|of| &of.span).filter(|span| span.slot_count() > 0);
+    let span = descriptor.map(|of| &of.span).filter(|span| span.has_hash_slots());
     ShardRow {
         shard: row.shard.0,
-        keys: row.span.key_space().map(|_| row.span.to_string()),
+        keys: OnDemand::of(&row.span).map(|_| row.span.to_string()),
         start_slot: span.map(|span| span.slots().start),
         end_slot: span.map(|span| span.slots().end),
         role: match row.role {

@@ -257,7 +257,9 @@ impl ViewKeeper {
         self.routes_version = store.routes_version();
         let (view, regions) = (&mut self.view, KeySpace::ALL.map(|space| store.regions(space)));
         view.routes = store.routes();
-        view.regions = regions.iter().flatten().map(ShardRoute::from).collect();
+        view.regions = store.whole_routes();
+        view.regions
+            .extend(regions.iter().flatten().map(ShardRoute::from));
         view.leaders.follow(&view.routes, crate::clock::now().wall_ms);
         self.all_routes = [&view.routes[..], &view.regions].concat();
     }

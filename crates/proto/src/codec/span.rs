@@ -1,7 +1,7 @@
 //! Addresses, and the spans of shards.
 
 use bytes::Bytes;
-use quorate_request::{Address, KeySpace, Span};
+use quorate_request::{Address, KeySpace, OnDemand, Span, Whole};
 
 use super::{DecodeError, DecodeProblem, Reader, Wire, put_varint, wire};
 
@@ -11,6 +11,36 @@ const ORDERED: u64 = 1 << 16;
 wire! {
     extern:
     enum KeySpace { Raw = 1, Txn = 2 }
+}
+
+/// The number of an ordered key space, or the slot of a whole one.
+impl Wire for OnDemand {
+    const BYTES_MIN: usize = 1;
+
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Ordered(space) => space.put(out),
+            Self::Whole(whole) => put_varint(out, whole.slot().into()),
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        let at = reader.at();
+        let number: u16 = reader.varint(what)?;
+        let problem = DecodeProblem::OutOfRange(number.into());
+        match number {
+            1 => Ok(KeySpace::Raw.into()),
+            2 => Ok(KeySpace::Txn.into()),
+            slot => Whole::at(slot)
+                .map(Self::Whole)
+                .ok_or(DecodeError { what, at, problem }),
+        }
+    }
+
+    #[cfg(test)]
+    fn draw(_: &mut super::Page) -> String {
+        "OnDemand".into()
+    }
 }
 
 impl Wire for Address {

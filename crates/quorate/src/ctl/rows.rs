@@ -62,10 +62,11 @@ pub(super) fn slots(shard: &Row) -> Option<(u64, u64)> {
     shard.number("first-slot").zip(shard.number("last-slot"))
 }
 
-/// What a shard holds, for people: `0-99`, or `raw "a".."m"`. `None` for the controller's.
+/// What a shard holds, for people: `0-99`, `db3` or `raw "a".."m"`. `None` for the controller's.
 pub(super) fn range(shard: &Row) -> Option<String> {
     match ["key-space", "start-key", "end-key"].map(|name| shard.text(name)) {
         ["", ..] => slots(shard).map(|(first, last)| format!("{first}-{last}")),
+        [space, ..] if !shard.contains_key("start-key") => Some(space.to_owned()),
         [space, start, ""] => Some(format!("{space} \"{start}\"..")),
         [space, start, end] => Some(format!("{space} \"{start}\"..\"{end}\"")),
     }
@@ -77,7 +78,7 @@ pub(super) fn shards_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
     Ok(rows(target, &["SHARDS", "ALL"]).unwrap_or(of_slots))
 }
 
-/// Adds the ordered shards that the node knows and whose leader has not reported to the controller. Missing slots can be
+/// Adds the shards without slots that the node knows and whose leader has not reported to the controller. Missing slots can be
 /// counted, but a whole key space could be missing unnoticed.
 pub(super) fn with_unreported(target: &Target, mut map: Vec<Row>) -> Vec<Row> {
     let listed = ids(&map, "shard", |_| true);

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_proto::{
-    Command, ControlCommand, ExpireCondition, Expiry, Op, Run, SessionWrite, SetCondition, SetExpiry,
+    Command, ControlCommand, ExpireCondition, Expiry, OnDemand, Op, Run, SessionWrite, SetCondition,
+    SetExpiry,
 };
 use quorate_raft::ReplicaId;
 use quorate_store::inspect::{Content, LoggedEntry, ShardReport, StateReport};
@@ -53,9 +54,12 @@ pub(super) fn stores(state: &StateReport, replicas: &[ReplicaId]) -> BTreeSet<u6
 /// Its slots or keys. The controller's shard has none.
 pub(super) fn range(state: &StateReport) -> Option<String> {
     let span = &state.descriptor.span;
-    (!span.is_empty()).then(|| match span.key_space() {
-        None => format!("{}-{}", span.first_slot(), span.last_slot()),
-        Some(_) => span.to_string(),
+    (!span.is_empty()).then(|| {
+        if span.has_hash_slots() {
+            format!("{}-{}", span.first_slot(), span.last_slot())
+        } else {
+            span.to_string()
+        }
     })
 }
 
@@ -121,9 +125,9 @@ pub(super) fn shard_json(report: &ShardReport) -> Value {
             let conf = &descriptor.conf_state;
             json!({
                 "replica": descriptor.replica.0,
-                "start_slot": descriptor.span.key_space().is_none().then(|| descriptor.span.slots().start),
-                "end_slot": descriptor.span.key_space().is_none().then(|| descriptor.span.slots().end),
-                "keys": descriptor.span.key_space().map(|_| descriptor.span.to_string()),
+                "start_slot": OnDemand::of(&descriptor.span).is_none().then(|| descriptor.span.slots().start),
+                "end_slot": OnDemand::of(&descriptor.span).is_none().then(|| descriptor.span.slots().end),
+                "keys": OnDemand::of(&descriptor.span).map(|_| descriptor.span.to_string()),
                 "conf_ver": descriptor.epoch.conf_ver,
                 "version": descriptor.epoch.version,
                 "voters": ids(&conf.voters),

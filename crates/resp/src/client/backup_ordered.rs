@@ -33,7 +33,13 @@ pub(super) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
             return Ok(());
         }
         (b"known", 4) => {
-            session.reply(|writer| writer.int(ctx.node.regions.len() as i64));
+            let ordered = ctx
+                .node
+                .regions
+                .iter()
+                .filter_map(|route| route.span.key_space())
+                .count();
+            session.reply(|writer| writer.int(ordered as i64));
             return Ok(());
         }
         (b"open", 5) => {

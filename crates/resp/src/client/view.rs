@@ -58,7 +58,7 @@ pub struct NodeView {
     pub numbering: Numbering,
     /// The shard of each range of slots and its stores, sorted by slot, without overlaps.
     pub routes: Vec<ShardRoute>,
-    /// The same for the ordered key spaces, which Redis's commands do not see.
+    /// The shards of the other key spaces, whole and ordered.
     pub regions: Vec<ShardRoute>,
     /// How the leaders of the routes have changed.
     pub leaders: Leaders,

@@ -1,5 +1,6 @@
 //! What the node says of itself. None of it asks the reactor or another node.
 
+use quorate_proto::OnDemand;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -103,7 +104,7 @@ pub(super) async fn overview(State(shared): State<Arc<Shared>>) -> Response {
     let routes = routes.map(|route| {
         let stores: Vec<u64> = route.stores.iter().map(|store| store.0).collect();
         let (shard, span, leader) = (route.shard.0, &route.span, route.leader.map(|store| store.0));
-        match span.key_space() {
+        match OnDemand::of(span) {
             None => json!([shard, span.first_slot(), span.last_slot(), leader, stores]),
             Some(_) => json!([shard, null, null, leader, stores, span.to_string()]),
         }

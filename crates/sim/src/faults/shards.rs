@@ -74,7 +74,7 @@ impl Faults {
         if cluster.shards().len() > SHARDS_MAX {
             return;
         }
-        if ranges.of(shard).key_space().is_some() {
+        if !ranges.of(shard).has_hash_slots() {
             operators.shards.ask(
                 cluster,
                 node,

@@ -36,7 +36,9 @@ pub(super) fn lacks(cluster: &Cluster, oracles: &Oracles) -> Option<String> {
         if lacks.is_some() {
             return lacks;
         }
-        covered += last.span.slot_count();
+        if last.span.has_hash_slots() {
+            covered += last.span.slot_count();
+        }
     }
     if covered != SLOTS || rows.len() != ranges.len() + 1 {
         return Some(format!("{covered} slots in {} shards", rows.len()));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_controller::Controller;
 use quorate_proto::{Command, Config, ControlCommand, Delta, GroupId, Op, Service};
 use quorate_raft::{Entry, Index, Payload};
-use quorate_request::Span;
+use quorate_request::OnDemand;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::Bootstrap;
 use quorate_store::rsm::{CONTROLLER, StateMachine as _};
@@ -156,10 +156,7 @@ fn check_next(
     let inherits = |(shard, place): (&ShardId, &quorate_proto::Place)| {
         let mut parents = earlier.shards.values();
         earlier.shards.contains_key(shard)
-            || place
-                .span
-                .key_space()
-                .is_some_and(|space| place.span == Span::whole(space))
+            || OnDemand::of(&place.span).is_some_and(|space| place.span == space.span())
             || parents.any(|parent| parent.span.contains(place.span.start()) && parent.group == place.group)
     };
     if is_one && config.shards.iter().all(inherits) {

@@ -2,7 +2,7 @@
 //! an overlap.
 
 use crate::violation::Violation;
-use quorate_request::Span;
+use quorate_request::{OnDemand, Span};
 use quorate_store::ShardRoute;
 
 /// Checks that a store's routes, which are in slot order, do not overlap. Some may be missing: a store that holds no
@@ -46,20 +46,20 @@ pub(crate) fn check(node: usize, routes: &[ShardRoute]) -> Result<(), Violation>
     Ok(())
 }
 
-/// Whether these spans hold every slot once, and every key of each ordered key space of which they hold any.
+/// Whether these spans hold every slot once, and all of each other key space of which they hold any.
 pub(crate) fn are_whole<'a>(spans: impl IntoIterator<Item = &'a Span>) -> bool {
     let mut spans = Vec::from_iter(spans);
     spans.sort_unstable();
     let is_whole = |spans: &[&Span]| {
-        let whole = spans[0].key_space().map_or(Span::ALL_SLOTS, Span::whole);
+        let whole = OnDemand::of(spans[0]).map_or(Span::ALL_SLOTS, OnDemand::span);
         let end = spans.iter().try_fold(whole.start(), |end, span| {
             (span.start() == end && !span.is_empty()).then_some(span.end())
         });
         end == Some(whole.end())
     };
-    spans.first().is_some_and(|first| first.key_space().is_none())
+    spans.first().is_some_and(|first| first.has_hash_slots())
         && spans
-            .chunk_by(|one, next| one.key_space() == next.key_space())
+            .chunk_by(|one, next| OnDemand::of(one) == OnDemand::of(next))
             .all(is_whole)
 }
 

@@ -71,7 +71,7 @@ fn a_key_space_begins_once(seed: u64) -> Result<(), Violation> {
     let Region { shard, members, .. } = world.regions(0, Raw).remove(0);
     assert_eq!((world.shards().len(), members.len()), (3, 3));
     let first = Box::new(FirstRegion {
-        space: Raw,
+        space: Raw.into(),
         shard,
         members,
     });

@@ -1,8 +1,8 @@
-//! Asks the controller for the ordered key spaces that are wanted here and of which no shard is known.
+//! Asks the controller for the key spaces that are wanted here and of which no shard is known.
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{ControlCommand, Feature, KeySpace};
+use quorate_proto::{ControlCommand, Feature, OnDemand};
 use quorate_storage::engine::Engine;
 
 use crate::host::Host;
@@ -14,20 +14,20 @@ const ASK_TICKS: u64 = 10;
 
 /// Each with the tick at which the controller is asked for it; `None` while the answer is awaited.
 #[derive(Debug, Default)]
-pub(crate) struct WantedKeySpaces(BTreeMap<KeySpace, Option<u64>>);
+pub(crate) struct WantedKeySpaces(BTreeMap<OnDemand, Option<u64>>);
 
 impl WantedKeySpaces {
-    pub(crate) fn want(&mut self, space: KeySpace) {
+    pub(crate) fn want(&mut self, space: OnDemand) {
         self.0.entry(space).or_insert(Some(0));
     }
 
     pub(crate) fn tick<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards) {
         self.0.retain(|space, _| shards.runs_in(*space).next().is_none());
-        if !host.knows(Feature::OrderedKeys) || host.is_stopping() {
+        if host.is_stopping() {
             return;
         }
         for (&space, due) in &mut self.0 {
-            if due.take_if(|due| *due <= host.ticks()).is_some() {
+            if host.knows(Feature::of_key_space(space)) && due.take_if(|due| *due <= host.ticks()).is_some() {
                 let command = ControlCommand::MakeKeySpace {
                     space,
                     stores: Vec::new(),
@@ -37,7 +37,7 @@ impl WantedKeySpaces {
         }
     }
 
-    pub(crate) fn answered(&mut self, space: KeySpace, ticks: u64) {
+    pub(crate) fn answered(&mut self, space: OnDemand, ticks: u64) {
         self.0
             .entry(space)
             .and_modify(|due| *due = Some(ticks + ASK_TICKS));

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_proto::{ControlCommand, FirstRegion, KeySpace, Order, Outcome, Recovery, ShardInfo};
+use quorate_proto::{ControlCommand, FirstRegion, OnDemand, Order, Outcome, Recovery, ShardInfo};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientOutcome, RequestId};
@@ -53,7 +53,7 @@ pub(crate) enum Purpose {
     /// A split of this shard needs ids for the new shard and its replicas.
     Split(ShardId),
     /// A key space is wanted here.
-    KeySpace(KeySpace),
+    KeySpace(OnDemand),
     /// This store registers.
     Registration,
     /// This store leads the controller, and puts into the log what heartbeats have reported.

@@ -1,11 +1,10 @@
-//! Creates a replica of the shard with which an ordered key space begins.
+//! Creates a replica of the shard with which a key space begins.
 //!
 //! Each of its stores writes the same empty state, as for the new shard of a split (P4). A store that misses the instruction
 //! gets its replica from the leader, by a snapshot. The instruction may come again at any later time.
 
 use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals};
 use quorate_raft::ConfState;
-use quorate_request::Span;
 use quorate_storage::engine::Engine;
 
 use super::split::take_birth;
@@ -28,7 +27,7 @@ pub(crate) fn create<E: Engine>(
     let Some(nth) = first.members.iter().position(|(_, store)| *store == host.id()) else {
         return Ok(());
     };
-    let (shard, replica, span) = (first.shard, first.members[nth].0, Span::whole(first.space));
+    let (shard, replica, span) = (first.shard, first.members[nth].0, first.space.span());
     let roster = host.roster().clone();
     let mut roster = roster.lock();
     // A replica that began a second time would have forgotten its votes and entries.
@@ -37,7 +36,7 @@ pub(crate) fn create<E: Engine>(
     if has_begun || is_outdated || host.is_stopping() {
         return Ok(());
     }
-    host.note_version(Feature::OrderedKeys.since())?;
+    host.note_version(Feature::of_key_space(first.space).since())?;
     let space = host.spaces.take();
     let descriptor = Descriptor {
         shard,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{KeySpace, Outcome, UnknownReason};
+use quorate_proto::{COORDINATOR_SLOT, OnDemand, Outcome, UnknownReason, Whole};
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 
@@ -59,12 +59,13 @@ impl Requests {
     }
 
     /// The key spaces for which requests wait, perhaps because they do not exist yet.
-    pub(crate) fn awaited_key_spaces(&self) -> impl Iterator<Item = KeySpace> {
+    pub(crate) fn awaited_key_spaces(&self) -> impl Iterator<Item = OnDemand> {
         self.lanes
             .waiting_lanes()
             .into_iter()
             .filter_map(|lane| match lane.target {
-                Target::Key { space, .. } => Some(space),
+                Target::Key { space, .. } => Some(space.into()),
+                Target::Slot(COORDINATOR_SLOT) => Some(Whole::Coordinator.into()),
                 Target::Slot(_) | Target::Shard(_) => None,
             })
     }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
 use quorate_proto::{Epoch, Outcome, ShardInfo};
-use quorate_request::{Address, KeySpace, Span};
+use quorate_request::{Address, OnDemand, Span, Whole};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientRequest, Target};
@@ -164,8 +164,13 @@ impl Shards {
     }
 
     /// See [`Router::runs_in`].
-    pub(crate) fn runs_in(&self, space: KeySpace) -> impl Iterator<Item = (Span, Place)> + '_ {
-        self.router.runs_in(space)
+    pub(crate) fn runs_in(&self, space: impl Into<OnDemand>) -> impl Iterator<Item = (Span, Place)> {
+        self.router.runs_in(space.into())
+    }
+
+    /// The key spaces of one shard whose place is known, in order.
+    pub(crate) fn wholes(&self) -> impl Iterator<Item = (Whole, Place)> + '_ {
+        Whole::all().filter_map(|whole| Some((whole, self.runs_in(whole).next()?.1)))
     }
 
     /// The spans of slots whose place is known, in order.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::ShardInfo;
-use quorate_request::{Address, KeySpace, SLOTS, Span};
+use quorate_request::{Address, OnDemand, SLOTS, Span};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::Target;
@@ -36,7 +36,7 @@ pub(crate) struct Router {
     by_slot: Vec<Option<Place>>,
     /// The slots at which the place changes, ascending.
     edges: Vec<u16>,
-    /// The addresses of ordered key spaces at which the place changes, and the place from there on.
+    /// The addresses of the other key spaces at which the place changes, and the place from there on.
     by_key: BTreeMap<Address, Option<Place>>,
     here: Vec<Claim>,
     by_shard: BTreeMap<ShardId, usize>,
@@ -97,7 +97,7 @@ impl Router {
         self.edges.clear();
         self.by_key.clear();
         for claim in claims {
-            if claim.span.key_space().is_some() {
+            if OnDemand::of(&claim.span).is_some() {
                 self.assign(&claim.span, claim.place);
             } else if !claim.span.is_empty() {
                 let (start, end) = (claim.span.slots().start, claim.span.slots().end.min(SLOTS));
@@ -115,7 +115,7 @@ impl Router {
         if span.is_empty() {
             return;
         }
-        let behind = self.place_at(span.end());
+        let behind = self.place_beyond_slots(span.end());
         let inside = self.by_key.range(span.start()..span.end());
         for border in Vec::from_iter(inside.map(|(border, _)| border.clone())) {
             self.by_key.remove(&border);
@@ -124,9 +124,9 @@ impl Router {
         self.by_key.insert(span.end().clone(), behind);
     }
 
-    /// The spans of an ordered key space whose place is known, in order.
-    pub(crate) fn runs_in(&self, space: KeySpace) -> impl Iterator<Item = (Span, Place)> + '_ {
-        let whole = Span::whole(space);
+    /// The spans of a key space whose place is known, in order.
+    pub(crate) fn runs_in(&self, space: OnDemand) -> impl Iterator<Item = (Span, Place)> + '_ {
+        let whole = space.span();
         let borders = self.by_key.range(whole.start()..=whole.end());
         borders
             .clone()
@@ -143,15 +143,27 @@ impl Router {
     pub(crate) fn place_at(&self, address: &Address) -> Option<Place> {
         match address.key_space() {
             None => self.place_of(Target::Slot(address.slot())),
-            Some(_) => *self.by_key.range(..=address).next_back()?.1,
+            Some(_) => self.place_beyond_slots(address),
         }
+    }
+
+    fn place_beyond_slots(&self, address: &Address) -> Option<Place> {
+        *self.by_key.range(..=address).next_back()?.1
+    }
+
+    #[cold]
+    fn place_of_whole(&self, slot: u16) -> Option<Place> {
+        self.place_beyond_slots(&Address::from_slot(slot))
     }
 
     /// Where a target is served; `None` if that is not known.
     #[inline]
     pub(crate) fn place_of(&self, target: Target) -> Option<Place> {
         match target {
-            Target::Slot(slot) => self.by_slot.get(usize::from(slot)).copied().flatten(),
+            Target::Slot(slot) => match self.by_slot.get(usize::from(slot)) {
+                Some(place) => *place,
+                None => self.place_of_whole(slot),
+            },
             // The key is in the request.
             Target::Key { .. } => None,
             Target::Shard(shard) => match self.by_shard.get(&shard) {

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use quorate_proto::{
-    CLUSTER_VERSION_MIN, Feature, Outcome, PeerMessage, SnapshotAck, SnapshotChunk, UnknownReason,
+    CLUSTER_VERSION_MIN, Feature, OnDemand, Outcome, PeerMessage, SnapshotAck, SnapshotChunk, UnknownReason,
     decode_pairs,
 };
 use quorate_raft::{AppendWork, Message, MessageBody, Snapshot};
@@ -172,8 +172,8 @@ impl<E: Engine> Snapshots<E> {
         let features = pairs
             .iter()
             .filter_map(|(key, value)| model::feature_of_pair(key, value));
-        let ordered = chunk.header.span.key_space().map(|_| Feature::OrderedKeys);
-        let newest = features.chain(ordered).map(|feature| feature.since()).max();
+        let of_span = OnDemand::of(&chunk.header.span).map(Feature::of_key_space);
+        let newest = features.chain(of_span).map(|feature| feature.since()).max();
         host.note_version(newest.unwrap_or(CLUSTER_VERSION_MIN))?;
         host.engine.bulk_load(pairs)?;
         Ok(Some(next))

@@ -1,6 +1,6 @@
 //! Tells publish/subscribe what it must know of the replicas and the requests here.
 
-use quorate_proto::ShardProgress;
+use quorate_proto::{ShardProgress, Whole};
 use quorate_storage::engine::Engine;
 
 use super::Store;
@@ -24,11 +24,12 @@ impl<E: Engine> Store<E> {
     }
 }
 
-/// How far a replica has come, if its shard has slots.
+/// How far a replica has come, if its shard has Redis's keys.
 pub(super) fn progress(replica: &Replica) -> Option<ShardProgress> {
     let (descriptor, applied) = (replica.descriptor(), replica.applied());
     let leads = replica.is_leader() && applied.term == replica.raft.term();
-    (descriptor.span.slot_count() > 0).then(|| ShardProgress {
+    let has_keys = descriptor.span.slot_count() > 0 && descriptor.span.as_whole() != Some(Whole::Coordinator);
+    has_keys.then(|| ShardProgress {
         shard: descriptor.shard,
         span: descriptor.span.clone(),
         leads,

@@ -1,6 +1,6 @@
 //! The regions of the ordered key spaces, as this worker knows them. Just after a start or a split some may be missing.
 
-use quorate_proto::{KeySpace, Region};
+use quorate_proto::{KeySpace, OnDemand, Region};
 use quorate_request::Span;
 use quorate_storage::engine::Engine;
 
@@ -9,8 +9,8 @@ use crate::shards::router::Place;
 
 impl<E: Engine> Store<E> {
     /// Has a key space made, as soon as the cluster's version allows it. The first request for it does the same.
-    pub fn want_key_space(&mut self, space: KeySpace) {
-        self.control.key_spaces.want(space);
+    pub fn want_key_space(&mut self, space: impl Into<OnDemand>) {
+        self.control.key_spaces.want(space.into());
     }
 
     /// The regions of a key space, in order.

@@ -81,26 +81,39 @@ impl<E: Engine> Store<E> {
     /// The ranges of slots and the stores that serve them, in slot order.
     #[must_use]
     pub fn routes(&self) -> Vec<ShardRoute> {
-        let route = |(span, place)| {
-            let (shard, leader, membership) = match place {
-                Place::Here(at) => {
-                    let replica = &self.shards[at];
-                    let descriptor = replica.descriptor();
-                    (descriptor.shard, replica.leader_store(), &descriptor.membership)
-                }
-                Place::Elsewhere(shard) => {
-                    let info = self.shards.reported(shard)?;
-                    (shard, self.shards.leader_of(shard), &info.membership)
-                }
-            };
-            Some(ShardRoute {
-                shard,
-                span,
-                leader,
-                stores: stores_of(membership),
-            })
+        self.shards
+            .runs()
+            .filter_map(|(span, place)| self.route_of(span, place))
+            .collect()
+    }
+
+    /// The same for the key spaces that are one shard.
+    #[must_use]
+    pub fn whole_routes(&self) -> Vec<ShardRoute> {
+        self.shards
+            .wholes()
+            .filter_map(|(whole, place)| self.route_of(whole.span(), place))
+            .collect()
+    }
+
+    fn route_of(&self, span: Span, place: Place) -> Option<ShardRoute> {
+        let (shard, leader, membership) = match place {
+            Place::Here(at) => {
+                let replica = &self.shards[at];
+                let descriptor = replica.descriptor();
+                (descriptor.shard, replica.leader_store(), &descriptor.membership)
+            }
+            Place::Elsewhere(shard) => {
+                let info = self.shards.reported(shard)?;
+                (shard, self.shards.leader_of(shard), &info.membership)
+            }
         };
-        self.shards.runs().filter_map(route).collect()
+        Some(ShardRoute {
+            shard,
+            span,
+            leader,
+            stores: stores_of(membership),
+        })
     }
 
     /// Every replica of this store, shard 0 included.

@@ -1,6 +1,6 @@
 //! Counts shards that have fewer replicas than they should, or replicas that lag, for operators.
 
-use quorate_proto::{KeySpace, ShardInfo};
+use quorate_proto::{OnDemand, ShardInfo};
 use quorate_raft::{Index, ReplicaId};
 use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
@@ -68,13 +68,11 @@ impl<E: Engine> Store<E> {
         // A replica has no voters until it has the shard's state.
         let here = here.filter(|of| !of.conf_state.voters.is_empty());
         let here = here.map(|of| (of.shard, voters(of, is_there)));
-        let ordered = KeySpace::ALL
-            .into_iter()
-            .flat_map(|space| self.shards.runs_in(space));
+        let others = OnDemand::all().flat_map(|space| self.shards.runs_in(space));
         let elsewhere = self
             .shards
             .runs()
-            .chain(ordered)
+            .chain(others)
             .filter_map(|(_, place)| match place {
                 Place::Here(_) => None,
                 Place::Elsewhere(shard) => (!self.shards.is_in_store(shard)).then_some(shard),
