@@ -1,6 +1,7 @@
 //! The rows in which the controller's state is stored.
 //!
 //! ```text
+//! 'a'  ->  whether writes over several slots are atomic: version:u8 is_on:u8
 //! 'b'  ->  what the cluster began with: version:u8, FirstState
 //! 'c' num:u64 BE  ->  what the config of that number changed: version:u8, Delta. Configs 0 and 1 have no row, since they
 //!         follow from what the cluster began with
@@ -33,6 +34,8 @@ use crate::timestamps::Window;
 
 /// The row of what the cluster began with.
 pub(crate) const FIRST: &[u8] = b"b";
+/// The row that says whether writes over several slots are atomic.
+pub(crate) const ATOMIC: &[u8] = b"a";
 /// The row of the next id.
 pub(crate) const NEXT_ID: &[u8] = b"i";
 /// The row of the safe point.
@@ -119,6 +122,20 @@ pub(crate) fn read_next_id(value: &Bytes) -> Result<u64, String> {
         ));
     }
     Ok(from.get_u64_le())
+}
+
+pub(crate) fn atomic_row(is_on: bool) -> (Bytes, Option<Bytes>) {
+    (
+        Bytes::from_static(ATOMIC),
+        Some(vec![VERSION, is_on.into()].into()),
+    )
+}
+
+pub(crate) fn read_atomic(value: &[u8]) -> Result<bool, String> {
+    match *value {
+        [VERSION, is_on @ (0 | 1)] => Ok(is_on == 1),
+        _ => Err(format!("the setting atomic: {value:?}")),
+    }
 }
 
 pub(crate) fn cluster_row(version: u16) -> (Bytes, Bytes) {

@@ -43,6 +43,8 @@ pub struct Controller {
     /// The version that the cluster has switched to; 0 before the first switch.
     pub(crate) switched_to: u16,
     pub(crate) users: Users,
+    /// Whether writes over several slots are atomic, once that is recorded.
+    atomic: Option<bool>,
     /// The timestamp oracle.
     timestamps: Timestamps,
     safe_point: SafePoint,
@@ -209,6 +211,7 @@ impl StateMachine for Controller {
                 rows::NEXT_ID => self.next_id = rows::read_next_id(value)?,
                 rows::SAFE_POINT => self.safe_point = rows::read_safe_point(value)?,
                 rows::CLUSTER => self.switched_to = rows::read_cluster(value)?,
+                rows::ATOMIC => self.atomic = Some(rows::read_atomic(value)?),
                 rows::USERS => self.users = rows::read_users(value)?,
                 rows::TIMESTAMPS => self.timestamps = Timestamps::loaded(rows::read_timestamps(value)?),
                 [rows::SERVICE, ..] => {
@@ -259,6 +262,13 @@ impl StateMachine for Controller {
             ControlCommand::RecordKeySpace(first) => Ok(self.record_key_space(first, rows)),
             ControlCommand::Place(command) => self.place(command, rows),
             ControlCommand::Recover { lost, shards } => self.recover(lost, shards, rows),
+            ControlCommand::SetAtomic { is_on, is_default } => {
+                if !is_default || self.atomic.is_none() {
+                    self.atomic = Some(*is_on);
+                    rows.push(rows::atomic_row(*is_on));
+                }
+                Ok(Answer::Ok)
+            }
             ControlCommand::SetUsers { change, table } => Ok(self.set_users(*change, table, rows)),
         };
         self.update_roster(rows);
@@ -290,6 +300,7 @@ impl StateMachine for Controller {
             | ControlCommand::SetStore { .. }
             | ControlCommand::Switch { .. }
             | ControlCommand::SetUsers { .. }
+            | ControlCommand::SetAtomic { .. }
             | ControlCommand::MakeKeySpace { .. }
             | ControlCommand::RecordKeySpace(_)
             | ControlCommand::RaiseTimestamps { .. }
@@ -375,6 +386,10 @@ impl StateMachine for Controller {
 
     fn version(&self) -> u16 {
         self.switched_to.max(CLUSTER_VERSION_MIN)
+    }
+
+    fn atomic(&self) -> Option<bool> {
+        self.atomic
     }
 
     fn users(&self) -> Option<&Users> {

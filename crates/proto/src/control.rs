@@ -107,6 +107,13 @@ wire! {
             /// That timestamp.
             above: u64,
         } = 58,
+        /// Says whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are atomic. Answers Ok.
+        SetAtomic {
+            /// Whether they are.
+            is_on: bool,
+            /// It counts only if nothing was said before.
+            is_default: bool,
+        } = 88,
     }
 
     /// A read of the controller's state.
@@ -182,6 +189,7 @@ impl ControlCommand {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Self::SetUsers { .. } => Some(Feature::Users),
+            Self::SetAtomic { .. } => Some(Feature::CrossShard),
             Self::MakeKeySpace { space, .. } | Self::RecordKeySpace(FirstRegion { space, .. }) => {
                 Some(Feature::of_key_space(*space))
             }

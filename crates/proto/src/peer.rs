@@ -55,6 +55,8 @@ wire! {
         Recover(Box<Recovery>) = 16,
         /// The controller's leader tells the receiver to create its replica of a new key space.
         FirstRegion(Box<FirstRegion>) = 56,
+        /// What the sender knows of [`ControlCommand::SetAtomic`](crate::ControlCommand::SetAtomic).
+        Atomic(bool) = 88,
         /// About the cluster's users.
         Users(Box<UsersMessage>) = 17,
         /// About publish/subscribe.

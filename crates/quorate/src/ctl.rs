@@ -8,6 +8,7 @@ use crate::cli::Failure;
 use crate::client::Reply;
 use crate::kv::{Effect, Target, text_of, unexpected};
 
+mod atomic;
 mod database;
 pub(crate) mod losses;
 mod moves;
@@ -97,6 +98,16 @@ enum Command {
         #[arg(value_parser = clap::value_parser!(u8).range(..16))]
         database: Option<u8>,
     },
+    /// Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic
+    #[command(
+        after_help = "It is on in a new cluster and off in an upgraded one. With off, these commands run slot by slot and do \
+                      not need the coordinator. Transactions and scripts are atomic either way."
+    )]
+    Atomic {
+        /// Change it, and wait until every node that answers has it
+        #[arg(value_parser = ["on", "off"])]
+        state: Option<String>,
+    },
     /// List the keys that clients used most in the last minute
     #[command(
         after_help = "The counts are estimated from one command in 128. The user needs the right to MONITOR."
@@ -179,6 +190,7 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
         Command::Stores { store: None } => stores::print_all(target, format),
         Command::Stores { store: Some(store) } => stores::print_one(target, store.id(target)?, format),
         Command::Database { database } => database::run(target, database, format),
+        Command::Atomic { state } => atomic::run(target, state.as_deref(), json),
         Command::Hotkeys => surveys::hot_keys(target, format),
         Command::Slowlog => surveys::slow_commands(target, format),
         Command::Place(place) => place::run(target, place, format),

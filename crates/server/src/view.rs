@@ -118,6 +118,7 @@ impl ViewKeeper {
                 ..Access::default()
             },
             key_events: store.key_events(),
+            is_atomic: store.is_atomic(),
             scripts: ScriptTexts::default(),
             sentinel: Sentinel::new(&config.sentinel_name).into(),
             cluster_version: store.version(),
@@ -248,6 +249,7 @@ impl ViewKeeper {
         self.view.stats.replicas_wanted = store.replicas();
         self.view.cluster_version = store.version();
         self.view.key_events = store.key_events();
+        self.view.is_atomic = store.is_atomic();
         if store.routes_version() != self.routes_version {
             self.take_routes(store);
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_store::kv::{DATABASES, DATABASES_SLOT};
 use serde_json::{Map, Value, json};
 
-use super::rows::{Fields as _, Listing, Row, as_registered, print_json};
+use super::rows::{Fields as _, Row, print_json, said_by_stores};
 use super::table::{self, Format, Line, cell, list, named};
 use crate::cli::Failure;
 use crate::client::Reply;
@@ -97,26 +97,12 @@ fn count(keyspace: &str, database: u8, field: &str) -> Option<u64> {
 
 /// The stores that answer, by the database that their clients call 0.
 fn stores_by_first_database(target: &Target) -> Result<BTreeMap<u8, BTreeSet<u64>>, Failure> {
-    let ask = |row: Row| {
-        if row.get("service").is_some_and(|service| service == "removed") {
-            return None;
-        }
-        let mut client = target.node(row.get("client")?.as_str()?).ok()?;
-        let is_single = match client.command(&[b"QUORATE", b"MODE"]).ok()? {
-            Reply::Simple(mode) => mode == "single",
-            Reply::Bulk(mode) => mode == b"single",
-            _ => return None,
-        };
-        Some((u8::from(is_single), row["store"].as_u64()?))
-    };
     let mut stores: BTreeMap<u8, BTreeSet<u64>> = BTreeMap::new();
-    for (first, store) in Listing::stores(target)?
-        .rows
-        .into_iter()
-        .map(as_registered)
-        .filter_map(ask)
-    {
-        stores.entry(first).or_default().insert(store);
+    for (store, mode) in said_by_stores(target, "MODE")? {
+        stores
+            .entry(u8::from(mode == "single"))
+            .or_default()
+            .insert(store);
     }
     Ok(stores)
 }

@@ -97,6 +97,28 @@ pub(super) fn unknown_slots(shards: &[Row]) -> u64 {
     u64::from(SLOTS).saturating_sub(known.map(|(first, last)| last + 1 - first).sum())
 }
 
+/// The word with which each store that answers replies to a subcommand of `QUORATE`.
+pub(super) fn said_by_stores(target: &Target, subcommand: &str) -> Result<Vec<(u64, String)>, Failure> {
+    let ask = |row: Row| {
+        if row.get("service").is_some_and(|service| service == "removed") {
+            return None;
+        }
+        let mut client = target.node(row.get("client")?.as_str()?).ok()?;
+        let word = match client.command(&[b"QUORATE", subcommand.as_bytes()]).ok()? {
+            Reply::Simple(word) => word,
+            Reply::Bulk(word) => String::from_utf8_lossy(&word).into_owned(),
+            _ => return None,
+        };
+        Some((row["store"].as_u64()?, word))
+    };
+    Ok(Listing::stores(target)?
+        .rows
+        .into_iter()
+        .map(as_registered)
+        .filter_map(ask)
+        .collect())
+}
+
 /// The stores that are down and were not removed.
 pub(super) fn down(stores: &[Row]) -> BTreeSet<u64> {
     ids(stores, "store", |row| {

@@ -57,6 +57,13 @@ pub(super) fn command(of: &ControlCommand) -> String {
             )
         }
         ControlCommand::RaiseTimestamps { above } => format!("timestamps are raised above {above}"),
+        ControlCommand::SetAtomic { is_on, is_default } => {
+            let state = if *is_on { "on" } else { "off" };
+            format!(
+                "atomic is {state}{}",
+                if *is_default { " by default" } else { "" }
+            )
+        }
         ControlCommand::MakeKeySpace { space, stores: on } => {
             format!("the key space {space} is wanted, on stores {}", stores(on))
         }

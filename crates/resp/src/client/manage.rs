@@ -1,11 +1,12 @@
-//! QUORATE REPLICA, TRANSFER, SPLIT and STORES: change and list which stores hold and lead the shards.
+//! QUORATE REPLICA, TRANSFER, SPLIT, ATOMIC and STORES: change and list the shards and their stores.
 //!
 //! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the connection.
 
 use quorate_api::arguments;
-use quorate_proto::{Feature, ForwardBody, Manage};
+use quorate_proto::{ControlCommand, Feature, ForwardBody, Manage, Op};
 use quorate_storage::StoreId;
 use quorate_store::Target;
+use quorate_store::rsm::CONTROLLER;
 
 use super::add_replicas::AddReplicas;
 use super::failure::Failure;
@@ -19,6 +20,8 @@ const REPLICA_USAGE: Failure = Failure::Fixed(
     "ERR usage: QUORATE REPLICA ADD|REMOVE <shard> <store> [<store> ...], QUORATE REPLICA MOVE <shard> <from> <to> or \
      QUORATE REPLICA ABORT <shard>",
 );
+
+const NOT_UPGRADED: Failure = Failure::Fixed("ERR this is not possible until all nodes are upgraded");
 
 pub(super) fn id(text: &[u8], what: Failure) -> Result<u64, Failure> {
     arguments::number(text).ok_or(what)
@@ -89,6 +92,34 @@ pub(super) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         _ => return Err(Failure::Arity("quorate|split")),
     };
     send(session, args.get(2), Manage::Split { slot, ids: None }, ctx)
+}
+
+/// `QUORATE ATOMIC [ON|OFF]`: shows this node's copy of the setting, or changes it for the cluster.
+pub(super) fn atomic(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let is_on = match args.len() {
+        2 => {
+            session.reply(|writer| writer.bulk(if ctx.node.is_atomic { "on" } else { "off" }.as_bytes()));
+            return Ok(());
+        }
+        3 if args.get(2).eq_ignore_ascii_case(b"on") => true,
+        3 if args.get(2).eq_ignore_ascii_case(b"off") => false,
+        _ => return Err(Failure::Fixed("ERR usage: QUORATE ATOMIC [ON|OFF]")),
+    };
+    if !ctx.node.knows(Feature::CrossShard) {
+        return Err(NOT_UPGRADED);
+    }
+    session.audit(args);
+    let command = ControlCommand::SetAtomic {
+        is_on,
+        is_default: false,
+    };
+    let request = Part {
+        target: Target::Shard(CONTROLLER),
+        body: ForwardBody::Write(Op::Control(Box::new(command))),
+    };
+    forward(session, 0, request, ctx);
+    ctx.forward_last();
+    Ok(())
 }
 
 fn send(session: &mut ClientSession, shard: &[u8], change: Manage, ctx: &mut ClientContext<'_>) -> Handled {

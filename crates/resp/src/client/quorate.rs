@@ -23,6 +23,10 @@ commands! {
 /// How each subcommand is used, and what it does.
 pub const SUBCOMMANDS: &[(&str, &str)] = &[
     (
+        "ATOMIC [ON|OFF]",
+        "Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic.",
+    ),
+    (
         "BACKUP OPEN|PAGE|KEEP|CLOSE slot [arg...]",
         "Read a shard as it was at one moment. `quorate backup` sends it.",
     ),
@@ -81,7 +85,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     ),
     (
         "SHARDS [ALL]",
-        "List the shards as this node knows them; with ALL, the ordered ones too.",
+        "List the shards as this node knows them; with ALL, those without slots too.",
     ),
     ("SLOWLOG", "List the newest slow commands of all nodes."),
     ("SPLIT shard|raw|txn [slot|key]", "Split a shard in two."),
@@ -127,6 +131,7 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         b"restore" if backup_ordered::is_meant(args) => backup_ordered::restore(session, args, ctx),
         b"backup" => backup::backup(session, args, ctx),
         b"restore" => backup::restore(session, args, ctx),
+        b"atomic" => manage::atomic(session, args, ctx),
         b"users" => backup::users(session, args, ctx),
         b"help" => {
             session.reply_help("QUORATE", SUBCOMMANDS);

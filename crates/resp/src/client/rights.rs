@@ -56,6 +56,8 @@ pub(super) fn judge(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         "quorate" if is(args, 1, "mode") && !is(args, 2, "single") => return Ok(()),
         "quorate" if is(args, 1, "mode") => (request.command, request.first_argument) = ("select", b"1"),
         "quorate" if is(args, 1, "reads") => request.command = "readonly",
+        "quorate" if is(args, 1, "atomic") && args.len() == 2 => request.command = "quorate|config",
+        "quorate" if is(args, 1, "atomic") => request.command = "quorate|place",
         // It reads hashes and makes users, so `+quorate` must not be enough.
         "quorate" if is(args, 1, "users") => {
             (request.command, request.first_argument) = ("acl|setuser", b"setuser")

@@ -74,6 +74,8 @@ pub struct NodeView {
     pub access: Access,
     /// The value of `notify-keyspace-events`.
     pub key_events: KeyEvents,
+    /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots go through the coordinator.
+    pub is_atomic: bool,
     /// Scripts for database 0.
     pub scripts: ScriptTexts,
     /// What Sentinel's commands answer.

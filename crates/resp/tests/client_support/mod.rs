@@ -134,6 +134,7 @@ pub fn view(starts: &[u16]) -> NodeView {
         stats: NodeStats::default(),
         config: ClientLimits::default(),
         key_events: Default::default(),
+        is_atomic: false,
         scripts: Default::default(),
         sentinel: quorate_resp::client::Sentinel::new("mymaster").into(),
         diagnosis: Default::default(),

@@ -43,6 +43,7 @@ impl Node {
                 stats: NodeStats::default(),
                 config: limits,
                 key_events: Default::default(),
+                is_atomic: false,
                 scripts: Default::default(),
                 sentinel: quorate_resp::client::Sentinel::new("mymaster").into(),
                 diagnosis: Default::default(),

@@ -299,6 +299,7 @@ impl Links {
                 | PeerMessage::Users(_)
                 | PeerMessage::PubSub(_)
                 | PeerMessage::FirstRegion(_)
+                | PeerMessage::Atomic(_)
                 | PeerMessage::Recover(_) => self.peers.send(to, Channel::Raft, &message),
             };
         }

@@ -44,6 +44,7 @@ impl Passing<'_> {
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Users(_)
+            | PeerMessage::Atomic(_)
             | PeerMessage::Survivors(_) => None,
             PeerMessage::FirstRegion(first) => Some(first.shard),
             PeerMessage::Recover(recovery) => Some(recovery.shard),
@@ -117,6 +118,8 @@ pub enum MessageKind {
     Recover,
     /// An ordered key space begins.
     FirstRegion,
+    /// The setting that makes writes over slots atomic.
+    Atomic,
     /// About the users.
     Users,
     /// Messages for subscribers, and who subscribes.
@@ -160,6 +163,7 @@ impl MessageKind {
             PeerMessage::Heartbeat(_) => MessageKind::StoreHeartbeat,
             PeerMessage::HeartbeatAnswer(_) => MessageKind::StoreHeartbeatAnswer,
             PeerMessage::Survivors(_) => MessageKind::Survivors,
+            PeerMessage::Atomic(_) => MessageKind::Atomic,
             PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
             PeerMessage::Recover(_) => MessageKind::Recover,
             PeerMessage::Users(_) => MessageKind::Users,

@@ -67,6 +67,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
             PubSubMessage::Changed { number, .. } => 17 << 59 ^ number,
         },
         PeerMessage::Survivors(survivors) => 14 << 60 ^ survivors.len() as u64,
+        PeerMessage::Atomic(is_on) => 15 << 60 ^ 1 << 58 ^ u64::from(*is_on),
         PeerMessage::FirstRegion(first) => 15 << 60 ^ 1 << 59 ^ first.shard.0,
         PeerMessage::Recover(recovery) => 15 << 60 ^ recovery.shard.0,
         PeerMessage::SnapshotRequest(request) => 12 << 60 ^ request.id,
@@ -138,6 +139,7 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::Users(message) => format!("{message:?}"),
         PeerMessage::PubSub(message) => format!("{message:?}"),
         PeerMessage::Survivors(survivors) => format!("{survivors:?}"),
+        PeerMessage::Atomic(is_on) => format!("atomic: {is_on}"),
         PeerMessage::FirstRegion(first) => format!("{first:?}"),
         PeerMessage::Recover(recovery) => format!("{recovery:?}"),
         PeerMessage::SnapshotAck(ack) => {

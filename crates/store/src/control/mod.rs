@@ -3,14 +3,16 @@
 //!
 //! | file | duty |
 //! | --- | --- |
+//! | `atomic` | spreads the setting that makes writes over several slots atomic |
 //! | `client` | commands of this store to the controller |
 //! | `collector` | old versions of transactional keys, as the controller's leader |
 //! | `heartbeats`, `sent` | heartbeats: sending them, and answering them as the controller's leader |
-//! | `key_spaces` | has ordered key spaces made |
+//! | `key_spaces` | has key spaces made |
 //! | `orders` | orders of the schedulers: giving them as the controller's leader, and carrying them out |
 //! | `survey` | the sizes of shards |
 //! | `switching` | switches the cluster to a newer version |
 
+mod atomic;
 pub(crate) mod client;
 pub(crate) mod collector;
 pub(crate) mod heartbeats;

@@ -27,10 +27,12 @@ pub(crate) struct Control {
     pub(super) reports: BTreeMap<usize, (u64, Report)>,
     /// The tick in which a peer last connected.
     pub(super) peer_connected: u64,
+    /// This store's copy of the setting; see `atomic`. The first worker keeps it up to date.
+    pub(super) atomic: Option<bool>,
 }
 
 impl Control {
-    pub(crate) fn new(machine: Box<dyn StateMachine>) -> Self {
+    pub(crate) fn new(machine: Box<dyn StateMachine>, atomic: Option<bool>) -> Self {
         Self {
             machine,
             client: ControllerClient::default(),
@@ -40,6 +42,7 @@ impl Control {
             acknowledged: BTreeMap::new(),
             reports: BTreeMap::new(),
             peer_connected: 0,
+            atomic,
         }
     }
 
@@ -67,6 +70,11 @@ impl Control {
     /// How many replicas each shard should have; `None` until the controller has told this store.
     pub(crate) fn replicas(&self) -> Option<u8> {
         self.machine.replicas().or(self.client.replicas())
+    }
+
+    /// Takes the first worker's copy.
+    pub(crate) fn follow_atomic(&mut self, is_on: bool) {
+        self.atomic = Some(is_on);
     }
 
     /// A peer has connected. It may be the last store that a switch of the cluster's version waited for.

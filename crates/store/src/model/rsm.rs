@@ -146,6 +146,11 @@ pub trait StateMachine: Send {
     /// applied.
     fn commands_due(&self, leadership: Leadership) -> Vec<ControlCommand>;
 
+    /// Whether writes over several slots are atomic, if the log has said so.
+    fn atomic(&self) -> Option<bool> {
+        None
+    }
+
     /// The version that the cluster has switched to, as far as this replica has applied.
     fn version(&self) -> u16 {
         CLUSTER_VERSION_MIN

@@ -7,7 +7,9 @@
 //! | `marks` | a replica that is being rebuilt (P3) |
 //! | `forced` | a shard that has continued without its majority |
 //! | `versions` | the version that the cluster has switched to |
+//! | `atomic` | whether writes over several slots are atomic |
 
+pub(crate) mod atomic;
 pub(crate) mod descriptor;
 pub(crate) mod forced;
 pub(crate) mod marks;

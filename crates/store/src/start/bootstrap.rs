@@ -13,6 +13,7 @@ use quorate_storage::log::{LogBatch, LogOp};
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::model::rsm::{CONTROLLER, StateMachine, apply};
+use crate::records::atomic;
 use crate::records::descriptor::{Applied, Descriptor, FIRST, formatted_record, members_only};
 use crate::start::first_placement::first_placement;
 
@@ -113,8 +114,9 @@ impl Bootstrap {
         machine: &mut dyn StateMachine,
     ) -> Result<(), EngineError> {
         let mut txn = Txn::new(engine);
-        let (key, value) = formatted_record();
-        txn.put(key, value);
+        for (key, value) in [formatted_record(), atomic::record(true)] {
+            txn.put(key, value);
+        }
         for descriptor in self.descriptors(store) {
             let applied = Applied {
                 index: FIRST.0,

@@ -21,6 +21,7 @@ use crate::membership::lifecycle::UnknownShards;
 use crate::model::Services;
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::{CONTROLLER, StateMachine};
+use crate::records::atomic;
 use crate::records::descriptor::{self, Applied, Descriptor, FIRST};
 use crate::records::forced::Forced;
 use crate::records::marks::load_mark;
@@ -104,6 +105,7 @@ impl<E: Engine> Store<E> {
             let mut store = Self {
                 requests: Requests::new(process, options.seed, identity.store, worker),
                 users: UserCopy::load(&engine)?,
+                control: Control::new(machine, atomic::load(&engine)?),
                 services: Services::load(&engine, identity, number, first_id, first)?,
                 host: Host::new(
                     Process::new(identity, process, times.mono_us),
@@ -113,7 +115,6 @@ impl<E: Engine> Store<E> {
                 )?,
                 shards: Shards::default(),
                 snapshots: Snapshots::new(first_id),
-                control: Control::new(machine),
                 unknown_shards: UnknownShards::default(),
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),

@@ -33,6 +33,7 @@ impl<E: Engine> Store<E> {
             .up(store, version, has_other_timing, times.mono_us);
         if self.host.worker().is_first() {
             self.users.ask(&mut self.host, store, times.mono_us);
+            self.control.tell_atomic(&mut self.host, store);
         }
         self.control.peer_connected(self.host.ticks());
         self.host.tell_health_to(store);
@@ -139,6 +140,7 @@ impl<E: Engine> Store<E> {
             })?,
             // The driver has the connections, and takes these itself.
             PeerMessage::Clients(_) => {}
+            PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
             PeerMessage::FirstRegion(first) => host.errands.instruct(Instruction::FirstRegion(first)),
             PeerMessage::Recover(recovery) => host.errands.instruct(Instruction::Recover(recovery)),
         }

@@ -281,6 +281,12 @@ impl<E: Engine> Store<E> {
         self.host.knows(feature)
     }
 
+    /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are to be atomic.
+    #[must_use]
+    pub fn is_atomic(&self) -> bool {
+        self.control.is_atomic() && self.knows(Feature::CrossShard)
+    }
+
     /// This store's health.
     #[must_use]
     pub fn health(&self) -> HealthStatus {

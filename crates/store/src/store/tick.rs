@@ -81,6 +81,7 @@ impl<E: Engine> Store<E> {
     /// What the first worker does for the whole store. Returns its question about the users, if it has one.
     fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
         self.control.version_tick(&mut self.host, &self.shards, times)?;
+        self.control.atomic_tick(&mut self.host, &self.shards)?;
         Ok(self.update_users(|store| {
             store
                 .users

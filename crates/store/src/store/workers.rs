@@ -33,6 +33,7 @@ impl<E: Engine> Store<E> {
                 held_up_until_us: host.deadlines.held_up_until_us(),
                 is_full: host.health.is_full(),
                 replicas: self.control.replicas(),
+                is_atomic: self.control.is_atomic(),
             };
             self.telling.condition(host, condition);
             self.telling.replicas(host, &self.shards);
@@ -69,6 +70,7 @@ impl<E: Engine> Store<E> {
                 host.deadlines.hold_up_until(condition.held_up_until_us);
                 if message.from == FIRST_WORKER {
                     host.health.note_full(condition.is_full);
+                    self.control.follow_atomic(condition.is_atomic);
                 }
                 host.team.note_condition(message.from, condition);
             }

@@ -86,6 +86,7 @@ impl Worker {
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Survivors(_)
+            | PeerMessage::Atomic(_)
             | PeerMessage::Recover(_)
             | PeerMessage::Users(_) => return Some(FIRST_WORKER),
             PeerMessage::PubSub(message) => {

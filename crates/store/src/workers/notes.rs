@@ -84,9 +84,11 @@ pub(crate) struct Condition {
     pub(crate) sends_snapshots: bool,
     /// Until then, large writes may hold up others.
     pub(crate) held_up_until_us: u64,
-    /// Only the first worker finds these out: whether the disk is full (H1), and how many replicas shards should have.
+    /// Only the first worker finds these out: whether the disk is full (H1), how many replicas shards should have,
+    /// and whether writes over several slots are atomic.
     pub(crate) is_full: bool,
     pub(crate) replicas: Option<u8>,
+    pub(crate) is_atomic: bool,
 }
 
 /// A worker's part of the store's heartbeats.
