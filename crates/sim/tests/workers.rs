@@ -1,7 +1,9 @@
 //! What workers of one store do to each other at moments that whole clusters hardly ever meet.
 
 use quorate_controller::Controller;
-use quorate_proto::{CLUSTER_VERSION_MAX, PeerMessage};
+use quorate_proto::{CLUSTER_VERSION_MAX, Command, Op, PeerMessage, RaftEnvelope, Split};
+use quorate_raft::{Entry, Index, Message, MessageBody, Payload, ReplicaId, Term};
+use quorate_request::Address;
 use quorate_storage::disk::SimDisk;
 use quorate_storage::engine::{ModelDisk, ModelEngine};
 use quorate_storage::log::{LogOptions, LogSet};
@@ -88,4 +90,76 @@ pub(crate) fn send_late() {
 #[test]
 fn a_message_for_a_connection_that_is_gone_is_dropped() {
     send_late();
+}
+
+fn from_leader(shard: ShardId, to: ReplicaId, body: MessageBody) -> Input {
+    let message = Message {
+        from: ReplicaId(to.0 + 1),
+        to,
+        term: Term(2),
+        body,
+    };
+    let message = PeerMessage::Raft(RaftEnvelope {
+        shard,
+        sent_at_us: 0,
+        message,
+    });
+    Input::Peer { from: PEER, message }
+}
+
+/// K2. The second worker applies a split. The first one, which is to have the new shard, hears from its leader before it
+/// reads its mail. An empty replica would overwrite the state that the split has written.
+pub(crate) fn hear_of_a_child_early() {
+    let [mut first, mut second] = two_workers();
+    let parent = second.descriptor(ShardId(1)).unwrap().clone();
+    let child = (10..)
+        .map(ShardId)
+        .find(|shard| worker_of(*shard, 2) == 0)
+        .unwrap();
+    let own = ReplicaId(100);
+    let split = Split {
+        border: Address::from_slot(8000),
+        child,
+        replicas: vec![(own, StoreId(1)), (ReplicaId(own.0 + 1), PEER)],
+        epoch: parent.epoch,
+    };
+    let command = Command::new(1, None, Op::Split(split.into()));
+    let append = MessageBody::Append {
+        prev_index: Index(1),
+        prev_term: Term(1),
+        commit: Index(2),
+        entries: vec![Entry {
+            term: Term(2),
+            index: Index(2),
+            payload: Payload::Normal(command.encode_to_bytes()),
+        }],
+    };
+    second
+        .handle(TIMES, from_leader(parent.shard, parent.replica, append))
+        .unwrap();
+    while second.has_work() {
+        second.advance(TIMES).unwrap();
+        second.apply(TIMES).unwrap();
+        for (token, _) in std::mem::take(&mut second.effects().log) {
+            second.handle(TIMES, Input::LogWritten { token }).unwrap();
+        }
+    }
+    assert_ne!(second.descriptor(parent.shard).unwrap().span, parent.span);
+
+    let heartbeat = MessageBody::Heartbeat {
+        commit: Index(0),
+        context: None,
+    };
+    first.handle(TIMES, from_leader(child, own, heartbeat)).unwrap();
+    assert!(
+        first.descriptor(child).is_none(),
+        "no empty replica replaces the child of a split"
+    );
+    pass_mail(&mut second, &mut first);
+    assert_eq!(first.descriptor(child).unwrap().span.first_slot(), 8000);
+}
+
+#[test]
+fn a_leader_that_is_heard_before_the_split_creates_no_empty_replica() {
+    hear_of_a_child_early();
 }

@@ -116,9 +116,10 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             session_streams::run(seed);
             own_answers::run(seed);
         }),
-        "workers" => component(&mut || match seed % 3 {
+        "workers" => component(&mut || match seed % 4 {
             0 => workers::send_late(),
             1 => log_set::damage_one_log(),
+            2 => workers::hear_of_a_child_early(),
             _ => log_set::crash_at_each_step(),
         }),
         "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing" | "zones" => {
@@ -178,7 +179,8 @@ fn passes(suite: &str, seed: u64, short: bool) -> bool {
 fn seeds(options: &Options, suite: &str) -> u64 {
     options.seeds.unwrap_or(match suite {
         "core" | "log" | "sessions" => 8000,
-        "timing" | "workers" => 3,
+        "timing" => 3,
+        "workers" => 4,
         "zones" => 20,
         "key-spaces" => 56,
         _ => 400,
