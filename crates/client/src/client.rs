@@ -223,9 +223,11 @@ impl Client {
             Err(Error::Unknown { reason, .. }) => {
                 let once = shared.machine().once(&running.command);
                 let write = once.map(|Once { write, .. }| WriteId {
-                    session: SessionId(write.session),
+                    session: session_for(request.args, write.session),
                     seq: write.seq,
-                    key: bytes::Bytes::copy_from_slice(request.key.unwrap_or_default()),
+                    key: bytes::Bytes::copy_from_slice(
+                        raw_key(request.args).or(request.key).unwrap_or_default(),
+                    ),
                 });
                 Err(Error::Unknown { reason, write })
             }
@@ -371,7 +373,7 @@ fn frame(queued: &Frame, args: &[&[u8]], once: Option<Once>) -> Frame {
         return frame;
     };
     let texts = [
-        SessionId(once.write.session).to_string(),
+        session_for(args, once.write.session).to_string(),
         once.write.seq.to_string(),
         once.lowest.to_string(),
     ];
@@ -380,6 +382,18 @@ fn frame(queued: &Frame, args: &[&[u8]], once: Option<Once>) -> Frame {
     whole.extend_from_slice(args);
     resp::encode(&mut frame.bytes, &whole);
     frame
+}
+
+/// What a session is called in the key space of a command.
+fn session_for(args: &[&[u8]], session: u128) -> SessionId {
+    SessionId(raw_key(args).map_or(session, |_| quorate_client_core::raw_session(session)))
+}
+
+/// The key of a write, if that is `RAW PUT` or `RAW DEL`.
+fn raw_key<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    args.get(2)
+        .copied()
+        .filter(|_| args[0].eq_ignore_ascii_case(b"raw"))
 }
 
 fn failure(effect: Effect, reason: Reason) -> Error {

@@ -49,18 +49,12 @@ impl Client {
 impl Link for Client {
     async fn call(&self, effect: Effect, words: &[Bytes]) -> Result<Reply, Error> {
         let args: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
-        match self
-            .run(Request {
-                effect,
-                key: None,
-                args: &args,
-            })
-            .await
-        {
-            // `Client::status` would ask the shard of a slot, which knows nothing of this write.
-            Err(Error::Unknown { reason, .. }) => Err(Error::Unknown { reason, write: None }),
-            result => result,
-        }
+        self.run(Request {
+            effect,
+            key: None,
+            args: &args,
+        })
+        .await
     }
 
     async fn sleep(&self, time: Duration) {

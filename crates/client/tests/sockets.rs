@@ -158,6 +158,20 @@ async fn a_write_that_is_unknown_at_the_deadline_can_be_settled() {
     let _ = client.set("k", "v").await;
     let next = once(&node.commands().pop().unwrap());
     assert_ne!(next.0, session);
+
+    // The id tells a node that the key is a raw one.
+    let Err(Error::Unknown {
+        write: Some(write), ..
+    }) = client.raw().put("r", "v").await
+    else {
+        panic!("the write is named")
+    };
+    let sent = node.commands().pop().unwrap();
+    assert!(
+        sent[1].starts_with('4') && sent[1] == write.session.to_string(),
+        "{sent:?}"
+    );
+    assert_eq!(write.key, "r");
 }
 
 #[tokio::test]

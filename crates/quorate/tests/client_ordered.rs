@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_client::ordered::{Pair, Range};
 use quorate_client::resp::Reply;
-use quorate_client::{Client, Command, Error, Options, Reason, TransactionId, blocking};
+use quorate_client::{Client, Command, Error, Options, Reason, Status, TransactionId, WriteId, blocking};
 
 use crate::support::Cluster;
 
@@ -26,6 +26,7 @@ fn ranges_and_transactions_span_shards() {
         send(client, "QUORATE SPLIT raw k2").await?;
         send(client, "QUORATE SPLIT txn k2").await?;
         raw_ranges(client).await?;
+        raw_writes_are_settled(client).await?;
         no_update_is_lost(client).await?;
         locks_prevent_write_skew(client).await?;
         dead_clients_are_finished(client).await?;
@@ -91,6 +92,30 @@ async fn raw_ranges(client: &Client) -> Result<(), Error> {
         (Range::all().below(""), ""),
     ] {
         assert_eq!(shown(&raw.range(range).await?), expected);
+    }
+    Ok(())
+}
+
+async fn raw_writes_are_settled(client: &Client) -> Result<(), Error> {
+    let open = async |line| match send(client, line).await {
+        Ok(Reply::Bulk(id)) => String::from_utf8(id).unwrap(),
+        other => panic!("{other:?}"),
+    };
+    let (plain, raw) = (open("ONCE OPEN").await, open("ONCE OPEN RAW").await);
+    let write = |seq| WriteId {
+        session: raw.parse().unwrap(),
+        seq,
+        key: "once".into(),
+    };
+    let answer = send(client, &format!("ONCE {raw} 1 RAW PUT once 1")).await?;
+    assert_eq!(client.status(&write(1)).await?, Status::Ran(answer));
+    assert_eq!(client.status(&write(2)).await?, Status::NeverRuns);
+    for (line, why) in [
+        (format!("ONCE {plain} 1 RAW DEL once"), "ONCE OPEN RAW"),
+        (format!("ONCE {raw} 3 DEL once"), "ONCE OPEN RAW"),
+        (format!("ONCE STATUS {raw} 1 once twice"), "one key"),
+    ] {
+        assert_refused(send(client, &line).await, why);
     }
     Ok(())
 }

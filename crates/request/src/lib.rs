@@ -27,7 +27,7 @@ pub use address::Address;
 pub use key_space::KeySpace;
 pub use numbers::Numbers;
 pub use prefix::end_of_prefix;
-pub use sessions::{Identity, Sessions, opened_ms, session_id};
+pub use sessions::{Identity, Sessions, opened_ms, raw_session, session_id, session_of_raw};
 pub use slots::{DATABASES_SLOT, SLOTS, slot_of};
 pub use span::Span;
 pub use whole::{COORDINATOR_SLOT, DATABASES, OnDemand, Whole};

@@ -30,6 +30,23 @@ pub fn opened_ms(session: u128) -> u64 {
     (session >> RANDOM_BITS) as u64
 }
 
+/// Only a time thousands of years ahead has this bit.
+const RAW: u128 = 1 << 126;
+
+/// The id by which a client names a session for writes of raw keys. A question about a write has only that id and a key, so
+/// the id must tell the key space.
+#[must_use]
+pub fn raw_session(session: u128) -> u128 {
+    session | RAW
+}
+
+/// The inverse of [`raw_session`]; `None` for an id for Redis's keys.
+#[must_use]
+pub fn session_of_raw(id: u128) -> Option<u128> {
+    // Ids begin with the digit 0, or with `a` if they have an owner.
+    matches!(id >> 124, 0x4 | 0xe).then_some(id & !RAW)
+}
+
 /// A write's identity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {

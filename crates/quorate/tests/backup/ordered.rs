@@ -8,9 +8,7 @@ use quorate_proto::ordered::{KeyRange, OrderedWrite};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{
-    Resumes, assert_refused, done, fed, is_forgotten, open_session, patient, report, say, signal, start, tool,
-};
+use super::{Resumes, assert_refused, done, fed, is_forgotten, patient, report, say, signal, start, tool};
 use crate::support::{ask, bulk, bytes_under, ok, until};
 
 fn number(client: &mut Client, line: &str) -> i64 {
@@ -197,7 +195,10 @@ fn a_raw_shard_is_one_moment_and_is_replaced_only_on_request() {
         assert!(taken["ordered"]["raw"]["keys"] == 3 || is_too_late, "{taken}");
     }
 
-    let once = format!("ONCE {} 1 RAW PUT e once", open_session(&mut client));
+    let Reply::Bulk(session) = say(&mut client, "ONCE OPEN RAW") else {
+        panic!("no session")
+    };
+    let once = format!("ONCE {} 1 RAW PUT e once", session.escape_ascii());
     say(&mut client, &once);
     assert_refused(
         &fed(tool(&cluster, "restore", &file), b""),

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use quorate_access::User;
+use quorate_proto::ordered::Limit;
 use quorate_proto::{Answer, Feature, ForwardBody, Op};
-use quorate_request::{HELD_MAX, opened_ms, session_id};
+use quorate_request::{Address, HELD_MAX, KeySpace, opened_ms, raw_session, session_id, session_of_raw};
 use quorate_store::Target;
 use quorate_store::kv::{DATABASES_SLOT, slot_of};
 
@@ -11,14 +12,16 @@ use super::failure::Failure;
 use super::gather::{Gather, MakePart, Part};
 use super::reply::Shape;
 use super::table::CommandSpec;
-use super::{ClientContext, ClientSession, Handled, Handler, backup, commands, multi, session_ids, table};
+use super::{
+    ClientContext, ClientSession, Handled, Handler, backup, commands, multi, ordered, session_ids, table,
+};
 use crate::wire::{Args, Writer, parse_i64};
 
 commands! {
     for Handler { group: "generic" }
 
     /// Open a session, run a write in it at most once, or tell whether one ran
-    "once" "what(OPEN | status(STATUS session seq:int key...) | run(session seq:int [ACK lowest:int] command \
+    "once" "what(open(OPEN [RAW]) | status(STATUS session seq:int key...) | run(session seq:int [ACK lowest:int] command \
             [arg...]))" => once {
         arity: -2, flags: "write denyoom movablekeys", may_be_put_off: true,
         since: "1.0.0", complexity: "That of the command",
@@ -38,13 +41,20 @@ const BAD_LOWEST: Failure =
     Failure::Fixed("ERR invalid ACK, must be an integer from 1 to the seq of this command");
 const NO_WRITE: Failure =
     Failure::Fixed("ERR ONCE takes commands that write keys; send others without it, they may be repeated");
+const OTHER_KEY_SPACE: Failure = Failure::Fixed(
+    "ERR RAW PUT and RAW DEL need a session of ONCE OPEN RAW, and other writes one of ONCE OPEN",
+);
+const BAD_RAW_KEY: Failure = Failure::Fixed("ERR a write of RAW has one key, of at most 8192 bytes");
 const TOO_MANY_KEYS: Failure = Failure::Fixed("ERR ONCE takes at most 1024 keys in one command");
 
-/// `ONCE OPEN`, `ONCE STATUS session seq key [key ...]`, and `ONCE session seq [ACK lowest] command [arg ...]`
+/// `ONCE OPEN [RAW]`, `ONCE STATUS session seq key [key ...]`, and `ONCE session seq [ACK lowest] command [arg ...]`
 fn once(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let first = args.get(1);
     if args.len() == 2 && first.eq_ignore_ascii_case(b"open") {
-        return open(session, ctx);
+        return open(session, ctx, |id| id);
+    }
+    if args.len() == 3 && first.eq_ignore_ascii_case(b"open") && args.get(2).eq_ignore_ascii_case(b"raw") {
+        return open(session, ctx, raw_session);
     }
     if args.len() == 2 && first.eq_ignore_ascii_case(b"help") {
         return help(session);
@@ -100,7 +110,7 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     };
     let (_, last_key, step) = spec.key_range();
     let is_taken = if spec.has_flag("write") && spec.group != "scripting" {
-        !spec.keys.is_empty() || super::ordered::is_raw_write(spec)
+        !spec.keys.is_empty() || ordered::is_raw_write(spec)
     } else {
         spec.writes
     };
@@ -109,6 +119,10 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     }
     if last_key < 0 && (inner.len() - 1) / step as usize > KEYS_MAX {
         return Err(TOO_MANY_KEYS);
+    }
+    // STATUS would ask a shard that knows nothing of the write.
+    if session_of_raw(client).is_some() != ordered::is_raw_write(spec) {
+        return Err(OTHER_KEY_SPACE);
     }
     session.executing.once = Some(session_ids::identity(client, seq, lowest, owner(session)?)?);
     let handled = session.dispatch(spec, &inner, ctx);
@@ -131,7 +145,13 @@ fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     if keys > KEYS_MAX {
         return Err(TOO_MANY_KEYS);
     }
-    let (slot, parts, make): (u16, usize, MakePart) = if session.routing.database() > 0 {
+    let (slot, parts, make): (u16, usize, MakePart) = if session_of_raw(id).is_some() {
+        ordered::check_version(ctx)?;
+        if keys > 1 || Limit::Key.check(args.get(1).len()).is_err() {
+            return Err(BAD_RAW_KEY);
+        }
+        (0, 1, |args, _| settle_raw(args.get(1)))
+    } else if session.routing.database() > 0 {
         // There a command on several keys is one write, whatever its keys.
         (DATABASES_SLOT, 1, |_, _| settle(DATABASES_SLOT, Bytes::new()))
     } else {
@@ -155,6 +175,14 @@ fn settle(slot: u16, key: Bytes) -> Part {
     Part {
         target: Target::Slot(slot),
         body: ForwardBody::Write(Op::Settle { key }),
+    }
+}
+
+fn settle_raw(key: &[u8]) -> Part {
+    let body = ForwardBody::Write(Op::SettleAt(Address::from_key(KeySpace::Raw, key)));
+    Part {
+        target: Target::of_ordered(&body),
+        body,
     }
 }
 
@@ -195,12 +223,12 @@ fn owner(session: &ClientSession) -> Result<&User, Failure> {
 }
 
 /// S1: the id contains the time, and cannot be guessed.
-fn open(session: &mut ClientSession, ctx: &ClientContext<'_>) -> Handled {
+fn open(session: &mut ClientSession, ctx: &ClientContext<'_>, name: fn(u128) -> u128) -> Handled {
     let mut id = session_id(ctx.wall_ms, session.identity.draw(ctx.node.secret));
     if ctx.node.knows(Feature::SessionOwners) {
         id = session_ids::owned_by(id, owner(session)?);
     }
-    session.reply(|writer| writer.bulk(format!("{id:032x}").as_bytes()));
+    session.reply(|writer| writer.bulk(format!("{:032x}", name(id)).as_bytes()));
     Ok(())
 }
 
@@ -208,7 +236,10 @@ fn help(session: &mut ClientSession) -> Handled {
     session.reply_help(
         "ONCE",
         &[
-            ("OPEN", "Open a session; return its id."),
+            (
+                "OPEN [RAW]",
+                "Open a session; return its id. With RAW, one for RAW PUT and RAW DEL.",
+            ),
             (
                 "<session> <seq> [ACK <lowest>] <command> [<arg> ...]",
                 "Run a write, unless it ran before; return the answer that it gave then.",

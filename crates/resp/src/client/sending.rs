@@ -54,6 +54,8 @@ impl ClientSession {
             ForwardBody::Manage(_)
             | ForwardBody::Read(Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. })
             | ForwardBody::Write(Op::Control(_)) => RouteMode::Proxy,
+            // MOVED can only name a slot.
+            ForwardBody::Write(Op::SettleAt(_)) => RouteMode::Proxy,
             // A walk has chosen its shards, and must not pass over one whose leader moves.
             ForwardBody::Read(Query::Scan { .. } | Query::ScanIn(_)) => RouteMode::Proxy,
             // A follower has left the long reply to the leader, and the client has its beginning.

@@ -12,6 +12,7 @@
 
 use quorate_access::User;
 use quorate_proto::Session;
+use quorate_request::session_of_raw;
 use siphasher::sip::SipHasher24;
 
 use super::failure::Failure;
@@ -33,6 +34,7 @@ pub(super) fn owned_by(id: u128, user: &User) -> u128 {
 /// first run across the switch, and at a node that has not heard of it.
 pub(super) fn identity(id: u128, seq: u64, lowest: u64, user: &User) -> Result<Session, Failure> {
     debug_assert!(seq.max(lowest) < OWNED_NUMBERS);
+    let id = session_of_raw(id).unwrap_or(id);
     let (client, numbers) = if id & MARK_BITS != MARK {
         (id, 0)
     } else if id == owned_by(id, user) {

@@ -1,7 +1,7 @@
 //! What others may see of a command: no secret, and no more than a limit.
 
-use crate::client::once;
 use crate::client::table::{self, CommandSpec};
+use crate::client::{once, ordered};
 use crate::wire::Args;
 
 /// Keys in the outline of a command.
@@ -43,7 +43,7 @@ fn public_words(spec: &CommandSpec, args: &Args) -> usize {
 /// The command inside ONCE, if it is a write of keys.
 pub(super) fn write_of_once(spec: &CommandSpec, args: &Args) -> Option<Args> {
     let (inner, args) = (spec.name == "once").then(|| once::inner(args))??;
-    (!inner.keys.is_empty() || inner.name == "exec").then_some(args)
+    (!inner.keys.is_empty() || inner.name == "exec" || ordered::is_raw_write(inner)).then_some(args)
 }
 
 /// The name and the first keys, without any value.

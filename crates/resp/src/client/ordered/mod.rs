@@ -166,12 +166,7 @@ impl ClientSession {
         body: ForwardBody,
         shape: Shape,
     ) -> Handled {
-        if !ctx.node.knows(Feature::OrderedKeys) {
-            return Err(Failure::Fixed(
-                "CLUSTERDOWN the cluster has no ordered keys yet: a new one gets them in a moment, and an older one when \
-                 all nodes are upgraded",
-            ));
-        }
+        check_version(ctx)?;
         let write = matches!(body, ForwardBody::Write(_));
         let number = self.ring.push(Entry::Single {
             shape,
@@ -192,6 +187,16 @@ impl ClientSession {
         }
         Ok(())
     }
+}
+
+pub(super) fn check_version(ctx: &ClientContext<'_>) -> Handled {
+    if !ctx.node.knows(Feature::OrderedKeys) {
+        return Err(Failure::Fixed(
+            "CLUSTERDOWN the cluster has no ordered keys yet: a new one gets them in a moment, and an older one when \
+             all nodes are upgraded",
+        ));
+    }
+    Ok(())
 }
 
 pub(super) fn is_ordered(spec: &CommandSpec) -> bool {
