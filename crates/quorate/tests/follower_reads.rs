@@ -55,7 +55,12 @@ fn followers_answer_after_readonly_and_without_a_majority_only_if_asked_for_stal
     until("linearizable reads fail", || {
         matches!(ask(&mut writer, "EXISTS k"), Reply::Error(_))
     });
+    assert_eq!(ask(&mut client, "CONFIG RESETSTAT"), ok());
     assert_eq!(ask(&mut client, "EXISTS k"), Reply::Int(1));
+    until(
+        "the hit is counted",
+        || matches!(ask(&mut client, "INFO stats"), Reply::Bulk(text) if !String::from_utf8_lossy(&text).contains("keyspace_hits:0")),
+    );
     ask(&mut client, "RESET");
     assert_eq!(ask(&mut client, "QUORATE READS"), bulk("leader"));
 }

@@ -16,4 +16,5 @@ mod resp_parity;
 mod resp_parity_random;
 mod resp_parity_types;
 mod session_streams;
+mod stale_reads;
 mod tracking;

@@ -9,7 +9,7 @@ use quorate_proto::{Answer, Run, Token};
 use quorate_store::kv::DATABASES_SLOT;
 use quorate_store::kv::commands::FIND_SCRIPT;
 use quorate_store::kv::scripts::ScriptMode;
-use quorate_store::{ClientOutcome, Refusal, Target};
+use quorate_store::{ClientOutcome, ReadFrom, Refusal, Target};
 
 use super::gather::Part;
 use super::ring::Entry;
@@ -106,6 +106,10 @@ impl ClientSession {
         };
         self.send(number, request, None, ctx);
         ctx.forward_last();
+        // A replica that lags would supply the old code of a function, to run on the newest data.
+        if let Some(request) = ctx.requests.last_mut() {
+            request.read_from = ReadFrom::Leader;
+        }
     }
 
     pub(super) fn complete_fetch(

@@ -72,6 +72,8 @@ impl ClientSession {
             read_from: match self.routing.read_from() {
                 // A value that is older than its invalidation would stay in the client's cache for ever.
                 ReadFrom::Stale if self.tracks() => ReadFrom::Follower,
+                // EXEC would not notice a change that came before WATCH, and that the read has missed.
+                ReadFrom::Stale if !self.watched.is_empty() => ReadFrom::Follower,
                 chosen => chosen,
             },
             timeout_ms: ctx.node.config.request_timeout_ms,

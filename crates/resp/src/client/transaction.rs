@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature};
+use quorate_store::ReadFrom;
 use quorate_store::kv::scripts::ScriptCall;
 use quorate_store::kv::watches;
 
@@ -157,6 +158,10 @@ pub(super) struct Watched {
 }
 
 impl Watched {
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
     /// Takes the marks of the keys for which they were requested.
     pub(super) fn answered(&mut self, answer: &Answer) {
         let marks = watches::numbers(answer);
@@ -439,6 +444,12 @@ fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<
     if !ctx.node.knows(Feature::Watches) {
         return Err(Failure::Fixed(
             "ERR WATCHMARK needs version 8 of the cluster; upgrade all nodes",
+        ));
+    }
+    // The connection cannot tell which of its later reads the marks are to guard.
+    if session.routing.read_from() == ReadFrom::Stale {
+        return Err(Failure::Fixed(
+            "ERR WATCHMARK cannot guard stale reads; send QUORATE READS follower first",
         ));
     }
     if let Err(text) = Size::default().add_watch(args, 1, ctx) {

@@ -1,6 +1,6 @@
 //! The reads that a follower can serve: those that need nothing but the applied rows (R6).
 
-use quorate_keyspace::{self as kv, Read, ReadTime};
+use quorate_keyspace::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, ForwardBody, Query, RunIn};
 use quorate_storage::engine::{EngineError, View};
 
@@ -34,6 +34,7 @@ pub(crate) fn serve_as_follower(
     applied: Applied,
     wall_ms: u64,
     query: &Query,
+    counts: &mut KeyCounts,
 ) -> Result<Option<Answer>, EngineError> {
     if let Query::Ordered(call) = query {
         return Ok(Some(
@@ -45,12 +46,15 @@ pub(crate) fn serve_as_follower(
         wall_ms,
     };
     if let Some(part) = kv::part(view, descriptor.spaces(), time, query, None)? {
+        *counts += part.counts;
         // The further parts of a long reply are asked of the leader, so it must have the view.
         return Ok(part.next.is_none().then_some(Answer::Reply(part.tokens)));
     }
-    Ok(match kv::query(view, descriptor.spaces(), time, query)? {
-        Read::Answer(answer) => Some(answer),
-        // T2: the key or field must be removed through the log first.
-        Read::ExpiredByWall { .. } => None,
-    })
+    Ok(
+        match kv::query_counting(view, descriptor.spaces(), time, query, counts)? {
+            Read::Answer(answer) => Some(answer),
+            // T2: the key or field must be removed through the log first.
+            Read::ExpiredByWall { .. } => None,
+        },
+    )
 }

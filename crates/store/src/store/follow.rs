@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{Answer, ForwardBody, Outcome, Query, ReadIndex};
+use quorate_shard::counts::KeyCounts;
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 
@@ -152,12 +153,14 @@ impl<E: Engine> Store<E> {
         if model::address_of_query(&read.query).is_some_and(|address| !descriptor.has(&address)) {
             return Ok(None);
         }
+        let mut counts = KeyCounts::default();
         let Some(answer) = model::serve_as_follower(
             &self.host.engine,
             descriptor,
             replica.applied(),
             wall_ms,
             &read.query,
+            &mut counts,
         )?
         else {
             return Ok(None);
@@ -165,6 +168,7 @@ impl<E: Engine> Store<E> {
         if read.bytes_max.is_some_and(|max| answer.bytes() > max as usize) {
             return Ok(Some(Outcome::TooLong(answer.bytes() as u32)));
         }
+        self.services.key_counts += counts;
         if read.may_be_stale {
             self.host.counters.reads_stale += 1;
         } else {

@@ -263,7 +263,7 @@ impl<E: Engine> Store<E> {
         &self.host.counters
     }
 
-    /// Hits, misses and expiries in the shards that were led here, since the store was opened.
+    /// Hits, misses and expiries of the requests that were served here, since the store was opened.
     #[must_use]
     pub fn key_counts(&self) -> KeyCounts {
         self.services.key_counts
