@@ -140,6 +140,10 @@ fn a_key_with_100_000_versions_costs_as_much_as_any() {
     let due = ([2, 4, 7, 7], [5, 4]);
     assert_eq!([costs(&mut with_versions(2)), costs(&mut region)], [due; 2]);
 
+    // A transaction from before all these versions, which has left no trace.
+    region.only_answers(commit("hot", 1, NOW), no_lock("hot"));
+    assert!(region.work.take() < 9);
+
     let steps = region.collect(NOW + 2);
     assert!(
         steps.len() == 100 && steps.iter().all(|work| *work < 2100),

@@ -132,3 +132,17 @@ fn others_remove_it_without_a_trace() {
     region.ok(resolve(10, Some(40)));
     assert_eq!(region.rows, written().rows);
 }
+
+#[test]
+fn a_commit_is_found_behind_those_that_have_overtaken_it() {
+    let mut region = empty().put("elm=A", 2, 3).put("elm=B", 4, 5);
+    region.apply(lock_for_update("elm", 1, 6));
+    let mut region = region.put("elm=C", 1, 7).put("elm=D", 8, 20);
+    for safe_point in [1, 6, 7, 8] {
+        region.collect(safe_point);
+        region.only_answers(
+            status("elm", 1, 30),
+            OrderedAnswer::Status(TxnStatus::Committed(7)),
+        );
+    }
+}

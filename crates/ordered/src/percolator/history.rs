@@ -14,7 +14,8 @@ use crate::rows::record::{Ending, Head, Lock, Marks, Record, SHORT_VALUE_BYTES_M
 
 /// A key with its head, which leads to its other rows. Methods that consume it write the head.
 ///
-/// - A transaction has at most one of a lock, a version and a mark at a key. So a long value has one owner.
+/// - A transaction that has ended at a key never locks it again. So a long value has one owner.
+/// - A version is the first from its transaction's start on, or the transaction has a mark too.
 /// - Versions are committed in the order of their timestamps.
 /// - A key with any row has a head.
 pub(super) struct History<'k> {
@@ -87,7 +88,7 @@ impl<'k> History<'k> {
         view.scan_reverse(&start, &end).map(|pair| T::decode(pair?.1))
     }
 
-    /// How a transaction has ended here, if it has. Reads at most the versions that came after its start.
+    /// How a transaction has ended here, if it has. Reads at most two rows.
     pub(super) fn ending_of(&self, view: &dyn View, start_ts: u64) -> Result<Option<Ending>, EngineError> {
         if self.head.marks.is_some_and(|marks| start_ts <= marks.newest.ts)
             && let Some(row) = view.get(&Family::Mark.row_at(self.space, self.key, start_ts))?
@@ -97,13 +98,13 @@ impl<'k> History<'k> {
         match (&self.head.version, self.head.oldest_commit_ts) {
             (Some(newest), _) if newest.start_ts == start_ts => Ok(Some(newest.ending())),
             (Some(newest), Some(oldest_ts)) if start_ts < newest.commit_ts => {
-                for version in self.since::<Version>(view, Family::Version, start_ts.max(oldest_ts)) {
-                    let ending = version?.ending();
-                    if ending.start_ts == start_ts {
-                        return Ok(Some(ending));
-                    }
-                }
-                Ok(None)
+                let first = self
+                    .since::<Version>(view, Family::Version, start_ts.max(oldest_ts))
+                    .next()
+                    .transpose()?;
+                Ok(first
+                    .map(|version| version.ending())
+                    .filter(|ending| ending.start_ts == start_ts))
             }
             _ => Ok(None),
         }
@@ -221,6 +222,21 @@ impl<'k> History<'k> {
             unreachable!("only a lock is committed");
         };
         let start_ts = lock.start_ts;
+        // Only a pessimistic transaction can follow a commit that came after its start.
+        let is_overtaken = self
+            .head
+            .version
+            .as_ref()
+            .is_some_and(|last| last.commit_ts >= start_ts);
+        if is_overtaken || !lock.changes_value() {
+            self.mark(
+                txn,
+                Ending {
+                    start_ts,
+                    ts: commit_ts,
+                },
+            );
+        }
         if lock.changes_value() {
             let version = Version {
                 start_ts,
@@ -234,14 +250,6 @@ impl<'k> History<'k> {
                 );
                 self.head.oldest_commit_ts.get_or_insert(old.commit_ts);
             }
-        } else {
-            self.mark(
-                txn,
-                Ending {
-                    start_ts,
-                    ts: commit_ts,
-                },
-            );
         }
         self.save(txn);
     }

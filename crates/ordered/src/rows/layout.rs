@@ -29,7 +29,8 @@ pub(crate) enum Family {
     Lock = 4,
     /// By its commit, a [`Version`](super::record::Version) that is no longer the newest.
     Version = 5,
-    /// By its start, the [`Ending`](super::record::Ending) of a transaction that has left no version.
+    /// By its start, the [`Ending`](super::record::Ending) of a transaction that has left no version, or not the first
+    /// since its start.
     Mark = 6,
     /// By its transaction's start, a value that is too long for a lock or a version.
     Value = 7,
