@@ -127,5 +127,6 @@ fn try_read(view: &dyn View, shard: Shard<'_>, read: &OrderedRead) -> Outcome {
         OrderedRead::Get { at, keys } => get::get(view, shard, at, keys),
         OrderedRead::Scan { at, scan } => get::scan(view, shard, at, scan),
         OrderedRead::ScanLocks { range, max_ts, limit } => locks::scan(view, shard, range, *max_ts, *limit),
+        OrderedRead::FindOld { range, before_ts } => collect::find_old(view, shard, range, *before_ts),
     }
 }

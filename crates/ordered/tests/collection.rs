@@ -76,6 +76,35 @@ fn nothing_goes_unless_it_is_below_the_safe_point_and_locks_were_resolved() {
 }
 
 #[test]
+fn a_key_is_found_old_exactly_if_something_of_it_is_collected() {
+    for region in [
+        empty().put("a=1", 1, 2),
+        empty().put("a-", 1, 2),
+        empty().roll("a", 3),
+        empty().put("a-", 1, 2).put("a=2", 4, 5),
+        empty().put("a=1", 1, 2).put("a=2", 4, 5).put("a-", 6, 7),
+    ] {
+        for before_ts in 1..9 {
+            let mut collected = region.clone();
+            collected.collect(before_ts);
+            let found = [&region, &collected].map(|of| {
+                !of.page(OrderedRead::FindOld {
+                    range: all(),
+                    before_ts,
+                })
+                .pairs
+                .is_empty()
+            });
+            assert_eq!(
+                found,
+                [collected.counts() != region.counts(), false],
+                "{before_ts}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_destroyed_range_leaves_no_row() {
     let neighbours = empty().put("j=A l=A", 1, 2);
     let keys = many(1500);

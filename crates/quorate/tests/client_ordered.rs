@@ -6,7 +6,7 @@ use quorate_client::ordered::{Pair, Range};
 use quorate_client::resp::Reply;
 use quorate_client::{Client, Command, Error, Options, Reason, Status, TransactionId, WriteId, blocking};
 
-use crate::support::Cluster;
+use crate::support::{Cluster, metric, until};
 
 #[allow(dead_code, reason = "its `main` has a fixed address")]
 #[path = "../../client/examples/ordered.rs"]
@@ -39,6 +39,12 @@ fn ranges_and_transactions_span_shards() {
         rights_hold(&reader).await
     };
     client.run(all).unwrap();
+    until("a node reports the collection", || {
+        cluster.nodes.iter().any(|node| {
+            let seconds = |name| metric(node, &format!("controller_{name}_timestamp_seconds")) as u64;
+            seconds("collected") > 1_700_000_000 && seconds("collected") == seconds("safe_point")
+        })
+    });
 }
 
 async fn send(client: &Client, line: &str) -> Result<Reply, Error> {

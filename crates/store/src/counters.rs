@@ -105,6 +105,10 @@ counters! {
             operators_void: "Superseded scheduling operations.",
             operators_failed: "Scheduling operations that were rolled back.",
             operators_timed_out: "Scheduling operations that did not start or finish in time.",
+            safe_point_us as "quorate_controller_safe_point_timestamp_seconds":
+                "The safe point of txn as Unix time; 0 unless this node leads the controller.",
+            collected_us as "quorate_controller_collected_timestamp_seconds":
+                "The safe point of the last whole collection; 0 unless this node leads the controller.",
         }
         /// Snapshots that a follower was asked to send.
         pub snapshots_asked: u64,

@@ -170,8 +170,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "ordered",
         check: "a transaction ends as its client is told",
         file: "crates/store/src/control/collector.rs",
-        original: "`rest.map_or(Step::Collect(all), Step::FindLocks)`",
-        replacement: "Step::Collect(all)",
+        original: "`rest.map_or(Step::FindOld(all), Step::FindLocks)`",
+        replacement: "Step::FindOld(all)",
     },
     Mutant {
         area: "ordered keys",

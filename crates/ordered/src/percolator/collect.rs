@@ -1,27 +1,51 @@
 //! Removes histories, in steps. The oldest rows of a key go first, so no step uncovers a value that was replaced.
 
-use quorate_proto::ordered::{KeyRange, OrderedAnswer};
+use bytes::Bytes;
+use quorate_proto::ordered::{Found, KeyRange, OrderedAnswer, Scan};
 use quorate_shard::Txn;
-use quorate_storage::engine::EngineError;
+use quorate_storage::engine::{EngineError, View};
 
 use super::history::History;
 use super::safe_point::safe_point;
 use crate::budget::Budget;
 use crate::failure::Outcome;
 use crate::rows::layout::Family;
-use crate::rows::record::{Ending, Marks, Value, Version};
+use crate::rows::record::{Ending, Marks, Version};
 use crate::{Shard, page};
 
 /// Of what has ended before the safe point, only a key's newest version stays, unless it is a delete.
 pub(crate) fn collect(txn: &mut Txn<'_>, shard: Shard<'_>, range: &KeyRange, resolved_ts: u64) -> Outcome {
     let before_ts = resolved_ts.min(safe_point(txn, shard)?);
     step(txn, shard, range, before_ts, |txn, mut history, is_changed| {
-        let is_old_delete =
-            |version: &mut Version| version.value == Value::None && version.commit_ts < before_ts;
+        let is_old_delete = |version: &mut Version| version.is_delete_before(before_ts);
         if history.head.version.take_if(is_old_delete).is_some() || is_changed {
             history.save(txn);
         }
     })
+}
+
+/// A read, so that keys with nothing to collect cost no entries of the log.
+pub(crate) fn find_old(view: &dyn View, shard: Shard<'_>, range: &KeyRange, before_ts: u64) -> Outcome {
+    let first = Scan::new(range.clone(), 1);
+    page::scan(view, shard, Family::Head, &first, Budget::STEP, |key, row| {
+        let is_found = has_old(view, History::from_head(shard.space, key, row)?, before_ts)?;
+        Ok(if is_found {
+            Found::Value(Bytes::new())
+        } else {
+            Found::Nothing
+        })
+    })
+}
+
+fn has_old(view: &dyn View, history: History<'_>, before_ts: u64) -> Result<bool, EngineError> {
+    let head = &history.head;
+    if head.marks.is_some_and(|marks| marks.oldest_start_ts < before_ts) {
+        return Ok(true);
+    }
+    let visible = history.version_at(view, before_ts.saturating_sub(1))?;
+    Ok(visible.is_some_and(|version| {
+        version.is_delete_before(before_ts) || head.oldest_commit_ts.is_some_and(|ts| ts < version.commit_ts)
+    }))
 }
 
 pub(crate) fn destroy(txn: &mut Txn<'_>, shard: Shard<'_>, range: &KeyRange) -> Outcome {
@@ -80,8 +104,7 @@ fn trim_versions(
         let Some(version) = oldest.replace(successor) else {
             continue;
         };
-        let is_old_delete = version.value == Value::None && version.commit_ts < before_ts;
-        if budget.is_spent() || !(is_replaced || is_old_delete) {
+        if budget.is_spent() || !(is_replaced || version.is_delete_before(before_ts)) {
             history.head.oldest_commit_ts = Some(version.commit_ts);
             break;
         }

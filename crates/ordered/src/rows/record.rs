@@ -90,6 +90,11 @@ impl Lock {
 }
 
 impl Version {
+    /// Whether readers from `ts` on find the same without it, once the older versions are gone.
+    pub(crate) fn is_delete_before(&self, ts: u64) -> bool {
+        self.value == Value::None && self.commit_ts < ts
+    }
+
     pub(crate) fn ending(&self) -> Ending {
         Ending {
             start_ts: self.start_ts,

@@ -49,6 +49,13 @@ wire! {
             /// The most locks wanted; 0 for as many as one step finds.
             limit: u32,
         } = 5,
+        /// Looks for the first key of which a `Collect` may remove something. Answers `Page`, with at most that key.
+        FindOld {
+            /// Where.
+            range: KeyRange,
+            /// The safe point.
+            before_ts: u64 as Fixed,
+        } = 6,
     }
 
     /// A column family of the raw key space. Each has pairs of its own.
@@ -102,7 +109,7 @@ impl OrderedRead {
     pub fn keys(&self) -> &[Bytes] {
         match self {
             Self::RawGet { keys, .. } | Self::Get { keys, .. } => keys,
-            Self::RawScan { .. } | Self::Scan { .. } | Self::ScanLocks { .. } => &[],
+            Self::RawScan { .. } | Self::Scan { .. } | Self::ScanLocks { .. } | Self::FindOld { .. } => &[],
         }
     }
 
@@ -111,7 +118,7 @@ impl OrderedRead {
     pub fn range(&self) -> Option<&KeyRange> {
         match self {
             Self::RawScan { scan, .. } | Self::Scan { scan, .. } => Some(&scan.range),
-            Self::ScanLocks { range, .. } => Some(range),
+            Self::ScanLocks { range, .. } | Self::FindOld { range, .. } => Some(range),
             Self::RawGet { .. } | Self::Get { .. } => None,
         }
     }

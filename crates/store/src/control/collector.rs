@@ -8,11 +8,12 @@
 
 use quorate_proto::ordered::{
     CheckStatus, KeyRange, LockInfo, LockKind, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
-    TxnStatus,
+    ScanPage, TxnStatus,
 };
 use quorate_proto::{Answer, ForwardBody, Query, SafePointCommand, TIMESTAMP_COUNT_BITS};
 
 use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use crate::counters::Counters;
 use crate::io::StoreOptions;
 use crate::model::rsm::CONTROLLER;
 
@@ -21,7 +22,7 @@ use crate::model::rsm::CONTROLLER;
 pub(crate) const REQUEST: RequestId = RequestId(u64::MAX - (1 << 31));
 const TIMEOUT_MS: u32 = 2_000;
 const LOCKS_PER_SCAN: u32 = 256;
-/// A pass reads all versions, so there are only so many within the retention.
+/// A pass reads all keys, so there are only so many within the retention.
 const PASSES_PER_RETENTION: u64 = 8;
 /// The least time between two passes.
 const REST_TICKS: u64 = 40;
@@ -50,6 +51,7 @@ enum Step {
     /// Of locks that one transaction has in one shard; there is at least one.
     Status(Vec<LockInfo>),
     Resolve(OrderedWrite),
+    FindOld(KeyRange),
     Collect(KeyRange),
 }
 
@@ -71,6 +73,13 @@ impl Collector {
             self.step.get_or_insert(Step::Timestamp);
         }
         self.request(options)
+    }
+
+    /// Sets the gauges. `safe_point` is as for [`Collector::tick`].
+    pub(crate) fn report(&self, safe_point: Option<u64>, counters: &mut Counters) {
+        let micros = |ts: u64| (ts >> TIMESTAMP_COUNT_BITS) * 1000;
+        counters.safe_point_us = safe_point.map_or(0, micros);
+        counters.collected_us = safe_point.map_or(0, |_| micros(self.collected));
     }
 
     /// Takes the outcome of its request, and returns the next one.
@@ -101,7 +110,7 @@ impl Collector {
         Some(match (step, answer) {
             (Step::Raise(_), OrderedAnswer::Step { rest }) => rest.map_or(Step::FindLocks(all), Step::Raise),
             (Step::FindLocks(_), OrderedAnswer::Locks { locks, rest }) if locks.is_empty() => {
-                rest.map_or(Step::Collect(all), Step::FindLocks)
+                rest.map_or(Step::FindOld(all), Step::FindLocks)
             }
             (Step::FindLocks(_), OrderedAnswer::Locks { locks, .. }) => take_on_first(locks),
             (Step::Status(locks), OrderedAnswer::Status(status)) => {
@@ -131,10 +140,15 @@ impl Collector {
             (Step::Resolve(write), OrderedAnswer::Done) => {
                 Step::FindLocks(KeyRange::new(write.routing_key(), all.end))
             }
-            (Step::Collect(_), OrderedAnswer::Step { rest: Some(rest) }) => Step::Collect(rest),
-            (Step::Collect(_), OrderedAnswer::Step { rest: None }) => {
-                self.collected = self.point;
-                return None;
+            (Step::FindOld(_), OrderedAnswer::Page(page)) if !page.pairs.is_empty() => {
+                Step::Collect(KeyRange::new(page.pairs[0].0.clone(), all.end))
+            }
+            (Step::FindOld(_), OrderedAnswer::Page(ScanPage { rest, .. }))
+            | (Step::Collect(_), OrderedAnswer::Step { rest }) => {
+                if rest.is_none() {
+                    self.collected = self.point;
+                }
+                Step::FindOld(rest?)
             }
             _ => return None,
         })
@@ -173,6 +187,11 @@ impl Collector {
             })
             .into(),
             Step::Resolve(write) => write.clone().into(),
+            Step::FindOld(range) => OrderedRead::FindOld {
+                range: range.clone(),
+                before_ts: self.point,
+            }
+            .into(),
             Step::Collect(range) => OrderedWrite::Collect {
                 range: range.clone(),
                 resolved_ts: self.point,
@@ -220,6 +239,8 @@ fn take_on_first(mut locks: Vec<LockInfo>) -> Step {
 
 #[cfg(test)]
 mod tests {
+    use quorate_proto::ordered::{Found, Stop};
+
     use super::*;
 
     #[test]
@@ -237,6 +258,13 @@ mod tests {
         };
         let locks = |locks, rest| Answer::from(OrderedAnswer::Locks { locks, rest });
         let walked = Answer::from(OrderedAnswer::Step { rest: None });
+        let old = |pairs| {
+            Answer::from(OrderedAnswer::Page(ScanPage {
+                pairs,
+                rest: Some(KeyRange::new("m", "")),
+                stop: Stop::End,
+            }))
+        };
         for (answer, next) in [
             (Answer::Int(40), "Follow { to: 0 }"),
             (Answer::Int(50), "RaiseSafePoint"),
@@ -248,7 +276,12 @@ mod tests {
                 "commit_ts: None, keys: [b\"z\"]",
             ),
             (OrderedAnswer::Done.into(), "start: b\"z\""),
-            (locks(vec![], None), "resolved_ts: 40"),
+            (locks(vec![], None), "before_ts: 40"),
+            (old(vec![]), "FindOld { range: KeyRange { start: b\"m\""),
+            (
+                old(vec![("p".into(), Found::Value("".into()))]),
+                "resolved_ts: 40",
+            ),
         ] {
             let asked = collector
                 .ended(&options, ClientOutcome::Done(answer))

@@ -68,6 +68,7 @@ impl<E: Engine> Store<E> {
             None
         };
         let safe_point = self.safe_point_to_collect(times);
+        self.control.collector.report(safe_point, &mut self.host.counters);
         let collection = self.control.collector.tick(&self.host.options, safe_point);
         for request in asked_again.into_iter().chain(question).chain(collection) {
             self.client(times, request)?;
