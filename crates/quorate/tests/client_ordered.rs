@@ -164,6 +164,8 @@ async fn dead_clients_are_finished(client: &Client) -> Result<(), Error> {
         let start_ts = txn.timestamp().await?;
         send(client, &format!("TXN PREWRITE {start_ts} 1 a PUT a new")).await?;
         send(client, &format!("TXN PREWRITE {start_ts} 1 a PUT z new")).await?;
+        let heartbeat = format!("TXN HEARTBEAT {start_ts} 2 a");
+        assert_eq!(send(client, &heartbeat).await?, Reply::Int(1));
         if has_committed {
             send(
                 client,
@@ -172,6 +174,7 @@ async fn dead_clients_are_finished(client: &Client) -> Result<(), Error> {
             .await?;
         }
         assert_eq!(txn.begin().await?.get("z").await?.is_some(), has_committed);
+        assert_eq!(send(client, &heartbeat).await?, Reply::Int(0));
         assert_eq!(
             txn.settle(&TransactionId {
                 start_ts,

@@ -10,13 +10,11 @@ use bytes::Bytes;
 
 use super::{Link, Retries, has_code, items, locks, string, timestamp, tuple, txn_command};
 use crate::resp::Reply;
-use crate::{Effect, Error, Reason, TransactionId, unexpected};
+use crate::{Effect, Error, Moment, Reason, TransactionId, unexpected};
 
 const BATCH_KEYS: usize = 1024;
 /// A batch of one key may have more.
 const BATCH_BYTES: usize = 256 << 10;
-/// So much longer the locks live for each further batch.
-const TTL_PER_BATCH: Duration = Duration::from_millis(200);
 
 /// What a transaction does to a key.
 #[derive(Clone, Debug)]
@@ -32,13 +30,25 @@ type Batch = Vec<(Bytes, Change)>;
 pub(super) struct Commit<'a, L> {
     link: &'a L,
     start_ts: u64,
+    life: Life,
+    /// When the lock of the primary key was last given its time.
+    renewed: Moment,
     /// Sorted.
     batches: Vec<Batch>,
 }
 
+/// How long locks live.
+#[derive(Clone, Copy)]
+pub(super) struct Life {
+    /// The start of the transaction, from which shards count.
+    pub(super) begun: Moment,
+    /// From the client's last sign of life on.
+    pub(super) ttl: Duration,
+}
+
 #[derive(Clone, Copy)]
 enum Phase {
-    Prewrite { ttl_ms: u64 },
+    Prewrite,
     Commit { commit_ts: u64 },
     Rollback,
 }
@@ -48,6 +58,7 @@ impl<'a, L: Link> Commit<'a, L> {
     pub(super) fn new(
         link: &'a L,
         start_ts: u64,
+        life: Life,
         changes: impl IntoIterator<Item = (Bytes, Change)>,
     ) -> Option<Self> {
         let (mut batches, mut filled) = (Vec::<Batch>::new(), 0);
@@ -70,17 +81,15 @@ impl<'a, L: Link> Commit<'a, L> {
         (!batches.is_empty()).then_some(Self {
             link,
             start_ts,
+            life,
+            renewed: link.now(),
             batches,
         })
     }
 
-    /// Returns the timestamp of the commit. `ttl` counts from the start of the transaction.
-    pub(super) async fn run(mut self, ttl: Duration) -> Result<u64, Error> {
-        let ttl = ttl.saturating_add(TTL_PER_BATCH * (self.batches.len() as u32 - 1));
-        let commit_ts = match self
-            .prepare(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
-            .await
-        {
+    /// Returns the timestamp of the commit.
+    pub(super) async fn run(mut self) -> Result<u64, Error> {
+        let commit_ts = match self.prepare().await {
             Ok(commit_ts) => commit_ts,
             Err(error) => return Err(self.abort(error).await),
         };
@@ -95,10 +104,10 @@ impl<'a, L: Link> Commit<'a, L> {
     }
 
     /// Locks all keys, and only then takes the timestamp: a reader with a later one finds the lock or the new version.
-    async fn prepare(&mut self, ttl_ms: u64) -> Result<u64, Error> {
+    async fn prepare(&mut self) -> Result<u64, Error> {
         let mut at = 0;
         while at < self.batches.len() {
-            if let Err(error) = self.send(at, Phase::Prewrite { ttl_ms }).await {
+            if let Err(error) = self.send(at, Phase::Prewrite).await {
                 // A batch with a conflict has no locks. To roll it back would only make more conflicts for others.
                 self.batches
                     .truncate(at + usize::from(!has_code(&error, "CONFLICT")));
@@ -144,6 +153,11 @@ impl<'a, L: Link> Commit<'a, L> {
     async fn send(&mut self, at: usize, phase: Phase) -> Result<(), Error> {
         let mut retries = Retries::new(self.link);
         loop {
+            match phase {
+                Phase::Prewrite if at == 0 => self.renewed = self.link.now(),
+                Phase::Prewrite => self.keep_alive().await?,
+                Phase::Commit { .. } | Phase::Rollback => {}
+            }
             let reply = self.link.call(Effect::Read, &self.command(at, phase)).await?;
             if matches!(reply, Reply::Simple(_)) {
                 return Ok(());
@@ -165,10 +179,30 @@ impl<'a, L: Link> Commit<'a, L> {
         }
     }
 
+    /// Prolongs the lock of the primary key once a third of its time is over. Others judge the transaction by that lock alone.
+    async fn keep_alive(&mut self) -> Result<(), Error> {
+        if self.link.now() - self.renewed < self.life.ttl / 3 {
+            return Ok(());
+        }
+        self.renewed = self.link.now();
+        let mut words = txn_command("HEARTBEAT", &[self.start_ts, self.ttl_ms()]);
+        words.push(self.primary());
+        match self.link.call(Effect::Read, &words).await? {
+            Reply::Int(0) => Err(Error::NotApplied(Reason::Conflict)),
+            _ => Ok(()),
+        }
+    }
+
+    /// For a lock that is taken or prolonged now.
+    fn ttl_ms(&self) -> u64 {
+        let ttl = self.life.ttl.saturating_add(self.link.now() - self.life.begun);
+        u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
+    }
+
     fn command(&self, at: usize, phase: Phase) -> Vec<Bytes> {
         let mut words = match phase {
-            Phase::Prewrite { ttl_ms } => [
-                txn_command("PREWRITE", &[self.start_ts, ttl_ms]),
+            Phase::Prewrite => [
+                txn_command("PREWRITE", &[self.start_ts, self.ttl_ms()]),
                 vec![self.primary()],
             ]
             .concat(),
@@ -177,7 +211,7 @@ impl<'a, L: Link> Commit<'a, L> {
         };
         for (key, change) in self.batches[at].iter().cloned() {
             match change {
-                _ if !matches!(phase, Phase::Prewrite { .. }) => words.push(key),
+                _ if !matches!(phase, Phase::Prewrite) => words.push(key),
                 Change::Put(value) => words.extend(["PUT".into(), key, value]),
                 Change::Delete => words.extend(["DEL".into(), key]),
                 Change::Lock => words.extend(["LOCK".into(), key]),
@@ -188,5 +222,68 @@ impl<'a, L: Link> Commit<'a, L> {
 
     fn primary(&self) -> Bytes {
         self.batches[0][0].0.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    /// A cluster that takes 600 ms for each call, and notes its first words.
+    struct Slow {
+        calls: Mutex<Vec<String>>,
+        heartbeat: i64,
+    }
+
+    impl Link for &Slow {
+        async fn call(&self, _: Effect, words: &[Bytes]) -> Result<Reply, Error> {
+            let call = words[1..words.len().min(4)].join(&b' ');
+            self.calls.lock().unwrap().push(String::from_utf8(call).unwrap());
+            Ok(match &words[1][..] {
+                b"TIMESTAMP" => Reply::Int(9),
+                b"HEARTBEAT" => Reply::Int(self.heartbeat),
+                _ => Reply::Simple("OK".into()),
+            })
+        }
+
+        async fn sleep(&self, _: Duration) {}
+
+        fn now(&self) -> Moment {
+            Duration::from_millis(600) * self.calls.lock().unwrap().len() as u32
+        }
+
+        fn patience(&self) -> Duration {
+            Duration::MAX
+        }
+    }
+
+    #[test]
+    fn a_long_commit_prolongs_its_lock_and_ends_when_that_is_gone() {
+        for (heartbeat, next, result) in [
+            (1, "PREWRITE 5 4800", Ok(9)),
+            (0, "ROLLBACK 5 a", Err(Error::NotApplied(Reason::Conflict))),
+        ] {
+            let link = &Slow {
+                calls: Mutex::default(),
+                heartbeat,
+            };
+            let life = Life {
+                begun: Moment::ZERO,
+                ttl: Duration::from_secs(3),
+            };
+            let changes = ["a", "b", "c"].map(|key| (key.into(), Change::Put(vec![0; BATCH_BYTES].into())));
+            let commit = std::pin::pin!(Commit::new(&link, 5, life, changes).unwrap().run());
+            assert_eq!(
+                commit.poll(&mut Context::from_waker(Waker::noop())),
+                Poll::Ready(result)
+            );
+            assert_eq!(
+                link.calls.lock().unwrap()[..4],
+                ["PREWRITE 5 3000", "PREWRITE 5 3600", "HEARTBEAT 5 4200", next]
+            );
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::commit::{Change, Commit};
+use super::commit::{Change, Commit, Life};
 use super::range::Page;
 use super::{Link, Pair, Range, Retries, has_code, locks, number, owned, timestamp, txn_command};
 use crate::resp::Reply;
@@ -42,7 +42,7 @@ impl<L: Link> Txn<L> {
         }
     }
 
-    /// Sets how long a commit may take before others can roll it back. They wait so long for a client that has died.
+    /// Sets how long a commit may stall before others can roll it back. They wait so long for a client that has died.
     #[must_use]
     pub fn lock_ttl(mut self, ttl: Duration) -> Self {
         self.lock_ttl = ttl;
@@ -204,9 +204,12 @@ impl<L: Link> Transaction<L> {
     /// [`Error::Unknown`] with [`Reason::Undecided`] if it may have committed; [`Txn::settle`] finds out. After any other
     /// error, such as [`Error::NotApplied`] with [`Reason::Conflict`], none of its writes is ever visible.
     pub async fn commit(self) -> Result<u64, Error> {
-        let Txn { link, lock_ttl } = &self.txn;
-        match Commit::new(link, self.start_ts, self.changes) {
-            Some(commit) => commit.run(lock_ttl.saturating_add(link.now() - self.begun)).await,
+        let life = Life {
+            begun: self.begun,
+            ttl: self.txn.lock_ttl,
+        };
+        match Commit::new(&self.txn.link, self.start_ts, life, self.changes) {
+            Some(commit) => commit.run().await,
             None => Ok(self.start_ts),
         }
     }

@@ -4,6 +4,7 @@ mod parse;
 mod replies;
 
 use bytes::Bytes;
+use quorate_proto::ordered::OrderedWrite;
 use quorate_proto::{Answer, Feature, ForwardBody, Op, Query};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReadFrom, RouteMode, Target};
@@ -65,6 +66,11 @@ commands! {
     /// Get the value that a key had at a timestamp
     "txn|get" "timestamp:int name" => run {
         arity: 4, flags: "readonly noscript", since: "1.0.0", complexity: "O(log N)",
+    }
+
+    /// Prolong the lock of a transaction's primary key
+    "txn|heartbeat" "start:int milliseconds:int primary" => run {
+        arity: 5, flags: "write noscript", since: "1.0.0", complexity: "O(log N)",
     }
 
     /// Show helpful text about the different subcommands
@@ -215,6 +221,9 @@ fn shape_of(body: &ForwardBody) -> Shape {
             RawScan { scan, .. } | Scan { scan, .. } if scan.is_reverse => Shape::Descending,
             _ => Shape::Plain,
         },
+        ForwardBody::Write(Op::Ordered(write)) if matches!(**write, OrderedWrite::Heartbeat { .. }) => {
+            Shape::Flag
+        }
         _ => Shape::Plain,
     }
 }

@@ -91,6 +91,11 @@ fn txn_write(name: &[u8], words: &mut Words<'_>) -> Result<OrderedWrite, Failure
             for_update_ts: 0,
             mutations: words.mutations()?,
         }),
+        b"heartbeat" => OrderedWrite::Heartbeat {
+            start_ts,
+            ttl_ms: words.number()?,
+            primary: words.next()?,
+        },
         b"commit" => OrderedWrite::Commit {
             start_ts,
             commit_ts: words.number()?,

@@ -12,6 +12,12 @@ pub(in crate::client) fn write(answer: &OrderedAnswer, shape: Shape, writer: &mu
             answer.encode(&mut bytes);
             writer.bulk(&bytes);
         }
+        OrderedAnswer::Status(_) if shape == Shape::Flag => writer.int(1),
+        OrderedAnswer::Refused(errors)
+            if shape == Shape::Flag && errors[..] == [OrderedError::TxnNotFound] =>
+        {
+            writer.int(0)
+        }
         OrderedAnswer::Done => writer.ok(),
         OrderedAnswer::Refused(errors) => refusal(errors, writer),
         OrderedAnswer::Values(values) if values.len() == 1 => found(&values[0], writer),
