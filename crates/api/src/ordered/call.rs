@@ -1,12 +1,12 @@
 //! What the clients of ordered key spaces ask.
 
 use quorate_access::User;
-use quorate_proto::ordered::{KeyRange, OrderedRead, OrderedWrite};
+use quorate_proto::ordered::{OrderedRead, OrderedWrite};
 use quorate_proto::{ControlCommand, ControlQuery, ForwardBody, KeySpace, Op, Query, SafePointCommand};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReadFrom, Target};
 
-use super::rights::{judge_read, judge_write, may};
+use super::rights::{judge_read, judge_write, may, may_change_safe_point, may_look_up};
 use crate::gate::Forbidden;
 use crate::outcome::{Failed, Fault};
 
@@ -43,11 +43,9 @@ impl Call {
         match self {
             Self::Read { read, .. } => judge_read(user, read),
             Self::Write(write) => judge_write(user, write),
-            Self::Locate(_) | Self::Timestamps(_) | Self::Stores | Self::SafePoint => {
-                may(user, "set", [], None).or_else(|_| may(user, "get", [], None))
-            }
+            Self::Locate(_) | Self::Timestamps(_) | Self::Stores | Self::SafePoint => may_look_up(user),
             Self::AllocateId => may(user, "set", [], None),
-            Self::ChangeSafePoint(_) => may(user, "del", [], Some(&KeyRange::default())),
+            Self::ChangeSafePoint(_) => may_change_safe_point(user),
         }
     }
 

@@ -16,8 +16,8 @@ pub fn judge(user: &User, body: &ForwardBody) -> Result<(), Forbidden> {
     match body {
         ForwardBody::Read(Query::Ordered(read)) => judge_read(user, read),
         ForwardBody::Write(Op::Ordered(write)) => judge_write(user, write),
-        ForwardBody::Read(_) => may(user, "set", [], None).or_else(|_| may(user, "get", [], None)),
-        _ => may(user, "del", [], Some(&KeyRange::default())),
+        ForwardBody::Read(_) => may_look_up(user),
+        _ => may_change_safe_point(user),
     }
 }
 
@@ -58,9 +58,18 @@ pub fn judge_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidden> {
         | Write::ResolveKeys { .. }
         | Write::PessimisticRollback { .. }
         | Write::Heartbeat { .. } => on_all("set"),
-        // What concerns the safe point concerns all keys.
-        _ => may(user, "del", [], Some(&KeyRange::default())),
+        Write::RaiseSafePoint { .. } | Write::Collect { .. } => may_change_safe_point(user),
     }
+}
+
+/// Readers and writers alike need regions, timestamps and the safe point.
+pub(super) fn may_look_up(user: &User) -> Result<(), Forbidden> {
+    may(user, "set", [], None).or_else(|_| may(user, "get", [], None))
+}
+
+/// That removes versions of all keys.
+pub(super) fn may_change_safe_point(user: &User) -> Result<(), Forbidden> {
+    may(user, "del", [], Some(&KeyRange::default()))
 }
 
 pub(super) fn may<'a>(
