@@ -53,7 +53,7 @@ fn operators_split_and_move_regions_and_redis_sees_none() {
     });
     until("all is well", || ctl(&cluster, 1, "status").0 == Some(0));
     until("the node counts them", || {
-        metric(&cluster.nodes[1], "quorate_cluster_ordered_shards") as u64 == 4
+        metric(&cluster.nodes[1], "cluster_ordered_shards") as u64 == 4
     });
 
     let mut client = cluster.client(1);

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{Resumes, assert_refused, done, fed, is_forgotten, patient, report, say, signal, start, tool};
-use crate::support::{ask, bulk, bytes_under, ok, until};
+use crate::support::{ask, bulk, bytes_under, metric, ok, until};
 
 fn number(client: &mut Client, line: &str) -> i64 {
     match say(client, line) {
@@ -238,4 +238,63 @@ fn a_raw_shard_is_one_moment_and_is_replaced_only_on_request() {
             "{step}"
         );
     }
+}
+
+#[test]
+fn a_backup_waits_for_a_living_transaction_but_not_for_ever() {
+    let cluster = start(1, 1, &[]);
+    let (mut client, file) = (patient(&cluster), cluster.dir.path().join("backup"));
+    let (begun, commit) = (now(&mut client), now(&mut client));
+    say(
+        &mut client,
+        &format!("TXN PREWRITE {begun} 3600000 a PUT a 1 PUT b 2"),
+    );
+    // On a busy machine a single call may take longer than this.
+    until("the backup gives up", || {
+        let output = fed(tool(&cluster, "backup --timeout-ms 200", &file), b"");
+        assert!(!output.status.success() && !file.exists());
+        String::from_utf8_lossy(&output.stderr).contains(&format!("transaction {begun} is still committing"))
+    });
+
+    let proposals = || metric(&cluster.nodes[0], "store_proposals_total");
+    let before = proposals();
+    let backup = tool(&cluster, "backup --timeout-ms 60000", &file)
+        .spawn()
+        .unwrap();
+    until("it has asked several times", || proposals() > before + 6.0);
+    say(&mut client, &format!("TXN COMMIT {begun} {commit} a"));
+    assert_eq!(
+        report(backup.wait_with_output().unwrap())["ordered"]["txn"]["keys"],
+        2
+    );
+}
+
+#[test]
+fn without_the_controller_a_backup_leaves_out_no_key_space() {
+    let mut cluster = start(2, 1, &["--replicas", "1", "--schedule", "off"]);
+    let file = cluster.dir.path().join("backup");
+    // The controller needs both nodes.
+    let holder = cluster.wait_leader_of(0);
+    cluster.nodes.swap(0, holder);
+    let mut client = patient(&cluster);
+    say(&mut client, "SET a redis");
+    cluster.nodes[1].kill();
+    until("Redis's keys are saved", || {
+        let output = fed(tool(&cluster, "backup --timeout-ms 2000", &file), b"");
+        output.status.success() && String::from_utf8_lossy(&output.stderr).contains("without ordered keys")
+    });
+
+    fs::remove_file(&file).unwrap();
+    cluster.nodes[1].start();
+    say(&mut client, "RAW PUT a raw");
+    until("the node lists the region", || {
+        number(&mut client, "QUORATE BACKUP ORDERED KNOWN") == 1
+    });
+    cluster.nodes[1].kill();
+    until("the controller's lease has ended", || {
+        let reply = client.command(&[b"QUORATE", b"BACKUP", b"ORDERED", b"CONFIG"]);
+        matches!(reply, Ok(Reply::Error(_)))
+    });
+    let output = fed(tool(&cluster, "backup --timeout-ms 2000", &file), b"");
+    assert!(!output.status.success() && !file.exists());
 }
