@@ -8,6 +8,8 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use quorate_proto::*;
 
+use crate::common::forms::piece;
+use crate::common::ordered::{MESSAGES, PIECES};
 use crate::common::{
     BODIES, CONTROL_COMMANDS, CONTROL_QUERIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, QUEUE_MESSAGES,
     compare_golden,
@@ -250,6 +252,21 @@ fn waits_and_subscriptions() {
 }
 
 #[test]
+fn ordered_keys() {
+    let mut g = Gen::new(40);
+    let cases = peer_cases((0..MESSAGES).map(|kind| (format!("ordered {kind}"), g.ordered_message(kind))));
+    check("ordered.hex", &cases, decode_peer);
+    let cases = Vec::from_iter(PIECES.iter().map(|make| make(&mut g)).map(|value| Case {
+        name: "piece".into(),
+        bytes: piece(&value),
+        shown: format!("{value:?}"),
+    }));
+    check("ordered_piece.hex", &cases, |bytes| {
+        ordered::OrderedPiece::decode(&bytes).map(|value| format!("{value:?}"))
+    });
+}
+
+#[test]
 fn snapshots() {
     let mut g = Gen::new(25);
     let cases = peer_cases((0..10u64).map(|kind| match kind {
@@ -356,6 +373,13 @@ fn stored_forms() {
         store_record
     );
     form!("service.hex", encode_service, decode_service, service);
+    form!(
+        "first_region.hex",
+        encode_first_region,
+        decode_first_region,
+        first_region
+    );
+    form!("safe_point.hex", encode_safe_point, decode_safe_point, safe_point);
 }
 
 #[test]

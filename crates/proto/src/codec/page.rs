@@ -82,6 +82,7 @@ fn the_page_has_what_is_declared() {
     draw!(Admission, Config, Delta, FirstState);
     draw!(StoreRow, ShardRow, PlannedMove, MoveRow, LossRow);
     draw!(Moment, Record);
+    crate::SafePoint::draw(&mut page);
     crate::ordered::OrderedPiece::draw(&mut page);
     let text = concat!(
         include_str!("../../../../docs/internals/formats-wire.md"),

@@ -1,9 +1,11 @@
 //! Every form of bytes under one roof: a name, the bytes of a generated value, and decode-then-encode.
 
 use bytes::Bytes;
+use quorate_proto::ordered::OrderedPiece;
 use quorate_proto::*;
 
 use super::Gen;
+use super::ordered::{MESSAGES, PIECES};
 
 /// One form: generates a value's bytes, and decodes bytes and encodes them again.
 pub(crate) struct Form {
@@ -42,6 +44,10 @@ fn peer_again(bytes: &Bytes) -> Result<Vec<u8>, DecodeError> {
 
 fn node(message: &NodeMessage) -> Vec<u8> {
     encoded(|out, message: &NodeMessage| message.encode(out), message)
+}
+
+pub(crate) fn piece(piece: &OrderedPiece) -> Vec<u8> {
+    encoded(|out, piece: &OrderedPiece| piece.encode(out), piece)
 }
 
 /// A value that is stored by itself.
@@ -186,4 +192,24 @@ pub(crate) const FORMS: &[Form] = &[
     row!("session row", SessionRow, session_row),
     row!("answer row", AnswerRow, answer_row),
     row!("session totals", SessionTotals, session_totals),
+    Form {
+        name: "message of ordered keys",
+        generate: |g| {
+            let kind = g.below(MESSAGES as u64) as usize;
+            peer(&g.ordered_message(kind))
+        },
+        again: peer_again,
+    },
+    Form {
+        name: "ordered piece of a backup",
+        generate: |g| piece(&PIECES[g.below(PIECES.len() as u64) as usize](g)),
+        again: |bytes| OrderedPiece::decode(bytes).map(|value| piece(&value)),
+    },
+    stored!(
+        "first region",
+        first_region,
+        encode_first_region,
+        decode_first_region
+    ),
+    stored!("safe point", safe_point, encode_safe_point, decode_safe_point),
 ];
