@@ -182,7 +182,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "timing" => 3,
         "workers" => 4,
         "zones" => 20,
-        "key-spaces" => 56,
+        "key-spaces" => 64,
         _ => 400,
     })
 }

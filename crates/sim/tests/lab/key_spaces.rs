@@ -43,6 +43,7 @@ macro_rules! scenes {
 scenes!(
     a_key_space_begins_once,
     splits_and_moves_lose_no_key,
+    a_scan_crosses_a_split_and_a_move,
     a_write_runs_once_across_a_split,
     a_split_keeps_the_safe_point,
     regions_grow_apart_and_are_repaired,
@@ -191,6 +192,30 @@ fn a_split_keeps_the_safe_point(seed: u64) -> Result<(), Violation> {
         let refusal = OrderedAnswer::from(OrderedError::TooOld { safe_point: ts });
         assert_eq!(ask(&mut world, 3, read.into())?, refusal.into());
     }
+    close(world)
+}
+
+/// After the first page in either direction, the keys just ahead get a region of their own, which moves away.
+fn a_scan_crosses_a_split_and_a_move(seed: u64) -> Result<(), Violation> {
+    let mut world = five(seed).start();
+    fill(&mut world)?;
+    let mut borders = vec![KEYS - 9, 9];
+    has_all_despite(&mut world, 0, |world, found| {
+        let Some(border) = borders.pop_if(|_| found == 7) else {
+            return Ok(());
+        };
+        assert_eq!(ask(world, 1, split(Raw, border))?, Answer::Ok);
+        world.wait_until("the split is known", PATIENCE_US, |world| {
+            world.regions(1, Raw).len() + borders.len() == 3
+        })?;
+        let ahead = world.regions(1, Raw).remove(1);
+        move_to(
+            world,
+            &ahead,
+            if borders.is_empty() { &[0, 1, 2] } else { &[3, 4] },
+        )
+    })?;
+    assert!(borders.is_empty());
     close(world)
 }
 
@@ -348,6 +373,15 @@ fn fill(world: &mut World) -> Result<(), Violation> {
 
 /// Scans in pages, upwards and downwards.
 fn has_all(world: &mut World, via: usize) -> Result<(), Violation> {
+    has_all_despite(world, via, |_, _| Ok(()))
+}
+
+/// After each page, `disturb` gets the number of pairs so far.
+fn has_all_despite(
+    world: &mut World,
+    via: usize,
+    mut disturb: impl FnMut(&mut World, usize) -> Result<(), Violation>,
+) -> Result<(), Violation> {
     let mut expected = Vec::from_iter((0..KEYS).map(|n| (key(n), Found::Value(key(n)))));
     for is_reverse in [false, true] {
         let (mut found, mut rest) = (Vec::new(), Some(KeyRange::default()));
@@ -365,6 +399,7 @@ fn has_all(world: &mut World, via: usize) -> Result<(), Violation> {
             };
             found.extend(page.pairs);
             rest = page.rest;
+            disturb(world, found.len())?;
         }
         assert_eq!(found, expected);
         expected.reverse();
