@@ -187,6 +187,7 @@ pub enum Reason {
     Refused,
     Unreadable,
     CutOff,
+    UncertainTrim,
 }
 
 impl Reason {
@@ -209,6 +210,9 @@ impl Reason {
             Reason::Refused => "refused",
             Reason::Unreadable => "value that cannot be read",
             Reason::CutOff => "unfinished end of an append-only file",
+            Reason::UncertainTrim => {
+                "acknowledged entries that Redis may keep; an RDB file gives an exact copy"
+            }
         }
     }
 }

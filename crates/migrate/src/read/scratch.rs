@@ -1,5 +1,6 @@
 //! The keys of an append-only file while it is replayed. They are in a temporary directory.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -24,6 +25,8 @@ use crate::stand_ins::StandIns;
 pub(super) struct Scratch {
     replay: Replay<LsmEngine>,
     now_ms: i64,
+    /// The streams that were named for an uncertain trim, with their databases.
+    doubted: BTreeSet<(u64, Vec<u8>)>,
     /// It is dropped after the engine.
     _directory: TempDir,
 }
@@ -42,6 +45,7 @@ impl Scratch {
         Ok(Self {
             replay: Replay::new(engine, now_ms.unsigned_abs()),
             now_ms,
+            doubted: BTreeSet::new(),
             _directory: directory,
         })
     }
@@ -132,7 +136,16 @@ impl Scratch {
             };
             return self.restore(key, deadline_ms, payload);
         }
-        Ok(self.run(*database, words)?.map(|refusal| {
+        let refusal = self.run(*database, words)?;
+        if self.replay.is_in_doubt() && self.doubted.insert((*database, words[1].to_vec())) {
+            let name = words[1].escape_ascii().to_string();
+            let what = format!("{place}: what MAXLEN ACKED trims of \"{name:.200}\" in database {database}");
+            return Ok(Some(LeftOut {
+                subject: Subject::Other(what),
+                ..left_out(Reason::UncertainTrim)
+            }));
+        }
+        Ok(refusal.map(|refusal| {
             if refusal.text() == Refusal::UNKNOWN_COMMAND.text() {
                 return left_out(Reason::UnknownCommand);
             }

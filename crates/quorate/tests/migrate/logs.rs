@@ -9,7 +9,7 @@ use quorate_random::Rng;
 use serde_json::json;
 
 use super::redis::Redis;
-use super::{command, finish, run};
+use super::{command, run};
 use crate::support::{Cluster, ask, bulk, until};
 
 fn text(reply: &Reply) -> String {
@@ -113,8 +113,8 @@ fn directory(redis: &Redis) -> PathBuf {
     redis.dir.path().join("appendonlydir")
 }
 
-/// `node_entries` is `stream-node-max-entries`, with each form of the base.
-fn gives_what_it_loads(program: &str, node_entries: [u8; 2]) {
+/// `node_entries` is `stream-node-max-entries`, for each run. The form of the base alternates.
+fn gives_what_it_loads(program: &str, node_entries: &[u8]) {
     let cluster = Cluster::alone();
     let mut ours = cluster.client(0);
     until("the node has streams", || {
@@ -122,7 +122,11 @@ fn gives_what_it_loads(program: &str, node_entries: [u8; 2]) {
     });
     let seed = std::env::var("QUORATE_PARITY_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut random = Rng::new(seed);
-    for ((preamble, base), entries) in [("yes", "rdb"), ("no", "aof")].into_iter().zip(node_entries) {
+    for ((preamble, base), entries) in [("yes", "rdb"), ("no", "aof")]
+        .into_iter()
+        .cycle()
+        .zip(node_entries)
+    {
         let flags = format!(
             "--appendonly yes --appendfsync no --aof-use-rdb-preamble {preamble} --hz 500 \
              --stream-node-max-entries {entries} --stream-node-max-bytes 0"
@@ -174,9 +178,21 @@ fn gives_what_it_loads(program: &str, node_entries: [u8; 2]) {
         for from in [&directory(&redis).display().to_string(), "-", &whole] {
             let mut import = command(&cluster, &format!("import {from}"));
             import.stdin(fs::File::open(&joined).unwrap());
-            finish(import, 0);
+            let output = import.output().unwrap();
+            let said = String::from_utf8_lossy(&output.stderr);
+            let counts: serde_json::Value = serde_json::from_slice(&output.stdout).expect(&said);
+            let left_out = counts["left_out"].as_object().expect(&said);
+            assert!(left_out.keys().all(|why| why == "uncertain_trim"), "{said}");
+            assert_eq!(
+                output.status.code(),
+                Some(if left_out.is_empty() { 0 } else { 5 })
+            );
+            // With all entries in one node, even the streams that the import names are exact.
+            let may_differ = |(database, key): &(u8, String)| {
+                *entries > 0 && said.contains(&format!("\"{key}\" in database {database}"))
+            };
             let found = described(&mut ours);
-            for key in found.keys().chain(wanted.keys()) {
+            for key in found.keys().chain(wanted.keys()).filter(|key| !may_differ(key)) {
                 assert_eq!(found.get(key), wanted.get(key), "{key:?} from {from}, {base}");
             }
             ask(&mut ours, "FLUSHALL");
@@ -187,21 +203,19 @@ fn gives_what_it_loads(program: &str, node_entries: [u8; 2]) {
 #[test]
 #[ignore = "needs redis-server"]
 fn every_write_of_redis_7() {
-    gives_what_it_loads("redis-server", [3, 3]);
+    gives_what_it_loads("redis-server", &[3, 3]);
 }
 
 #[test]
 #[ignore = "needs Redis 8"]
 fn every_write_of_redis_8() {
-    // An exact `MAXLEN n ACKED` gives up at the end of a node that has pending entries. So what Redis loads depends on the size
-    // of nodes, which no file tells, and may not be what it had. With one entry in a node, or all, it trims as it was asked to.
-    gives_what_it_loads(&std::env::var("QUORATE_REDIS_8").unwrap(), [1, 0]);
+    gives_what_it_loads(&std::env::var("QUORATE_REDIS_8").unwrap(), &[3, 3, 0]);
 }
 
 #[test]
 #[ignore = "needs Valkey"]
 fn every_write_of_valkey() {
-    gives_what_it_loads(&std::env::var("QUORATE_VALKEY").unwrap(), [3, 3]);
+    gives_what_it_loads(&std::env::var("QUORATE_VALKEY").unwrap(), &[3, 3]);
 }
 
 #[test]
@@ -253,6 +267,17 @@ fn a_directory_is_read_by_its_manifest_and_what_it_lacks_is_named() {
     );
     says("import a.manifest", 5, "more: cut off");
     assert_eq!(text(&ask(&mut client, "MGET a b c d far")), "Nil Nil Nil 1 4");
+
+    // Redis stops before the third entry if a node ends there.
+    let stream =
+        "XADD s 1 a 1\nXADD s 2 a 1\nXADD s 3 a 1\nXGROUP CREATE s g 0\nXREADGROUP GROUP g c STREAMS s >";
+    for (acknowledged, code, what) in [(2, 0, ""), (3, 5, "ACKED trims of \"s\"")] {
+        put(
+            "more",
+            &format!("{stream}\nXACK s g {acknowledged}\nXTRIM s MAXLEN 2 ACKED\n"),
+        );
+        says("import . --dry-run", code, what);
+    }
 
     put("more", "SELECT 1\nJSON.SET j $ 1\nSWAPDB 0 1\n");
     says(

@@ -3,14 +3,16 @@
 use bytes::Bytes;
 
 use super::references::{References, groups};
+use super::trim::replay_acknowledged;
 use super::{close_group, consumer_or_new, ids, open_group};
 use crate::collections::stream::{Id, Stream};
 use crate::commands::dump::replay::{call, counted, position};
-use crate::commands::{Args, Done, Failure};
+use crate::commands::{Args, Done, Failure, Stop};
 use crate::keys::Keys;
 
 /// XADD and XTRIM. A rough trim is logged as an exact one, and still has the LIMIT that no longer counts.
-pub(in crate::commands) fn add_or_trim(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
+/// Returns whether Redis may keep entries that this has removed.
+pub(in crate::commands) fn add_or_trim(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Result<bool, Stop> {
     let key = args.get(1)?;
     let (mut head, mut trim, mut limit) = (args.0[..2].to_vec(), &[][..], &[][..]);
     let (mut rest, mut producer) = (args.from(2), None);
@@ -30,10 +32,21 @@ pub(in crate::commands) fn add_or_trim(keys: &mut Keys<'_, '_>, args: Args<'_>) 
     // An entry that was added is logged with its id. A producer's repetition is logged too, as it was sent.
     if producer.is_some() && Args(rest).is(0, "*") {
         keys.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
-        return Ok(());
+        return Ok(false);
+    }
+    if Args(trim).is(0, "maxlen") && !Args(trim).is(1, "~") && position(Args(&head), 2, &["acked"]).is_some()
+    {
+        let kept = Args(trim).positive(trim.len() - 1)?;
+        call(keys, &[&head, &["minid".into(), "0".into()], rest])?;
+        let Some(mut opened) = keys.stream(key)? else {
+            return Ok(false);
+        };
+        let is_in_doubt = replay_acknowledged(keys, &mut opened.value, kept)?;
+        keys.close_stream(key, opened)?;
+        return Ok(is_in_doubt);
     }
     let limit = if Args(trim).is(1, "~") { limit } else { &[] };
-    call(keys, &[&head, trim, limit, rest]).map(drop)
+    call(keys, &[&head, trim, limit, rest]).map(|_| false)
 }
 
 /// The ids of `IDS count id...`, and the options on either side of that.

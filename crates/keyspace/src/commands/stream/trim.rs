@@ -115,7 +115,7 @@ impl Trim {
         if let Some((keep, references)) = self.keep.zip(self.references)
             && references != References::Keep
         {
-            return one_by_one(keys, stream, keep, references, limit);
+            return one_by_one(keys, stream, keep, references, limit).map(|trimmed| trimmed.count);
         }
         let mut count = match self.keep {
             None => 0,
@@ -137,14 +137,40 @@ impl Trim {
     }
 }
 
-/// Removes up to `limit` of the oldest entries, and passes over those that a group needs. Returns how many they were.
+/// An exact `MAXLEN kept ACKED` of an append-only file. Returns whether Redis may remove less.
+///
+/// Redis stops at the end of the first node that has more entries than are to go, even if it had to pass over some. Where
+/// nodes end depends on settings that no file records, but it always looks at one entry more than the excess.
+pub(super) fn replay_acknowledged(
+    keys: &mut Keys<'_, '_>,
+    stream: &mut Stream,
+    kept: u64,
+) -> Result<bool, EngineError> {
+    let excess = stream.entries.len().saturating_sub(kept);
+    let trimmed = one_by_one(
+        keys,
+        stream,
+        Keep::Newest(kept),
+        References::Acknowledged,
+        u64::MAX,
+    )?;
+    Ok(trimmed.reach > excess + 1)
+}
+
+struct Trimmed {
+    count: u64,
+    /// The position of the last entry that was removed, from 1.
+    reach: u64,
+}
+
+/// Removes up to `limit` of the oldest entries, and passes over those that a group needs.
 fn one_by_one(
     keys: &mut Keys<'_, '_>,
     stream: &mut Stream,
     keep: Keep,
     references: References,
     limit: u64,
-) -> Result<u64, EngineError> {
+) -> Result<Trimmed, EngineError> {
     let (kept, mut last) = match keep {
         Keep::Newest(kept) => (kept, Id::MAX),
         Keep::From(id) => (0, id.previous().unwrap_or(Id::ZERO)),
@@ -155,15 +181,19 @@ fn one_by_one(
             .fold(last, |last, group| last.min(group.last_id));
     }
     let (history, mut from, mut count) = (stream.history, Some(Id::ZERO), 0);
+    let (mut seen, mut reach) = (0, 0);
     while let Some(first) =
         from.filter(|first| *first <= last && stream.entries.len() > kept && count < limit)
     {
         let next = stream.range(keys, first..=last, Order::Ascending).next();
         let Some((id, _)) = next.transpose()? else { break };
-        count += u64::from(references.remove(keys, stream, id)? == Removal::Done);
+        seen += 1;
+        if references.remove(keys, stream, id)? == Removal::Done {
+            (count, reach) = (count + 1, seen);
+        }
         from = id.next();
     }
     // What is trimmed does not count as deleted.
     stream.history = history;
-    Ok(count)
+    Ok(Trimmed { count, reach })
 }

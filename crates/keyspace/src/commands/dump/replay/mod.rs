@@ -44,6 +44,7 @@ pub struct Replay<E> {
     /// Until a field has had a deadline, none is looked for.
     has_field_deadlines: bool,
     seed: u64,
+    is_in_doubt: bool,
 }
 
 /// What stands before a value in an RDB file.
@@ -70,7 +71,13 @@ impl<E: Engine> Replay<E> {
             assigned: [0; 2],
             has_field_deadlines: false,
             seed: 0,
+            is_in_doubt: false,
         }
+    }
+
+    /// Whether the last write was a trim that may leave more entries in Redis.
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
     }
 
     /// Runs a write.
@@ -79,6 +86,7 @@ impl<E: Engine> Replay<E> {
     ///
     /// [`Stop::Refused`] if it has changed nothing, or the engine's error.
     pub fn run(&mut self, database: u64, words: &[Bytes]) -> Result<(), Stop> {
+        self.is_in_doubt = false;
         let args = Args(words);
         let name = args.name();
         let other_at = match name.as_str() {
@@ -127,7 +135,10 @@ impl<E: Engine> Replay<E> {
         self.seed += 1;
         let mut keys = Keys::for_write(&mut txn, SPACE, time, &mut generations, self.seed);
         (keys.database, keys.home) = (1, Home::Together(SPACE, wanted[0]));
-        dispatch(&mut keys, &name, Args(&words), &mut self.has_field_deadlines)?;
+        match name.as_str() {
+            "xadd" | "xtrim" => self.is_in_doubt = newer::add_or_trim(&mut keys, args)?,
+            _ => dispatch(&mut keys, &name, Args(&words), &mut self.has_field_deadlines)?,
+        }
         let batch = txn.into_batch();
         self.engine.write(batch)?;
         self.assigned = wanted;
@@ -245,7 +256,6 @@ fn dispatch(keys: &mut Keys<'_, '_>, name: &str, args: Args<'_>, has_field_deadl
         "hexpire" | "hpexpire" | "hexpireat" | "hgetex" => Err(Failure::UNKNOWN_COMMAND.into()),
         "zunionstore" | "zinterstore" => sorted_sets::combine(keys, args),
         "geosearchstore" => sorted_sets::search(keys, args),
-        "xadd" | "xtrim" => newer::add_or_trim(keys, args),
         "xnack" => newer::hand_back(keys, args),
         // They change how a value is encoded, or the ids by which producers avoid duplicates.
         "pfdebug" | "xcfgset" | "xidmprecord" => Ok(()),
