@@ -115,14 +115,14 @@ commands! {
     /// Get the time to live for a key in seconds
     "ttl" "key" => seconds_left {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
-        route: Short(ask_deadline), form: Form::RemainingS,
+        route: FormerlyShort(ask_deadline), form: Form::RemainingS,
         feature: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Get the time to live for a key in milliseconds
     "pttl" "key" => milliseconds_left {
         arity: 2, flags: "readonly fast", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
-        route: Short(ask_deadline), form: Form::RemainingMs,
+        route: FormerlyShort(ask_deadline), form: Form::RemainingMs,
         feature: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 

@@ -264,3 +264,18 @@ fn a_large_write_has_more_time() {
         assert_eq!(node.take()[0].timeout_ms, times * 1600);
     }
 }
+
+#[test]
+fn the_time_left_goes_by_the_clock_that_ends_the_key() {
+    let (mut node, mut store) = harness();
+    node.view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
+    node.ask(&mut store, "SET k v EX 10");
+    let leader_ms = node.wall_ms;
+    node.wall_ms -= 60_000;
+    for (command, reply) in [("TTL k", ":10\r\n"), ("PTTL k", ":10000\r\n")] {
+        node.line(command);
+        let request = node.take().remove(0);
+        node.complete(&request, ClientOutcome::Done(store.answer(&request, leader_ms)));
+        assert_eq!(node.output(), reply);
+    }
+}
