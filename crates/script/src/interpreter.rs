@@ -28,6 +28,9 @@ const SCRIPT: Origin = ("@user_script", "ERR Error compiling script (new functio
 const LIBRARY: Origin = ("@user_function", "ERR Error compiling function: ");
 
 const WHILE_LOADING: &[u8] = b"ERR only the functions of a library can call commands";
+/// No call can go on with the numbers of the one before. Redis refuses this, too.
+const SEEDED_WHILE_LOADING: &[u8] =
+    b"ERR Error registering functions: only the functions of a library can call math.randomseed";
 
 /// Runs scripts, one at a time. Its thread needs a stack of 8 MiB.
 pub struct Interpreter {
@@ -131,6 +134,7 @@ impl Interpreter {
         let mut refuse = |_| Some(convert::error_reply(WHILE_LOADING));
         self.enter(&mut refuse, |stack, cached_bytes| {
             Ok(match open_library(stack, &digest, code, cached_bytes)? {
+                Ok(_) if stack.session().has_own_seed.get() => Err(SEEDED_WHILE_LOADING.to_vec()),
                 Ok((name, registered)) => functions::list(stack, registered)?.map(|functions| Library {
                     name,
                     digest,

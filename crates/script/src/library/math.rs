@@ -29,5 +29,6 @@ fn random(stack: &mut Stack<'_>) -> Returned {
 fn randomseed(stack: &mut Stack<'_>) -> Returned {
     let seed = stack.integer_argument(1)? as u32;
     stack.session().random.set(u64::from(seed) << 16 | 0x330E);
+    stack.session().has_own_seed.set(true);
     Ok(0)
 }

@@ -41,6 +41,8 @@ pub(crate) struct Session {
     /// In which version it sees the replies of commands.
     pub(crate) version: Cell<Resp>,
     random: Cell<u64>,
+    /// It has called `math.randomseed`.
+    pub(crate) has_own_seed: Cell<bool>,
     /// How many objects `tostring` has numbered.
     named: Cell<u32>,
     json: Cell<json::Settings>,
@@ -51,6 +53,7 @@ impl Default for Session {
         Self {
             version: Cell::new(Resp::Two),
             random: Cell::default(),
+            has_own_seed: Cell::default(),
             named: Cell::default(),
             json: Cell::default(),
         }
@@ -61,6 +64,7 @@ impl Session {
     pub(crate) fn begin(&self, seed: u64) {
         self.version.set(Resp::Two);
         self.seed(seed);
+        self.has_own_seed.set(false);
         self.named.set(0);
         self.json.take();
     }

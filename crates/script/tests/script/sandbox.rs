@@ -114,3 +114,30 @@ fn compiled_scripts_are_kept_until_there_are_too_many() {
     assert!(interpreter.load(b"9999", b"+").is_ok());
     assert!(interpreter.load(b"first", b"+").is_err());
 }
+
+#[test]
+fn what_a_library_sets_while_it_loads_holds_or_is_refused() {
+    let function = "redis.register_function('f', function() return cjson.encode(1/3) end)";
+    let [seeded, precise] = ["math.randomseed(1)", "cjson.encode_number_precision(3)"]
+        .map(|setting| format!("#!lua name=l\n{setting} {function}").into_bytes());
+    let interpreter = &mut Bench::roomy().interpreter;
+    assert!(
+        interpreter
+            .describe(&seeded)
+            .unwrap()
+            .unwrap_err()
+            .ends_with(b"math.randomseed")
+    );
+    let digest = &interpreter.describe(&precise).unwrap().unwrap().digest;
+    let script = quorate_script::Script {
+        digest,
+        source: &precise,
+        keys: &[],
+        args: &[],
+        seed: 1,
+    };
+    for _ in 0..2 {
+        let reply = interpreter.run_function(&script, b"f", |_| Ok(()), &mut |_| None);
+        assert_eq!(reply, Ok(quorate_proto::Reply::of(|reply| reply.bulk(b"0.333"))));
+    }
+}
