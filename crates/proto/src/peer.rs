@@ -179,6 +179,8 @@ wire! {
         Forgotten = 5,
         /// The replica was removed before it knew the entry's fate.
         Removed = 16,
+        /// The leader had no memory left for the answer. Only clients see this reason, as with `NoLeader`.
+        NoRoom = 96,
     }
 }
 

@@ -64,6 +64,7 @@ pub fn unknown_reason(reason: UnknownReason) -> &'static str {
         UnknownReason::NoLeader => "the shard has lost its leader, and no other one was found in time",
         UnknownReason::Snapshot => "the outcome was lost to a snapshot",
         UnknownReason::Removed => "the replica that took it was removed",
+        UnknownReason::NoRoom => "its reply was dropped, because replies took more than clients_bytes_max",
         _ => "the outcome was lost",
     }
 }

@@ -197,6 +197,8 @@ pub struct StoreOptions {
     pub log_compaction: bool,
     /// Bytes that all shards may apply before the engine is made durable. A batch of the engine ends beyond so many, too.
     pub durable_every_bytes: u64,
+    /// Bytes of long answers to writes that a worker makes in one turn. Further ones are dropped.
+    pub answers_bytes_max: u64,
     /// The most bytes of entries in one append message.
     pub append_bytes_max: u64,
     /// Bytes of one snapshot chunk.
@@ -241,6 +243,7 @@ impl Default for StoreOptions {
             log_retention_entries: 1_000_000,
             log_compaction: true,
             durable_every_bytes: 32 << 20,
+            answers_bytes_max: 128 << 20,
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 64 << 10,
             session_ttl_ms: 24 * 3_600_000,

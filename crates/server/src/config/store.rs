@@ -7,6 +7,7 @@ use super::Settings;
 
 impl Settings {
     pub(crate) fn store_options(&self, seed: u64) -> StoreOptions {
+        let usual = StoreOptions::default();
         StoreOptions {
             tick_us: u64::from(self.tick_ms) * 1000,
             heartbeat_ticks: self.heartbeat_ticks,
@@ -15,6 +16,7 @@ impl Settings {
             clock_drift_max: self.clock_drift_max,
             log_retention_bytes: self.log_retention_bytes_per_shard,
             log_retention_store_bytes: self.log_retention_bytes,
+            answers_bytes_max: (self.clients_bytes_max / self.workers as u64).max(usual.answers_bytes_max),
             log_compaction: self.log_compaction,
             low_space_bytes: self.low_space_bytes,
             txn_retention_ms: u64::from(self.txn_retention_s) * 1000,
@@ -28,7 +30,7 @@ impl Settings {
                 ..Policy::default()
             }),
             seed,
-            ..StoreOptions::default()
+            ..usual
         }
     }
 }
@@ -42,7 +44,13 @@ mod tests {
     #[test]
     fn the_defaults_are_those_of_the_store() {
         let settings = Settings::resolve(&ConfigLayer::default()).unwrap();
-        let options = settings.store_options(0);
-        assert_eq!(format!("{options:?}"), format!("{:?}", StoreOptions::default()));
+        let usual = StoreOptions::default();
+        // These follow the machine's memory.
+        let options = StoreOptions {
+            answers_bytes_max: usual.answers_bytes_max,
+            log_retention_store_bytes: usual.log_retention_store_bytes,
+            ..settings.store_options(0)
+        };
+        assert_eq!(format!("{options:?}"), format!("{usual:?}"));
     }
 }

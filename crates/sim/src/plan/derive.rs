@@ -195,6 +195,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         },
         txn_retention_ms: 0,
         requests_max: if rng.one_in(8) { 2 } else { 1_000 },
+        answers_bytes_max: StoreOptions::default().answers_bytes_max,
         low_space_bytes: 64 << 10,
         spread_leaders: rng.one_in(2),
         schedule: None,

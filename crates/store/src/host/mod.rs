@@ -210,10 +210,12 @@ impl<E: Engine> Host<E> {
         match waiter {
             Waiter::None => {}
             Waiter::Peer { store, id } => {
-                // An older peer does not know the reason `NoLeader`, and a newer one finds out by itself whether there
-                // is a leader.
+                // An older peer does not know these reasons. A newer one finds out by itself whether there is a
+                // leader, and asks again for a dropped answer.
                 let outcome = match outcome {
-                    Outcome::Unknown(UnknownReason::NoLeader) if store != self.id() => {
+                    Outcome::Unknown(UnknownReason::NoLeader | UnknownReason::NoRoom)
+                        if store != self.id() =>
+                    {
                         Outcome::Unknown(UnknownReason::Timeout)
                     }
                     outcome => outcome,

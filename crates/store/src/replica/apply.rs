@@ -5,7 +5,8 @@ use std::borrow::Cow;
 
 use quorate_member::entry_bytes;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Op, Outcome, decode_membership,
+    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Op, Outcome, UnknownReason,
+    decode_membership,
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
 use quorate_request::Address;
@@ -18,6 +19,9 @@ use crate::host::spaces::SpaceList;
 use crate::model::{self, Applying};
 use crate::pending::waiters::Waiter;
 use crate::replica::steps;
+
+/// An answer up to this size is never dropped: its client has set so much aside.
+const SHORT_ANSWER_BYTES: usize = 64 << 10;
 
 /// A write whose outcome is known. It is answered once the batch is written.
 pub(crate) struct DecidedWrite {
@@ -58,6 +62,24 @@ pub(crate) struct Batch<'a> {
     /// The old spaces of flushed data.
     pub(crate) dropped: Vec<Spaces>,
     pub(crate) ended: Vec<DecidedWrite>,
+    /// Bytes that long answers may still take in this turn.
+    pub(crate) room_bytes: &'a mut u64,
+}
+
+impl Batch<'_> {
+    /// Counts the answer that was decided last, or drops it. The driver can send answers or close their connections only
+    /// after the turn, and short entries can have any amount of them. A write under a session is asked for again.
+    #[cold]
+    fn limit_last_answer(&mut self, since: usize) {
+        for write in &mut self.ended[since..] {
+            if let Outcome::Done(answer) = &write.outcome {
+                match self.room_bytes.checked_sub(answer.bytes() as u64) {
+                    Some(left) => *self.room_bytes = left,
+                    None => write.outcome = Outcome::Unknown(UnknownReason::NoRoom),
+                }
+            }
+        }
+    }
 }
 
 /// Applies the next entry.
@@ -105,7 +127,12 @@ pub(crate) fn apply_entry(
         }
     };
     replica.mark_applied(entry);
+    let is_long = matches!(&outcome, Outcome::Done(answer) if answer.bytes() > SHORT_ANSWER_BYTES);
+    let decided = batch.ended.len();
     replica.decide_writes((entry.index, entry.term), outcome, moved, &mut batch.ended);
+    if is_long {
+        batch.limit_last_answer(decided);
+    }
     Ok(())
 }
 

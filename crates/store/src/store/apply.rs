@@ -48,12 +48,13 @@ impl<E: Engine> Store<E> {
 
     fn apply_entries(&mut self, times: Times, work: &[(usize, Vec<Entry>)]) -> Result<(), StoreError> {
         let mut run: Vec<(usize, &[Entry])> = Vec::with_capacity(work.len());
+        let mut room_bytes = self.host.options.answers_bytes_max;
         for (at, entries) in work {
             let mut rest = entries.as_slice();
             // A split reads the whole session table from the engine, so the entries before it are written first.
             while let Some(split) = rest.iter().position(is_split) {
                 run.push((*at, &rest[..split]));
-                self.apply_run(times, &mut run)?;
+                self.apply_run(times, &mut run, &mut room_bytes)?;
                 let ended = apply_split(&mut self.host, &mut self.shards, *at, &rest[split])?;
                 ended.into_iter().for_each(|ended| self.end(ended));
                 // Their keys may belong to the new shard. Those that do not, come back.
@@ -64,20 +65,30 @@ impl<E: Engine> Store<E> {
             }
             run.push((*at, rest));
         }
-        self.apply_run(times, &mut run)
+        self.apply_run(times, &mut run, &mut room_bytes)
     }
 
     /// Applies all of `work`, and leaves it empty.
-    fn apply_run(&mut self, times: Times, work: &mut Vec<(usize, &[Entry])>) -> Result<(), StoreError> {
+    fn apply_run(
+        &mut self,
+        times: Times,
+        work: &mut Vec<(usize, &[Entry])>,
+        room_bytes: &mut u64,
+    ) -> Result<(), StoreError> {
         while !work.is_empty() {
-            self.apply_batch(times, work)?;
+            self.apply_batch(times, work, room_bytes)?;
             work.retain(|(_, entries)| !entries.is_empty());
         }
         Ok(())
     }
 
     /// Takes entries from the front until the batch is large. A short entry can write a long value.
-    fn apply_batch(&mut self, times: Times, work: &mut [(usize, &[Entry])]) -> Result<(), StoreError> {
+    fn apply_batch(
+        &mut self,
+        times: Times,
+        work: &mut [(usize, &[Entry])],
+        room_bytes: &mut u64,
+    ) -> Result<(), StoreError> {
         let host = &mut self.host;
         let mut changed: Vec<usize> = Vec::new();
         let mut newest = CLUSTER_VERSION_MIN;
@@ -86,6 +97,7 @@ impl<E: Engine> Store<E> {
             spaces: &mut host.spaces,
             dropped: Vec::new(),
             ended: Vec::new(),
+            room_bytes,
         };
         for (at, entries) in &mut *work {
             let replica = &mut self.shards[*at];

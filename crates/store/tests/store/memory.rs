@@ -1,6 +1,6 @@
-//! What a store keeps in memory after it was busy.
+//! What a store keeps in memory while it is busy, and afterwards.
 
-use quorate_proto::{ForwardBody, Query};
+use quorate_proto::{ForwardBody, Op, Query, Run, UnknownReason};
 use quorate_store::{ClientOutcome, StoreOptions};
 
 use crate::cluster::{Cluster, put};
@@ -33,4 +33,38 @@ fn a_burst_of_requests_leaves_no_room_behind() {
     });
     // Each of the three logs keeps up to 64 KiB.
     assert!(counted.bytes_current < 256 << 10, "{counted:?}");
+}
+
+#[test]
+fn long_answers_beyond_the_room_of_a_turn_are_dropped_or_fetched_again() {
+    let options = StoreOptions {
+        answers_bytes_max: 350_000,
+        ..StoreOptions::default()
+    };
+    let mut cluster = Cluster::with_versions(&[3; 3], &options);
+    cluster.delivers_responses = true;
+    let leader = cluster.wait_leader();
+    cluster.ask(leader, 0, put("k", &"v".repeat(100_000)));
+    let run = Run {
+        keys: vec!["k".into()],
+        commands: vec![vec!["getex".into(), "k".into(), "persist".into()]],
+        is_transaction: false,
+        watched: Vec::new(),
+        seed: 0,
+    };
+    // A forwarded write has a session, which keeps its answer.
+    for (node, expected) in [(leader, (3, 5)), ((leader + 1) % 3, (8, 0))] {
+        cluster.nodes.iter_mut().for_each(|node| node.log_stalls = true);
+        for _ in 0..8 {
+            cluster.ask(node, 0, ForwardBody::Write(Op::Run(run.clone().into())));
+        }
+        cluster.tick(1);
+        cluster.nodes.iter_mut().for_each(|node| node.log_stalls = false);
+        cluster.tick(40);
+        let replies = || cluster.nodes[node].replies.iter();
+        let whole = replies()
+            .filter(|reply| matches!(reply, ClientOutcome::Done(answer) if answer.bytes() > 100_000));
+        let dropped = replies().filter(|reply| **reply == ClientOutcome::Unknown(UnknownReason::NoRoom));
+        assert_eq!((whole.count(), dropped.count()), expected);
+    }
 }

@@ -14,7 +14,7 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::audience::Audience;
 
-/// A round ends behind the write with which it has changed so many bytes.
+/// A round ends behind the write with which it has changed, published and replied so many bytes.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
 
 /// Writes, and the state behind all entries before them.
@@ -130,6 +130,7 @@ impl Round {
                 .flat_map(|ran| &ran.publications)
                 .map(|sent| sent.bytes())
                 .sum::<usize>();
+            sent_bytes += ran.as_ref().map_or(0, |ran| ran.reply.as_bytes().len());
             effects.push(ran);
             let is_full = txn.bytes() + sent_bytes > CHANGED_BYTES_MAX;
             if is_full || !runner.has_time() || self.is_killed.load(Ordering::Relaxed) {
