@@ -18,7 +18,7 @@ mod vm;
 use bytes::Bytes;
 
 pub use crate::interpreter::Interpreter;
-pub use crate::pool::MemoryPool;
+pub use crate::pool::{MemoryPool, Share};
 
 /// `redis.acl_check_cmd` calls a command with this word before it. The reply is 1 if the script's user may run it, and else 0.
 pub const MAY_RUN: &str = "may run";

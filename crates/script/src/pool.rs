@@ -46,3 +46,44 @@ impl MemoryPool {
         assert!(bytes <= self.bytes - free, "more comes back than was taken");
     }
 }
+
+/// A part of a pool. It goes back when this is dropped.
+#[derive(Debug)]
+pub struct Share {
+    pool: MemoryPool,
+    bytes: usize,
+}
+
+impl Share {
+    /// An empty one.
+    #[must_use]
+    pub fn of(pool: &MemoryPool) -> Self {
+        Self {
+            pool: pool.clone(),
+            bytes: 0,
+        }
+    }
+
+    /// Whether it has taken nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    /// Grows to this size, or to that of the whole pool. Returns false if others have taken too much for that.
+    #[must_use]
+    pub fn grow_to(&mut self, bytes: usize) -> bool {
+        let more = bytes.min(self.pool.bytes).saturating_sub(self.bytes);
+        let has_grown = more == 0 || self.pool.take(more);
+        if has_grown {
+            self.bytes += more;
+        }
+        has_grown
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.pool.give_back(self.bytes);
+    }
+}

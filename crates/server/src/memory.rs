@@ -28,6 +28,16 @@ pub(crate) fn for_scripts() -> u64 {
     usable_bytes() / 8
 }
 
+/// The same for what they write, publish and reply. It is copied once more on its way into the log.
+pub(crate) fn for_effects() -> u64 {
+    usable_bytes() / 16
+}
+
+/// MiB of entries that the Raft log keeps by default. They are in memory, too.
+pub(crate) fn for_log_mib(usable_bytes: u64) -> u64 {
+    ((usable_bytes / 8) >> 20).clamp(16, 1024)
+}
+
 /// The engine gets at most a quarter of `usable_bytes` for its cache, and as much for changes that wait for the disk.
 pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
     /// Writes wait from so many on: see [`LsmOptions::memtable_bytes`].
@@ -89,6 +99,14 @@ mod tests {
         assert_eq!(
             [64, 256, 512, 2048, 65_536].map(mib),
             [(16, 1), (64, 2), (104, 4), (104, 16), (104, 16)]
+        );
+    }
+
+    #[test]
+    fn the_log_follows_a_small_limit() {
+        assert_eq!(
+            [64, 512, 8192, 65_536].map(|mib| for_log_mib(mib << 20)),
+            [16, 64, 1024, 1024]
         );
     }
 

@@ -238,9 +238,7 @@ impl Reactor {
         self.run_tasks()?;
         if is_woken {
             self.take_hashes()?;
-            while let Some(rounded) = self.scripts.completed() {
-                self.store.round_ended(self.times, rounded)?;
-            }
+            self.scripts.take_completed(&mut self.store, self.times)?;
             self.run_calls()?;
         }
         if self.ports.has_more() {
@@ -287,6 +285,7 @@ impl Reactor {
         }
         self.follow_users()?;
         self.send();
+        self.scripts.release_applied(&self.store);
         if !self.store.effects().rounds.is_empty() {
             for round in self.store.effects().rounds.drain(..) {
                 let users = Arc::clone(&self.view.view().access.users);

@@ -13,9 +13,11 @@ use std::time::{Duration, Instant};
 use quorate_access::Table;
 use quorate_proto::{Library, RedisVersion, Reply};
 use quorate_resp::client::Caller;
-use quorate_script::{CutOff, Flags, Interpreter, MemoryPool, Script};
+use quorate_script::{CutOff, Flags, Interpreter, MemoryPool, Script, Share};
+use quorate_storage::ShardId;
+use quorate_storage::engine::Engine;
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
-use quorate_store::{Round, Rounded};
+use quorate_store::{Round, Rounded, Store, StoreError, Times};
 
 use crate::config::ServerConfig;
 use crate::memory;
@@ -29,8 +31,18 @@ const STACK_BYTES: usize = 16 << 20;
 /// No further script of a round begins after this time.
 const ROUND: Duration = Duration::from_millis(10);
 
+/// So much of a round's effects needs no share of the pool, so large scripts cannot starve small ones.
+const FREE_EFFECTS_BYTES: usize = 2 << 20;
+
+const NO_ROOM: &[u8] =
+    b"ERR what the scripts on this node write, publish and reply needs too much memory together, \
+    so this one was cut off; it has changed nothing";
+
+/// A round that has ended, and the memory of its effects.
+type Ended = (Rounded, Share);
+
 /// Takes a round that has ended back to the worker that began it.
-type Deliver = Arc<dyn Fn(Rounded) + Send + Sync>;
+type Deliver = Arc<dyn Fn(Ended) + Send + Sync>;
 
 /// A round, and the users by which its scripts' commands are judged.
 type Job = (Round, Arc<Table>, Deliver);
@@ -40,6 +52,7 @@ struct Limits {
     time: Duration,
     memory_bytes: usize,
     pool: MemoryPool,
+    effects: MemoryPool,
 }
 
 /// The threads of a node. All its workers share them.
@@ -85,6 +98,7 @@ impl ScriptThreads {
                 time: Duration::from_millis(config.script_timeout_ms.into()),
                 memory_bytes: config.script_memory_bytes,
                 pool: MemoryPool::new(share.max(config.script_memory_bytes)),
+                effects: MemoryPool::new(usize::try_from(memory::for_effects()).unwrap_or(usize::MAX)),
             },
             roster: Arc::default(),
         })
@@ -129,7 +143,7 @@ impl ScriptThreads {
                 let rounded = ran.unwrap_or_else(|_| std::process::abort());
                 // First, so that the shard's next round finds this thread.
                 Roster::lock(&shared).set_idle(at);
-                deliver(rounded);
+                deliver((rounded, worker.end_round()));
             }
         })?;
         roster.threads.push((work, thread));
@@ -154,15 +168,17 @@ impl Drop for ScriptThreads {
 pub(crate) struct ScriptWorkers {
     threads: Arc<ScriptThreads>,
     deliver: Deliver,
-    done: Receiver<Rounded>,
+    done: Receiver<Ended>,
+    /// The memory of effects, each with the index of its last entry.
+    unapplied: Vec<(ShardId, u64, Share)>,
 }
 
 impl ScriptWorkers {
     /// `wake` is called after each round.
     pub(crate) fn new(threads: Arc<ScriptThreads>, wake: impl Fn() + Send + Sync + 'static) -> Self {
         let (outbox, done) = channel();
-        let deliver = Arc::new(move |rounded: Rounded| {
-            if outbox.send(rounded).is_ok() {
+        let deliver = Arc::new(move |ended: Ended| {
+            if outbox.send(ended).is_ok() {
                 wake();
             }
         });
@@ -170,6 +186,7 @@ impl ScriptWorkers {
             threads,
             deliver,
             done,
+            unapplied: Vec::new(),
         }
     }
 
@@ -178,9 +195,34 @@ impl ScriptWorkers {
         self.threads.begin((round, users, Arc::clone(&self.deliver)))
     }
 
-    /// The next round that has ended.
-    pub(crate) fn completed(&self) -> Option<Rounded> {
-        self.done.try_recv().ok()
+    /// Gives the store the rounds that have ended.
+    pub(crate) fn take_completed(
+        &mut self,
+        store: &mut Store<impl Engine>,
+        times: Times,
+    ) -> Result<(), StoreError> {
+        for (rounded, share) in self.done.try_iter() {
+            let shard = rounded.shard();
+            store.round_ended(times, rounded)?;
+            if !share.is_empty()
+                && let Some((_, taken)) = store.applied_and_taken(shard)
+            {
+                self.unapplied.push((shard, taken.0, share));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives back the memory of effects that are applied, or gone from the log.
+    #[inline]
+    pub(crate) fn release_applied(&mut self, store: &Store<impl Engine>) {
+        if !self.unapplied.is_empty() {
+            self.unapplied.retain(|(shard, last, _)| {
+                store
+                    .applied_and_taken(*shard)
+                    .is_some_and(|(applied, taken)| applied.0 < taken.0.min(*last))
+            });
+        }
     }
 }
 
@@ -206,6 +248,9 @@ struct Worker {
     stop: Rc<Stop>,
     users: Arc<Table>,
     round_began: Instant,
+    /// What the scripts of the round have written, published and replied so far.
+    effects_bytes: usize,
+    share: Share,
 }
 
 impl Worker {
@@ -218,11 +263,18 @@ impl Worker {
         Self {
             interpreter: Interpreter::new(limits.memory_bytes, Rc::new(move || asked.is_due()))
                 .sharing(limits.pool.clone()),
+            effects_bytes: 0,
+            share: Share::of(&limits.effects),
             limits,
             stop,
             users: Arc::default(),
             round_began: Instant::now(),
         }
+    }
+
+    fn end_round(&mut self) -> Share {
+        self.effects_bytes = 0;
+        std::mem::replace(&mut self.share, Share::of(&self.limits.effects))
     }
 
     fn error_of(&self, cut_off: CutOff) -> Vec<u8> {
@@ -234,6 +286,7 @@ impl Worker {
             time,
             memory_bytes,
             pool,
+            ..
         } = &self.limits;
         match cut_off {
             CutOff::Stopped | CutOff::ByHost if self.stop.is_killed() => {
@@ -296,12 +349,20 @@ impl Runner for Worker {
             seed: shard.seed,
         };
         let stop = &self.stop;
+        let has_room = Cell::new(true);
+        let mut afford = |bytes: usize| {
+            has_room.set(
+                self.share
+                    .grow_to((self.effects_bytes + bytes).saturating_sub(FREE_EFFECTS_BYTES)),
+            );
+            has_room.get()
+        };
         // The interpreter looks at the time by instructions, and one of them may be a slow command.
         let mut command = |args| {
             if stop.is_due() {
                 None
             } else {
-                caller.get()?.call(args, shard)
+                caller.get()?.call(args, shard).filter(|_| afford(shard.bytes()))
             }
         };
         let ran = match call.function {
@@ -311,10 +372,74 @@ impl Runner for Worker {
                 self.interpreter.run(&script, &mut command)
             }
         };
+        let bytes = ran
+            .as_ref()
+            .map_or(0, |reply| shard.bytes() + reply.as_bytes().len());
+        if !has_room.get() || !afford(bytes) {
+            return Err(NO_ROOM.to_vec());
+        }
+        self.effects_bytes += bytes;
         ran.map_err(|cut_off| self.error_of(cut_off))
     }
 
     fn has_time(&self) -> bool {
         self.round_began.elapsed() < ROUND
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::{CLUSTER_VERSION_MAX, KeyEvents, Run};
+    use quorate_storage::engine::{ModelDisk, ModelEngine};
+    use quorate_store::kv::{Space, Txn, scripts};
+
+    use super::*;
+
+    /// Runs a round of one script. Returns its share, unless it has found no room.
+    fn run(effects: &MemoryPool, source: &'static str) -> Option<Share> {
+        let mut worker = Worker::new(Limits {
+            time: Duration::from_secs(600),
+            memory_bytes: 64 << 20,
+            pool: MemoryPool::new(64 << 20),
+            effects: effects.clone(),
+        });
+        worker.stop.deadline.set(Instant::now() + worker.limits.time);
+        let call = ScriptCall {
+            caller: &"\0default".into(),
+            source: Some(&source.into()),
+            mode: ScriptMode::Run,
+            digest: &source.into(),
+            function: None,
+            keys: &[],
+            args: &[],
+        };
+        let run = Run {
+            keys: Vec::new(),
+            commands: vec![call.command()],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        };
+        let setting = scripts::Setting {
+            counts: &RefCell::default(),
+            spaces: Space(1).into(),
+            time: 1u64.into(),
+            key_events: KeyEvents::default(),
+            cluster_version: CLUSTER_VERSION_MAX,
+            receivers: &|_, _| 0,
+        };
+        let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
+        let ran = scripts::run(&Txn::new(&engine), setting, (1, 0), &run, &mut worker).unwrap();
+        (ran != scripts::nothing(0, NO_ROOM)).then(|| worker.end_round())
+    }
+
+    #[test]
+    fn the_effects_of_all_scripts_share_one_limit() {
+        let pool = MemoryPool::new(1 << 20);
+        for large in ["redis.call('setrange', 'k', 4e6, 'x')", "return ('x'):rep(4e6)"] {
+            let _held = run(&pool, large).expect("a script that is alone has room");
+            assert!(run(&pool, large).is_none(), "{large}");
+            assert!(run(&pool, "redis.call('set', 'k', 'x')").is_some());
+        }
     }
 }

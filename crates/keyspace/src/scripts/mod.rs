@@ -127,7 +127,9 @@ impl Shard<'_, '_> {
         self.keys.now_ms()
     }
 
-    fn bytes(&self) -> usize {
+    /// The size of what the script has written and published.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
         changed_bytes(self.keys.txn) + self.published_bytes
     }
 }

@@ -276,11 +276,14 @@ settings! {
         /// Size of the data cache. A node uses at most a quarter of its machine's or container's memory for it.
         cache_bytes: Size as u64 = ByteSize::mib(104), in ByteSize::mib(8)..=ByteSize::gib(1 << 12);
         /// Size of a segment of the Raft log.
-        log_segment_bytes: Size as u64 = ByteSize::mib(64), in ByteSize::mib(1)..=ByteSize::gib(1);
+        log_segment_bytes: Size as u64 = ByteSize::mib((memory::for_log_mib(memory::usable_bytes()) / 2).min(64))
+            => "a 16th of the memory, at most 64MiB",
+            in ByteSize::mib(1)..=ByteSize::gib(1);
         /// Size of the log that each shard keeps for lagging followers; a follower that lags further gets a snapshot.
         log_retention_bytes_per_shard: Size as u64 = ByteSize::mib(16), in ByteSize::kib(64)..=ByteSize::gib(64);
         /// Size of the log that all shards of the store keep together.
-        log_retention_bytes: Size as u64 = ByteSize::gib(1).max(ByteSize(2 * log_segment_bytes.0)),
+        log_retention_bytes: Size as u64 = ByteSize::mib(memory::for_log_mib(memory::usable_bytes()))
+            .max(ByteSize(2 * log_segment_bytes.0)) => "an eighth of the memory, at most 1GiB",
             in ByteSize(2 * log_segment_bytes.0)..=ByteSize::gib(1 << 20) => "two segments";
         /// Whether old entries are removed from the Raft log. Switch it off only for tests and debugging.
         ///

@@ -91,6 +91,13 @@ impl<E: Engine> Store<E> {
         needed.is_some() || log.bytes() <= bytes && log.len() <= count
     }
 
+    /// The last entry that a shard has applied, and the last that it has taken.
+    #[must_use]
+    pub fn applied_and_taken(&self, shard: ShardId) -> Option<(Index, Index)> {
+        let replica = self.shards.get(shard)?;
+        Some((replica.applied().index, replica.last_taken()))
+    }
+
     /// The position before the first entry that a shard's log keeps, and the last one, for tests and status.
     #[must_use]
     pub fn log_range(&self, shard: ShardId) -> Option<(Index, Index)> {

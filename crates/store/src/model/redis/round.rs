@@ -45,7 +45,9 @@ pub struct Rounded {
 }
 
 impl Rounded {
-    pub(crate) fn shard(&self) -> ShardId {
+    /// The shard whose round it was.
+    #[must_use]
+    pub fn shard(&self) -> ShardId {
         self.shard
     }
 }
