@@ -107,6 +107,46 @@ fn a_message_does_not_overtake_the_confirmation_of_its_subscription() {
 }
 
 #[test]
+fn a_message_that_seems_older_than_its_subscription_ends_the_connection() {
+    let (mut client, mut store) = connect();
+    client.ask(&mut store, "SUBSCRIBE c");
+    let topic = &Topic {
+        kind: TopicKind::Channel,
+        name: "c".into(),
+    };
+    let until_ms = client.wall_ms - 1;
+    assert!(!client.session.deliver(Message {
+        topic,
+        channel: b"c",
+        payload: b"m",
+        until_ms
+    }));
+    assert_eq!(client.output(), "");
+}
+
+#[test]
+fn notifications_are_not_confirmed_while_a_shard_may_not_know_of_them() {
+    const SET: &str = "CONFIG SET notify-keyspace-events KA";
+    let (mut client, _) = connect();
+    let silence = ClientOutcome::Unknown(quorate_proto::UnknownReason::Timeout);
+    for (outcome, reply) in [
+        (ClientOutcome::Done(Answer::Int(1)), "+OK"),
+        (silence, "-CLUSTERDOWN"),
+    ] {
+        client.line(SET);
+        assert_eq!(client.output(), "");
+        let request = client.take().remove(0);
+        client.complete(&request, outcome);
+        assert!(client.output().starts_with(reply));
+    }
+    client.view.stores[1..]
+        .iter_mut()
+        .for_each(|store| store.up = false);
+    client.line(SET);
+    assert!(client.output().starts_with("-CLUSTERDOWN"));
+}
+
+#[test]
 #[ignore = "needs redis-server"]
 fn options_and_errors_are_those_of_redis() {
     let commands = [

@@ -200,8 +200,5 @@ pub enum Notice {
     /// Any key may have changed.
     AllChanged,
     /// Messages may have been published that will never arrive.
-    MessagesLost {
-        /// It concerns the subscriptions that began by this time.
-        until_ms: u64,
-    },
+    MessagesLost,
 }

@@ -123,4 +123,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`journal.push(at);`",
         replacement: "",
     },
+    Mutant {
+        area: "messages",
+        name: "followers-set-no-beginning",
+        breaks: "E5: a subscription from an election is ended for a message that is older",
+        suite: "scenes",
+        check: "subscriptions end if messages are lost",
+        file: "crates/store/src/model/redis/pubsub/listening.rs",
+        original: "if replica.leads || `self.is_opening()` {",
+        replacement: "false",
+    },
 ];

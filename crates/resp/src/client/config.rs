@@ -4,7 +4,7 @@ use quorate_proto::Feature;
 use quorate_store::kv::{DATABASES, KeyEvents, glob_match};
 
 use super::failure::{self, Failure, Text};
-use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands};
+use super::{ClientContext, ClientSession, Handled, Handler, commands};
 use crate::wire::Args;
 
 commands! {
@@ -141,7 +141,7 @@ fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
             "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. \
              Use 'Ag$lshzxeKEtmdn'.",
         ))?;
-        session.send_errand(|id| Errand::KeyEvents { id, events });
+        session.set_key_events(events);
         return Ok(());
     }
     let known = |name: &[u8]| {

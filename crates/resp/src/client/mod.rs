@@ -340,7 +340,7 @@ impl ClientSession {
             Some(Entry::Blocked(_)) => self.complete_blocked(outcome, ctx),
             Some(Entry::FunctionCodes) => self.complete_function_codes(number, outcome),
             Some(Entry::Fetch(_)) => self.complete_fetch(number, outcome, ctx),
-            Some(Entry::Node(_)) => self.complete_confirmation(id),
+            Some(Entry::Node(_)) => self.complete_confirmation(id, ctx),
             Some(Entry::Answered { .. } | Entry::Encoded(_) | Entry::Vacant) | None => {
                 return;
             }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::{Topic, TopicKind};
+use quorate_proto::{ForwardBody, KeyEvents, Query, Topic, TopicKind};
 use quorate_store::kv::commands::CHANNEL_BYTES_MAX;
 use quorate_store::kv::glob_match;
-use quorate_store::{Audience, RequestId};
+use quorate_store::{Audience, ReadFrom, RequestId, RouteMode, ShardRoute, Target};
 
 use super::failure::{self, Failure};
+use super::gather::{Gather, Part};
 use super::ring::Entry;
 use super::table::CommandSpec;
 use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands, data, encoded, rights};
@@ -112,6 +113,8 @@ pub(super) struct Subscriptions {
     barrier: Option<u32>,
     /// The replies of a SUBSCRIBE wait behind the place of its errand.
     is_confirming: bool,
+    /// A change of `notify-keyspace-events` waits for its confirmation.
+    is_setting_events: bool,
 }
 
 impl Subscriptions {
@@ -153,7 +156,7 @@ pub struct Message<'a> {
     pub channel: &'a [u8],
     /// The message.
     pub payload: &'a [u8],
-    /// It is only for those who have subscribed by this time.
+    /// It may be older than a subscription that began after this time.
     pub until_ms: u64,
 }
 
@@ -163,39 +166,77 @@ impl ClientSession {
         self.subscriptions.topics.keys()
     }
 
-    /// Adds a message to the output. Returns false if too much waits there: the driver then closes the connection.
+    /// Adds a message to the output. Returns false if too much waits there, or if it [may be too
+    /// old](ClientSession::may_be_too_old): the driver then closes the connection.
     #[must_use]
     pub fn deliver(&mut self, message: Message<'_>) -> bool {
-        let since_ms = self.subscriptions.topics.get(message.topic);
-        if self.ended() || since_ms.is_none_or(|since_ms| *since_ms > message.until_ms) {
+        if self.ended() || !self.subscriptions.topics.contains_key(message.topic) {
             return true;
         }
-        self.push(|writer| {
-            let head: &[&[u8]] = match message.topic.kind {
-                TopicKind::Channel => &[b"message"],
-                TopicKind::Pattern => &[b"pmessage", &message.topic.name],
-                TopicKind::Sharded => &[b"smessage"],
-            };
-            writer.push(head.len() + 2);
-            head.iter()
-                .chain(&[message.channel, message.payload])
-                .for_each(|part| writer.bulk(part));
-        })
+        !self.may_be_too_old(message)
+            && self.push(|writer| {
+                let head: &[&[u8]] = match message.topic.kind {
+                    TopicKind::Channel => &[b"message"],
+                    TopicKind::Pattern => &[b"pmessage", &message.topic.name],
+                    TopicKind::Sharded => &[b"smessage"],
+                };
+                writer.push(head.len() + 2);
+                head.iter()
+                    .chain(&[message.channel, message.payload])
+                    .for_each(|part| writer.bulk(part));
+            })
     }
 
-    /// Whether one of its subscriptions began by this time.
+    /// E3: whether a message seems older than its subscription. That is by the clocks of two nodes, so to leave it out could
+    /// be a loss.
     #[must_use]
-    pub fn has_subscribed_by(&self, wall_ms: u64) -> bool {
-        self.subscriptions
-            .topics
-            .values()
-            .any(|since_ms| *since_ms <= wall_ms)
+    pub fn may_be_too_old(&self, message: Message<'_>) -> bool {
+        let since_ms = self.subscriptions.topics.get(message.topic);
+        since_ms.is_some_and(|since_ms| *since_ms > message.until_ms)
+    }
+
+    /// Sets `notify-keyspace-events`.
+    pub(super) fn set_key_events(&mut self, events: KeyEvents) {
+        self.subscriptions.is_setting_events = true;
+        self.send_errand(|id| Errand::KeyEvents { id, events });
+    }
+
+    /// E4: replies OK if no shard can go on without having heard from this node. It would publish no events, and nobody
+    /// would miss them.
+    fn reach_all_shards(&mut self, ctx: &mut ClientContext<'_>) {
+        let node = ctx.node;
+        let is_up = |store: &&_| node.store_info(**store).is_some_and(|store| store.up);
+        let is_cut_off =
+            |route: &ShardRoute| 2 * route.stores.iter().filter(is_up).count() < route.stores.len();
+        if !node.has_all_slots() || node.routes.iter().any(is_cut_off) {
+            return self.reply(|writer| {
+                writer.error(&failure::unavailable("the setting has not reached all shards"))
+            });
+        }
+        // A store may be connected, and silent.
+        let ask = |route: &ShardRoute| Part {
+            target: Target::Shard(route.shard),
+            body: ForwardBody::Read(Query::Replicas { wanted: 0 }),
+        };
+        let before = ctx.requests.len();
+        self.send_parts(
+            ctx,
+            (0, false, Gather::AllOk),
+            node.routes.iter().map(ask).collect(),
+        );
+        for request in &mut ctx.requests[before..] {
+            (request.mode, request.read_from) = (RouteMode::Proxy, ReadFrom::Leader);
+        }
     }
 
     /// The cluster knows what a command has changed.
-    pub(super) fn complete_confirmation(&mut self, id: RequestId) {
+    pub(super) fn complete_confirmation(&mut self, id: RequestId, ctx: &mut ClientContext<'_>) {
         self.begin_tracking();
-        let has_replies = std::mem::take(&mut self.subscriptions.is_confirming);
+        let mut has_replies = std::mem::take(&mut self.subscriptions.is_confirming);
+        if std::mem::take(&mut self.subscriptions.is_setting_events) {
+            self.reach_all_shards(ctx);
+            has_replies = true;
+        }
         self.complete_errand(id, |writer| {
             if !has_replies {
                 writer.ok();

@@ -100,7 +100,7 @@ impl Reactor {
             match notice {
                 Notice::KeysChanged { keys, by } => self.invalidate_keys(&keys, by),
                 Notice::AllChanged => self.invalidate_all(),
-                Notice::MessagesLost { until_ms } => self.close_subscribers(until_ms),
+                Notice::MessagesLost => self.close_subscribers(self.connections.places()),
             }
         }
         // Invalidations that are redirected.
@@ -174,7 +174,7 @@ impl Reactor {
 
     /// Delivers a message on a channel.
     fn deliver_on(&mut self, channel: Topic, payload: &[u8], until_ms: u64, to: Recipients) {
-        let mut clogged = Vec::new();
+        let (mut clogged, mut in_doubt) = (Vec::new(), Vec::new());
         for (topic, subscribers) in self.subscribers.of(&channel) {
             if matches!(to, Recipients::ByName) && topic.kind == TopicKind::Pattern {
                 continue;
@@ -197,12 +197,15 @@ impl Reactor {
                 }
                 if session.deliver(message) {
                     self.connections.touch(at);
+                } else if session.may_be_too_old(message) {
+                    in_doubt.push(at);
                 } else {
                     clogged.push(at);
                 }
             }
         }
         clogged.into_iter().for_each(|at| self.cut_off(at));
+        self.close_subscribers(in_doubt);
     }
 
     /// Closes a connection for which too many messages or invalidations wait.
@@ -224,11 +227,11 @@ impl Reactor {
     }
 
     /// E5: Redis's clients know of no other sign that they have missed messages than the end of their connection.
-    fn close_subscribers(&mut self, until_ms: u64) {
+    fn close_subscribers(&mut self, places: impl IntoIterator<Item = usize>) {
         let mut clients = 0;
-        for at in self.connections.places() {
+        for at in places {
             let connection = self.connections.get(at);
-            if connection.is_some_and(|connection| connection.session.has_subscribed_by(until_ms)) {
+            if connection.is_some_and(|connection| connection.session.topics().next().is_some()) {
                 self.connections.close(at, self.poller.registry());
                 clients += 1;
             }

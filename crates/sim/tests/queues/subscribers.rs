@@ -14,6 +14,8 @@ scenes! {
     a_long_outage_ends_subscriptions_only_if_messages_were_lost
     no_message_is_delivered_behind_an_untold_gap
     a_message_that_no_process_has_kept_is_missed
+    a_loss_is_noticed_whatever_the_clocks_say
+    a_subscription_from_an_election_stays
     failovers_restarts_and_splits_end_no_subscription
 }
 
@@ -42,7 +44,7 @@ fn publish(scene: &mut Scene, node: usize) -> Result<(), Violation> {
 
 fn expect_loss(scene: &mut Scene, is_lost: bool) {
     let notices = scene.world.take_notices(scene.nodes[1]);
-    let expected = is_lost.then_some(Notice::MessagesLost { until_ms: u64::MAX });
+    let expected = is_lost.then_some(Notice::MessagesLost);
     assert!(
         notices == expected.as_slice(),
         "subscriptions end if messages are lost, and only then\n{notices:?}"
@@ -136,6 +138,33 @@ fn a_message_that_no_process_has_kept_is_missed(seed: u64) -> Result<(), Violati
     scene.world.rejoin(away);
     scene.world.run_for(ELECTED_US)?;
     expect_loss(&mut scene, true);
+    scene.end()
+}
+
+fn a_loss_is_noticed_whatever_the_clocks_say(seed: u64) -> Result<(), Violation> {
+    let mut scene = Scene::new(seed)?;
+    let [leader, away, _] = scene.nodes;
+    scene.world.isolate(away);
+    scene.world.run_for(ELECTED_US)?;
+    scene.world.jump_wall_clock(away, 60_000);
+    subscribe(&mut scene)?;
+    publish(&mut scene, leader)?;
+    scene.world.run_for(11 * SECOND)?;
+    scene.world.rejoin(away);
+    scene.world.run_for(ELECTED_US)?;
+    expect_loss(&mut scene, true);
+    scene.end()
+}
+
+fn a_subscription_from_an_election_stays(seed: u64) -> Result<(), Violation> {
+    let mut scene = Scene::new(seed)?;
+    let leader = scene.nodes[0];
+    publish(&mut scene, leader)?;
+    scene.world.run_for(11 * SECOND)?;
+    scene.world.crash(leader);
+    subscribe(&mut scene)?;
+    scene.world.run_for(ELECTED_US)?;
+    expect_loss(&mut scene, false);
     scene.end()
 }
 

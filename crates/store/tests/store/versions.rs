@@ -44,3 +44,26 @@ fn a_lone_store_switches_at_once() {
     cluster.tick(60);
     assert_eq!(in_force(&cluster), [quorate_proto::CLUSTER_VERSION_MAX]);
 }
+
+#[test]
+fn subscriptions_end_when_a_store_comes_back_that_cannot_tell_what_they_have_missed() {
+    use quorate_proto::{Topic, TopicKind};
+    use quorate_store::{Input, Notice};
+
+    for (version, notices) in [(7, &[Notice::MessagesLost][..]), (8, &[])] {
+        let mut cluster = Cluster::with_versions(&[8, 8, version], &StoreOptions::default());
+        cluster.wait_leader();
+        let topic = Topic {
+            kind: TopicKind::Channel,
+            name: "news".into(),
+        };
+        cluster.nodes[0]
+            .store
+            .handle(cluster.times, Input::Subscribers { topic, count: 1 })
+            .unwrap();
+        cluster.tick(1);
+        cluster.cut(2);
+        cluster.rejoin(2);
+        assert_eq!(cluster.nodes[0].store.effects().notices, notices);
+    }
+}

@@ -207,7 +207,11 @@ impl PubSub {
         message: PubSubMessage,
     ) -> Result<(), EngineError> {
         match message {
-            PubSubMessage::Published(published) => self.deliver(post, published),
+            PubSubMessage::Published(published) => {
+                self.listening
+                    .check_unchained(post, published.shard, (published.term, published.index));
+                self.deliver(post, published);
+            }
             PubSubMessage::Subscribers { topic, count } => {
                 Arc::make_mut(&mut self.audience).set(from, &topic, count)
             }
@@ -229,6 +233,7 @@ impl PubSub {
 
     /// Tells a store what it may have missed. `leads` says whether this store leads a shard.
     pub(crate) fn peer_up(&mut self, post: &mut impl Post, store: StoreId, leads: impl Fn(ShardId) -> bool) {
+        self.listening.peer_up(post, store);
         if post.is_first() {
             for (topic, count) in self.audience.of(post.id()) {
                 send(post, store, PubSubMessage::Subscribers { topic, count });

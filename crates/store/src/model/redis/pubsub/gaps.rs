@@ -11,31 +11,22 @@ use quorate_storage::ShardId;
 #[derive(Debug, Default)]
 pub(super) struct Gaps(BTreeMap<ShardId, (Term, Index)>);
 
-/// Messages are missing.
-pub(super) enum Gap {
-    /// They were published while this worker had subscribers.
-    Recent,
-    /// This is the first that is heard of their shard. They may be older than any subscription.
-    Initial,
-}
-
 impl Gaps {
-    /// A leader has sent all that its shard has published behind `after`, up to the entry `through`.
-    pub(super) fn advance(
-        &mut self,
-        shard: ShardId,
-        after: EntryMark,
-        through: (Term, Index),
-    ) -> Option<Gap> {
-        let gap = if self.0.contains_key(&shard) {
-            Gap::Recent
-        } else {
-            Gap::Initial
-        };
+    /// A leader has sent all that its shard has published behind `after`, up to the entry `through`. Returns whether
+    /// messages are missing.
+    pub(super) fn advance(&mut self, shard: ShardId, after: EntryMark, through: (Term, Index)) -> bool {
         let known = self.0.entry(shard).or_default();
         let is_missing = (after.term, after.index) > *known;
         *known = through.max(*known);
-        is_missing.then_some(gap)
+        is_missing
+    }
+
+    /// An older leader chains nothing. Within its term and its connection it leaves nothing out, but before that it may have.
+    pub(super) fn advance_unchained(&mut self, shard: ShardId, through: (Term, Index)) -> bool {
+        let known = self.0.entry(shard).or_insert(through);
+        let is_new_term = through.0 > known.0;
+        *known = through.max(*known);
+        is_new_term
     }
 
     /// A follower has seen no message behind `after`, up to `through`. That helps if the leader crashes, and is elected again

@@ -11,7 +11,7 @@ use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
 
 use super::confirmations::Confirmations;
-use super::gaps::{Gap, Gaps};
+use super::gaps::Gaps;
 use super::key_feed::{KeyFeed, Report};
 use super::key_sources::{KeySources, Source};
 use super::sending::{send, tell_workers};
@@ -79,19 +79,34 @@ impl Listening {
         after: EntryMark,
         through: (Term, Index),
     ) {
-        if self.topics == 0 {
-            return;
+        if self.topics > 0 && self.gaps.advance(shard, after, through) {
+            self.report_loss(post);
         }
-        let until_ms = match self.gaps.advance(shard, after, through) {
-            None => return,
-            // An older leader chains nothing, so each one that follows it would show a gap.
-            Some(_) if !post.has_switched(Feature::Probes) => return,
-            // No subscription is confirmed yet.
-            Some(_) if self.confirmations.is_open(self.opened_us) => return,
-            Some(Gap::Initial) => after.wall_ms,
-            Some(Gap::Recent) => u64::MAX,
-        };
-        post.notify(Notice::MessagesLost { until_ms });
+    }
+
+    /// E5: see [`Gaps::advance_unchained`].
+    pub(super) fn check_unchained(&mut self, post: &mut impl Post, shard: ShardId, through: (Term, Index)) {
+        if self.topics > 0 && self.gaps.advance_unchained(shard, through) {
+            self.report_loss(post);
+        }
+    }
+
+    /// E5: an older store cannot tell what it has published while it was not connected.
+    pub(super) fn peer_up(&self, post: &mut impl Post, store: StoreId) {
+        if self.topics > 0 && !post.peer_knows(store, Feature::Probes) {
+            self.report_loss(post);
+        }
+    }
+
+    /// Whether no subscription is confirmed yet, so that none has a claim to what is published by now.
+    fn is_opening(&self) -> bool {
+        self.confirmations.is_open(self.opened_us)
+    }
+
+    fn report_loss(&self, post: &mut impl Post) {
+        if !self.is_opening() {
+            post.notify(Notice::MessagesLost);
+        }
     }
 
     pub(super) fn peer_down(&mut self, post: &mut impl Post, store: StoreId) {
@@ -209,7 +224,8 @@ impl Listening {
 
     pub(super) fn take_progress(&mut self, post: &mut impl Post, replica: &ShardProgress) {
         let through = (replica.term, replica.applied);
-        if replica.leads {
+        // At the beginning a follower will do, for a shard that has no leader just now.
+        if replica.leads || self.is_opening() {
             self.check_gap(post, replica.shard, replica.published, through);
         } else {
             self.gaps.skip(replica.shard, replica.published, through);
