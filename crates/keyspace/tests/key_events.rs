@@ -45,7 +45,7 @@ impl Shard {
             Publication::KeyEvent { database, event, key } => {
                 format!("{database} {} {}", event.escape_ascii(), key.escape_ascii())
             }
-            Publication::Message { .. } => panic!("{publication:?}"),
+            Publication::Message { .. } | Publication::Read { .. } => panic!("{publication:?}"),
         };
         published.into_iter().map(shown).collect()
     }

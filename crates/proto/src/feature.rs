@@ -51,6 +51,8 @@ pub enum Feature {
     NewerCommands,
     /// Libraries of functions.
     Functions,
+    /// Scripts tell which keys they have read for a client that tracks keys.
+    ScriptReads,
     /// Transactions over shards, and key spaces that are one shard.
     CrossShard,
 }
@@ -85,7 +87,7 @@ impl Feature {
             | Feature::ClientLists
             | Feature::Probes
             | Feature::LimitedReads => 8,
-            Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups => 9,
+            Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups | Feature::ScriptReads => 9,
             Feature::CrossShard => 10,
         }
     }

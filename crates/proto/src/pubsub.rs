@@ -29,6 +29,13 @@ wire! {
             /// The key.
             key: Bytes,
         } = 2,
+        /// A script of a client that tracks keys has read one that it does not declare.
+        Read {
+            /// The client's id, which is unique in the cluster.
+            client: u64,
+            /// The key.
+            key: Bytes,
+        } = 96,
     }
 
     /// All that one entry has published.
@@ -124,6 +131,7 @@ impl Publication {
             + match self {
                 Self::Message { channel, payload, .. } => channel.len() + payload.len(),
                 Self::KeyEvent { event, key, .. } => event.len() + key.len(),
+                Self::Read { key, .. } => key.len(),
             }
     }
 }

@@ -47,6 +47,14 @@ fn each_mode_invalidates_what_it_should() {
                 "a",
             ),
             ("", "EVAL_RO redis.call([[get]],KEYS[1]) 1 a", "EXPIRE a 999", "a"),
+            ("", "EVAL_RO redis.call([[get]],[[a]]) 1 {a}b", "SET a 1", "a"),
+            (
+                "",
+                "MULTI; EVAL redis.call([[get]],[[a]]) 1 {a}b; EXEC",
+                "SET a 1",
+                "a",
+            ),
+            ("OPTIN", "EVAL redis.call([[get]],[[a]]) 1 {a}b", "SET a 1", ""),
             ("", "GET a; CLIENT TRACKING OFF", "SET a 1", ""),
             ("", "GET a; RESET; HELLO 3", "SET a 1", ""),
             ("", "GET a", "FLUSHDB; SET a 1", "_ a"),
@@ -151,6 +159,10 @@ fn invalidations_cross_nodes_and_workers_and_lost_messages_end_a_subscription() 
             target.read() == "message __redis__:invalidate k"
         });
     }
+    until("a key is named that a script has not declared", || {
+        line.send("EVAL redis.call([[get]],[[u]]) 1 {u}v").read();
+        ask(&mut cluster.client(0), "SET u 1") == ok() && target.read() == "message __redis__:invalidate u"
+    });
     drop(target);
     until("the tracker hears that its target has gone", || {
         set(0);

@@ -334,7 +334,7 @@ impl Runner for Worker {
             }
             caller.get_or_init(|| {
                 Caller::decode(
-                    call.caller,
+                    call,
                     &self.users,
                     call.mode == ScriptMode::Read || flags.no_writes,
                 )

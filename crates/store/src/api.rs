@@ -197,6 +197,13 @@ pub enum Notice {
         /// Its request, if that is known to be one of this worker's clients.
         by: Option<RequestId>,
     },
+    /// A script has read keys that it does not declare. This comes before their later changes.
+    KeysRead {
+        /// The id of its client, which may be anywhere in the cluster.
+        client: u64,
+        /// Their names.
+        keys: Vec<Bytes>,
+    },
     /// Any key may have changed.
     AllChanged,
     /// Messages may have been published that will never arrive.

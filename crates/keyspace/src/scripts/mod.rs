@@ -114,6 +114,13 @@ impl Shard<'_, '_> {
         (self.failure.is_none() && self.bytes() <= EFFECTS_BYTES_MAX).then(|| reply.finish())
     }
 
+    /// Tells the node of a client that the script reads a key.
+    pub fn tell_read(&mut self, client: u64, key: Bytes) {
+        let read = Publication::Read { client, key };
+        self.published_bytes += read.bytes();
+        self.keys.publications.push(read);
+    }
+
     /// Answers a page of a scan, in the script's database. `None`: the script must be cut off.
     pub fn scan(&mut self, mut asked: ScanIn) -> Option<Answer> {
         asked.database = self.keys.database;

@@ -1,9 +1,12 @@
 //! The commands that a script calls, on the thread that runs it: whether it may, and those that the keyspace does not have.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_access::{Denial, Login, Table};
 use quorate_proto::{Answer, Reply, ScanIn, ScanPosition, Token};
-use quorate_store::kv::scripts::Shard;
+use quorate_store::kv::scripts::{ScriptCall, Shard};
 use quorate_store::kv::{KEY_BYTES_MAX, commands, slot_of};
 
 use super::failure::USE_DATABASE_1;
@@ -18,6 +21,10 @@ use crate::wire::Args;
 /// The most keys that KEYS and DBSIZE look at in a script. Nothing can cut them off.
 const WALKED_MAX: u32 = 1 << 20;
 
+/// The flags in the first byte of an encoded caller. With the second, the client's id stands before the user's name.
+const IS_SINGLE: u8 = 1;
+const TRACKS: u8 = 2;
+
 /// Who has sent a script, and what it may do.
 #[derive(Debug)]
 pub struct Caller {
@@ -25,26 +32,41 @@ pub struct Caller {
     /// `None` if the user was deleted meanwhile.
     login: Option<Login>,
     is_read_only: bool,
+    /// If the client tracks what the script reads: its id, and the keys that its node knows of.
+    tracker: Option<(u64, RefCell<BTreeSet<Bytes>>)>,
 }
 
 impl Caller {
-    pub(super) fn encode(numbering: Numbering, user: &[u8]) -> Bytes {
-        [&[u8::from(numbering == Numbering::SINGLE)], user]
-            .concat()
-            .into()
+    pub(super) fn encode(numbering: Numbering, tracker: Option<u64>, user: &[u8]) -> Bytes {
+        let flags = if numbering == Numbering::SINGLE {
+            IS_SINGLE
+        } else {
+            0
+        };
+        match tracker {
+            Some(client) => [&[flags | TRACKS][..], &client.to_le_bytes(), user]
+                .concat()
+                .into(),
+            None => [&[flags], user].concat().into(),
+        }
     }
 
     /// The caller that a node has encoded.
-    pub fn decode(bytes: &[u8], users: &Table, is_read_only: bool) -> Self {
-        let (is_single, user) = bytes.split_first().unwrap_or((&0, &[]));
+    pub fn decode(call: &ScriptCall<'_>, users: &Table, is_read_only: bool) -> Self {
+        let (flags, rest) = call.caller.split_first().unwrap_or((&0, &[]));
+        let (client, user) = match rest.split_first_chunk() {
+            Some((client, user)) if flags & TRACKS != 0 => (Some(u64::from_le_bytes(*client)), user),
+            _ => (None, rest),
+        };
         Self {
-            numbering: if *is_single == 1 {
+            numbering: if flags & IS_SINGLE != 0 {
                 Numbering::SINGLE
             } else {
                 Numbering::CLUSTER
             },
             login: users.get(user).map(Login::new),
             is_read_only,
+            tracker: client.map(|client| (client, RefCell::new(call.keys.iter().cloned().collect()))),
         }
     }
 
@@ -66,6 +88,15 @@ impl Caller {
                 return Some(error(&text));
             }
         };
+        if let Some((client, known)) = &self.tracker
+            && spec.has_flag("readonly")
+        {
+            spec.each_key(&args, |at, _| {
+                if known.borrow_mut().insert(words[at].clone()) {
+                    shard.tell_read(*client, words[at].clone());
+                }
+            });
+        }
         let reply = self.run(spec.name, &args, words, shard)?;
         spec.counters()
             .ran(matches!(reply.tokens().next(), Some(Token::Error(_))));

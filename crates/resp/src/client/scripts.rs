@@ -152,7 +152,7 @@ impl ClientSession {
             }
             Ok(self.prepare_for_libraries(name, (1..args.len()).map(|at| args.bytes(at))))
         } else if !spec.keys.is_empty() {
-            self.prepare_eval(spec, args, found.transpose()?.flatten())
+            self.prepare_eval(spec, args, found.transpose()?.flatten(), self.script_tracker(ctx))
         } else {
             prepare_management(spec, args, ctx)
         };
@@ -171,6 +171,7 @@ impl ClientSession {
         spec: &CommandSpec,
         args: &Args,
         found: Option<Bytes>,
+        tracker: Option<u64>,
     ) -> Result<Prepared, Failure> {
         let function = spec.name.starts_with("fcall").then(|| args.bytes(1));
         let (digest, source) = match function {
@@ -186,7 +187,7 @@ impl ClientSession {
         let too_many = Failure::Fixed("ERR Number of keys can't be greater than number of args");
         let (keys, args) = words.split_at_checked(keys).ok_or(too_many)?;
         let call = ScriptCall {
-            caller: &Caller::encode(self.routing.numbering(), self.user_name()),
+            caller: &Caller::encode(self.routing.numbering(), tracker, self.user_name()),
             source: source.as_ref().or(found.as_ref()),
             mode: if spec.name.ends_with("_ro") {
                 ScriptMode::Read

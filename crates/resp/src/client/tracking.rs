@@ -185,12 +185,21 @@ impl ClientSession {
     /// Has the worker note the keys that a command reads. That is done before the read, so no later change is missed.
     pub(super) fn track_keys(&mut self, spec: &CommandSpec, args: &Args) {
         let keys = self.cached_keys(spec, args);
-        if let Some(tracking) = self.tracking.as_mut().filter(|_| !keys.is_empty()) {
+        let may_read = !keys.is_empty() || spec.group == "scripting";
+        if let Some(tracking) = self.tracking.as_mut().filter(|_| may_read) {
             tracking.dropped_us = None;
             let connection = self.identity.id();
             self.errands()
                 .push(Errand::Tracking(TrackingErrand::Read { connection, keys }));
         }
+    }
+
+    /// The client's id, if a script is to tell which keys it reads besides those that it declares.
+    pub(super) fn script_tracker(&self, ctx: &ClientContext<'_>) -> Option<u64> {
+        let tracking = self.tracking.as_ref()?;
+        let options = tracking.options.as_ref()?;
+        let is_cached = !options.bcast && options.caches(tracking.is_exception);
+        (is_cached && ctx.node.knows(Feature::ScriptReads)).then(|| self.identity.number())
     }
 
     /// The keys of a command whose reply the client may keep. A script is taken to read the keys that it declares.

@@ -99,6 +99,7 @@ impl Reactor {
         for notice in std::mem::take(&mut self.store.effects().notices) {
             match notice {
                 Notice::KeysChanged { keys, by } => self.invalidate_keys(&keys, by),
+                Notice::KeysRead { client, keys } => self.track_for(client, keys)?,
                 Notice::AllChanged => self.invalidate_all(),
                 Notice::MessagesLost => self.close_subscribers(self.connections.places()),
             }
@@ -135,6 +136,8 @@ impl Reactor {
                         };
                         self.deliver_on(Topic { kind, name: channel }, &payload, until_ms, Recipients::All);
                     }
+                    // It has come as a notice.
+                    Publication::Read { .. } => {}
                     Publication::KeyEvent { database, event, key } => {
                         let by_key = events.by_key().then_some(("keyspace", &key, &event));
                         let by_event = events.by_event().then_some(("keyevent", &event, &key));

@@ -40,6 +40,17 @@ impl Reactor {
         }
     }
 
+    /// A script has read keys for a client, which may be one of this worker.
+    pub(super) fn track_for(&mut self, client: u64, keys: Vec<Bytes>) -> Result<(), RunError> {
+        let place = self.connections.place_of_number(client);
+        match place.and_then(|at| self.connections.get(at)?.session.as_target()) {
+            Some(Redirect { connection, .. }) => {
+                self.run_tracking_errand(TrackingErrand::Read { connection, keys })
+            }
+            None => Ok(()),
+        }
+    }
+
     /// A write has changed keys. `by` is its request.
     pub(super) fn invalidate_keys(&mut self, keys: &[Bytes], by: Option<RequestId>) {
         let writer = by

@@ -32,7 +32,7 @@ fn invalidated(scene: &mut Scene) -> Vec<String> {
     let names = |notice| match notice {
         Notice::KeysChanged { keys, .. } => keys.iter().map(|key| key.escape_ascii().to_string()).collect(),
         Notice::AllChanged => vec!["*".to_owned()],
-        Notice::MessagesLost => Vec::new(),
+        Notice::MessagesLost | Notice::KeysRead { .. } => Vec::new(),
     };
     scene
         .world

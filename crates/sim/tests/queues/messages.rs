@@ -26,6 +26,7 @@ fn expect_delivered(scene: &Scene, nodes: &[usize], expected: &[&str]) {
             .flat_map(|entry| &entry.publications);
         let text = |publication: &Publication| match publication {
             Publication::Message { payload, .. } => payload.escape_ascii().to_string(),
+            Publication::Read { .. } => unreachable!("no client tracks keys"),
             Publication::KeyEvent { event, key, .. } => {
                 format!("{} {}", event.escape_ascii(), key.escape_ascii())
             }

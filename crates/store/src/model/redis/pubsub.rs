@@ -322,6 +322,7 @@ impl PubSub {
         let last = self.delivered.entry(published.shard).or_default();
         if *last < (published.term, published.index) {
             *last = (published.term, published.index);
+            self.listening.take_reads(post, &published.publications);
             post.deliver(published);
         }
     }

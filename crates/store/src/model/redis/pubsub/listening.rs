@@ -5,7 +5,7 @@
 //! nothing is sent.
 
 use quorate_proto::{
-    ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, ShardProgress,
+    ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, ShardProgress,
 };
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
@@ -229,6 +229,20 @@ impl Listening {
             self.check_gap(post, replica.shard, replica.published, through);
         } else {
             self.gaps.skip(replica.shard, replica.published, through);
+        }
+    }
+
+    /// E8: passes on what the scripts of an entry have read. They all have one client.
+    pub(super) fn take_reads(&self, post: &mut impl Post, publications: &[Publication]) {
+        let reads = publications.iter().filter_map(|publication| match publication {
+            Publication::Read { client, key } => Some((*client, key)),
+            Publication::Message { .. } | Publication::KeyEvent { .. } => None,
+        });
+        if self.sources.is_some()
+            && let Some((client, _)) = reads.clone().next()
+        {
+            let keys = reads.map(|(_, key)| key.clone()).collect();
+            post.notify(Notice::KeysRead { client, keys });
         }
     }
 
