@@ -151,6 +151,8 @@ pub(super) const ELEMENT: u8 = b'e';
 pub(super) const BURIED: u8 = b'g';
 /// First byte of the count of generations.
 pub(super) const GENERATIONS: u8 = b'n';
+/// First byte of what a batch over shards has prepared.
+pub(super) const PREPARED: u8 = b'p';
 
 const POSITION_BYTES: usize = 6;
 const DEADLINE_BYTES: usize = 8;
@@ -343,7 +345,7 @@ pub(super) fn is_body(kind: u8, body: &[u8]) -> bool {
         SESSION | ANSWER => is_session_body(kind, body),
         ELEMENT => body.len() >= COLLECTION_BYTES,
         BURIED => body.len() == COLLECTION_BYTES,
-        GENERATIONS => body.is_empty(),
+        GENERATIONS | PREPARED => body.is_empty(),
         kind => home::is_body(kind, body),
     }
 }

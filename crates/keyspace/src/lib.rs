@@ -17,6 +17,7 @@
 //! 'e' space:u32 slot:u16 generation:u64 name  ->  an element of a large collection
 //! 'g' space:u32 slot:u16 generation:u64       ->  name: a large collection is gone, its rows from this one on are left
 //! 'n' space:u32                         ->  the last generation that was given out
+//! 'p' space:u32                         ->  what a batch over shards has prepared
 //! 's' space:u32                         ->  totals of the session table
 //! 's' space:u32 client:u128             ->  lowest number wanted, the answers held
 //! 'w' space:u32 client:u128 seq:u64 position:u32  ->  fingerprint slot answer
@@ -41,6 +42,7 @@
 
 mod apply;
 pub mod backup;
+pub mod batches;
 mod changed_keys;
 mod collections;
 pub mod commands;

@@ -9,8 +9,8 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::home;
 use super::layout::{
-    ANSWER, BURIED, CONTROL, DATA, ELEMENT, EXPIRY, GENERATIONS, HEADER_BYTES, SESSION, Space, Spaces,
-    is_body, is_own, own_range, prefix_of, range_of, split_expiry_key,
+    ANSWER, BURIED, CONTROL, DATA, ELEMENT, EXPIRY, GENERATIONS, HEADER_BYTES, PREPARED, SESSION, Space,
+    Spaces, is_body, is_own, own_range, prefix_of, range_of, split_expiry_key,
 };
 
 /// Returns pairs behind `after`, with about `max_bytes` together at most, but at least one pair. Skipped pairs of other
@@ -37,6 +37,7 @@ pub fn export<V: View + ?Sized>(
         (ELEMENT, data),
         (BURIED, data),
         (GENERATIONS, sessions),
+        (PREPARED, sessions),
         (SESSION, sessions),
         (ANSWER, sessions),
         (EXPIRY, data),

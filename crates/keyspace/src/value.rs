@@ -7,7 +7,11 @@ pub(super) use quorate_shard::layout::malformed;
 use quorate_storage::engine::EngineError;
 
 use super::collections::{FieldTimes, WITH_DEADLINES};
-use super::{home, layout::DATA, times::ReadTime};
+use super::{
+    home,
+    layout::{DATA, PREPARED},
+    times::ReadTime,
+};
 
 /// The longest value. Redis allows 512 MiB, but here a value travels between nodes in one message, which is kept in
 /// memory.
@@ -223,6 +227,9 @@ pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
             Some([_, WITH_DEADLINES, ..]) => return Some(Feature::FieldDeadlines),
             _ => {}
         }
+    }
+    if kind == PREPARED {
+        return Some(Feature::CrossShard);
     }
     if home::KINDS.contains(&kind) {
         return Some(Feature::Databases);

@@ -139,10 +139,15 @@ impl Watches {
     pub fn judge(&self, op: &mut Op) {
         let database = op.commands().map_or(0, |(database, _)| database);
         for (key, number) in op.watched_mut() {
-            *number = self
-                .find(database, key, *number)
-                .map_or(BROKEN, |watch| watch.fingerprint);
+            *number = self.verdict(database, key, *number);
         }
+    }
+
+    /// What stands for a mark in an entry.
+    #[must_use]
+    pub fn verdict(&self, database: u8, key: &[u8], mark: u128) -> u128 {
+        self.find(database, key, mark)
+            .map_or(BROKEN, |watch| watch.fingerprint)
     }
 
     /// A write is proposed at this index. Sweeps do not matter here: the fingerprint shows that a key has expired.
@@ -171,7 +176,9 @@ impl Watches {
                     }
                 }
             }
-            (Op::Flush | Op::FlushDatabases | Op::Load { .. }, _) => self.all_in_doubt_until = index,
+            (Op::Flush | Op::FlushDatabases | Op::Load { .. } | Op::Finish(_), _) => {
+                self.all_in_doubt_until = index
+            }
             _ => op.keys().for_each(|key| self.doubt(key, index)),
         }
     }

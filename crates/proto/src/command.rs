@@ -70,6 +70,12 @@ impl Op {
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.put(out);
     }
+
+    /// About the memory that its keys and values take.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        op_len_hint(self)
+    }
 }
 
 impl Command {
@@ -191,6 +197,7 @@ fn put_header(
 }
 
 /// What to reserve for an operation's bytes: exact for a SET, about right for the others.
+#[inline(always)]
 fn op_len_hint(op: &Op) -> usize {
     let values = match op {
         Op::Set {

@@ -8,7 +8,7 @@ use quorate_request::{Address, Span};
 use quorate_storage::ShardId;
 
 use crate::codec::{DecodeError, Reader, Wire, only, wire};
-use crate::{Answer, Outcome, Publication, ScanIn, SessionWrite};
+use crate::{Answer, Outcome, Publication, SessionWrite};
 
 wire! {
     /// The name of a batch of transactions. Each batch of a coordinator has a greater one than those before it.
@@ -55,8 +55,6 @@ wire! {
         pub sessions: Vec<(u16, SessionWrite)>,
         /// Watches to judge.
         pub watched: Vec<WatchedKey>,
-        /// Pages of scans to read. One of database 0 holds all slots, and ends with the shard.
-        pub scans: Vec<ScanIn>,
         /// Whether to open a view for a backup, from `at` on. That holds all slots.
         pub opens_view: bool,
     }
@@ -87,7 +85,7 @@ wire! {
         pub omits_strings: bool,
     }
 
-    /// The answer to a [`Hold`]. Once it has [`Held::BYTES_MAX`], further rows, ranges and scans are left out.
+    /// The answer to a [`Hold`]. Once it has [`Held::BYTES_MAX`], further sessions, rows and ranges are left out.
     #[derive(Clone, PartialEq, Debug)]
     pub struct Held {
         /// For all further requests of the batch to this shard.
@@ -106,8 +104,6 @@ wire! {
         pub sessions: Vec<(SessionWrite, Option<Outcome>)>,
         /// The watches, each with its verdict: see [`Run::watched`](crate::Run::watched).
         pub watched: Vec<(WatchedKey, u128)>,
-        /// The scans, each with what [`Query::ScanIn`](crate::Query::ScanIn) answers.
-        pub scans: Vec<(ScanIn, Answer)>,
         /// What [`BackupStep::Open`](crate::BackupStep::Open) answers, if a view was asked for.
         pub view: Option<Answer>,
     }
@@ -197,7 +193,7 @@ wire! {
     pub struct Looked {
         /// For the second look.
         pub mark: LookMark,
-        /// For each key its answer; `None` if it belongs to another shard, or if those before it have
+        /// For each key its answer; `None` if it belongs to another shard, or does not fit into
         /// [`Held::BYTES_MAX`].
         pub answers: Vec<Option<Answer>>,
     }
@@ -251,7 +247,6 @@ impl Hold {
             ranges: Vec::new(),
             sessions: Vec::new(),
             watched: Vec::new(),
-            scans: Vec::new(),
             opens_view: false,
         }
     }

@@ -129,8 +129,10 @@ pub enum Refusal {
     /// No leader proposed it, and meanwhile a later request of its stream had taken effect.
     #[error("a later command of the connection took effect first")]
     Overtaken,
-    /// The deadline passed before an earlier request of its stream was decided, or behind a script.
-    #[error("an earlier command of the connection was not decided in time, or a script held up the shard")]
+    /// The deadline passed before an earlier request of its stream was decided, or behind a script or a hold.
+    #[error(
+        "an earlier command of the connection was not decided in time, or a script held up the shard, or a transaction over shards its slot"
+    )]
     Behind,
     /// Too many requests under way.
     #[error("too many requests under way")]

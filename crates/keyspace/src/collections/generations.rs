@@ -8,7 +8,7 @@ use crate::txn::Txn;
 use crate::value::malformed;
 
 /// The generations that a shard has given out. The count is part of its replicated state, and a split hands it to both halves:
-/// a number is never given twice, so a row that was left over never belongs to a collection that lives.
+/// a number is never given twice in a slot, so a row that was left over never belongs to a collection that lives.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Generations {
     /// Where the count is kept: with the sessions, so that it survives a flush.
@@ -58,7 +58,26 @@ impl Generations {
         Ok(next)
     }
 
-    fn last(&mut self, txn: &Txn<'_>) -> Result<u64, EngineError> {
+    /// Takes over the generations up to `last`, which a batch over shards has given out in the slots that it held. Other
+    /// slots may have got the same numbers meanwhile, but their rows lie elsewhere.
+    ///
+    /// # Errors
+    ///
+    /// The engine's, and damage found in it.
+    pub fn raise(&mut self, txn: &mut Txn<'_>, last: u64) -> Result<(), EngineError> {
+        if last > self.last(txn)? {
+            self.last = Some(last);
+            save(txn, self.space, last);
+        }
+        Ok(())
+    }
+
+    /// The last one that was given out, or 0.
+    ///
+    /// # Errors
+    ///
+    /// The engine's, and damage found in it.
+    pub fn last(&mut self, txn: &Txn<'_>) -> Result<u64, EngineError> {
         if let Some(last) = self.last {
             return Ok(last);
         }

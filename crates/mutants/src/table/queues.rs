@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "queues",
         check: "a connection's requests take effect in order",
         file: "crates/store/src/store/lead.rs",
-        original: "if `in_order && self.shards[at].model.holds_any()` {",
+        original: "if `in_order && self.shards[at].model.holds_any()` ||",
         replacement: "false",
     },
     Mutant {
@@ -80,7 +80,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/store/src/model/redis/reads.rs",
-        original: "ExpiredByWall { .. } if `self.queue.running.is_some()` =>",
+        original: "if `self.queue.running.is_some()` ||",
         replacement: "false",
     },
     Mutant {

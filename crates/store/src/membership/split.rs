@@ -30,6 +30,7 @@ use quorate_storage::engine::Engine;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
+use crate::model::prepared;
 use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
 use crate::replica::Replica;
 use crate::replica::apply::{DecidedWrite, version_of};
@@ -98,7 +99,12 @@ pub(crate) fn apply_split<E: Engine>(
     host.note_version(version_of(entry))?;
     let replica = &mut shards[at];
     replica.mark_split_applied(entry, command.stamp_ms);
-    let answer = match check(replica.descriptor(), &split) {
+    // C6: the prepared row would stay here, and some of its slots would not.
+    let checked = match prepared::load(&host.engine, replica.descriptor())? {
+        Some(_) => Err(CommandError::ShardChanged),
+        None => check(replica.descriptor(), &split),
+    };
+    let answer = match checked {
         Ok(()) => {
             divide(host, shards, at, &split)?;
             Answer::Ok

@@ -37,6 +37,11 @@ pub(crate) fn request_split<E: Engine>(
 ) -> Result<(), StoreError> {
     let refusal = match (border, ids) {
         (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids) {
+            // C1: it waits like a write on all slots.
+            Ok(split) if shards[at].is_guarded() => {
+                shards[at].take_in_turn(host, times, Op::Split(Box::new(split)), None, write);
+                return Ok(());
+            }
             Ok(split) => return propose_split(host, shards, times, at, split, write),
             Err(error) => error,
         },

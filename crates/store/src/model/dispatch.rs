@@ -1,14 +1,17 @@
 //! All that the store asks the model of one shard.
 
 use quorate_keyspace::EntryTime;
-use quorate_proto::{Answer, Command, CommandError, EntryMark, KeySpace, Op, Query};
-use quorate_raft::Entry;
+use quorate_proto::{
+    Answer, BatchId, Command, CommandError, EntryMark, KeySpace, Op, Prepare, Query, SessionTotals,
+};
+use quorate_raft::{Entry, Term};
 use quorate_shard::Txn;
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, View};
 
 use super::context::{Applying, Changes, Context, ShardState, Tick};
 use super::redis::Redis;
+use super::redis::participant::holds::HoldCounts;
 use super::redis::round::{Round, Rounded};
 use super::redis::size_scan::{Part, Sizes};
 use super::redis::watching::bound_watches;
@@ -238,13 +241,13 @@ impl Model {
 impl Model {
     /// Whether a write must go to [`Model::hold_write`].
     #[inline]
-    pub(crate) fn holds_back(&self, op: &Op) -> bool {
-        self.keys().is_some_and(|keys| keys.holds_back(op))
+    pub(crate) fn holds_back(&self, term: Term, op: &Op) -> bool {
+        self.keys().is_some_and(|keys| keys.holds_back(term, op))
     }
 
     /// Keeps a write until it is released or returned.
-    pub(crate) fn hold_write(&mut self, write: QueuedWrite) {
-        self.holder().hold_write(write);
+    pub(crate) fn hold_write(&mut self, shard: &ShardState<'_>, write: QueuedWrite) {
+        self.holder().hold_write(shard, write);
     }
 
     /// Whether a read that must not overtake must go to [`Model::hold_read`].
@@ -254,8 +257,8 @@ impl Model {
     }
 
     /// Keeps a read behind the writes that are held.
-    pub(crate) fn hold_read(&mut self, read: PendingRead) {
-        self.holder().hold_read(read);
+    pub(crate) fn hold_read(&mut self, shard: &ShardState<'_>, read: PendingRead) {
+        self.holder().hold_read(shard, read);
     }
 
     /// Whether this turn is to ask it what it releases.
@@ -265,10 +268,16 @@ impl Model {
     }
 
     /// Comes once in such a turn, before [`Model::release`].
-    pub(crate) fn begin_release(&mut self) {
+    pub(crate) fn begin_release(
+        &mut self,
+        view: &dyn View,
+        shard: &ShardState<'_>,
+    ) -> Result<(), EngineError> {
         if let Some(keys) = self.keys_mut() {
-            keys.begin_release();
+            keys.inherit_holds(view, shard)?;
+            keys.queue_due_pops();
         }
+        Ok(())
     }
 
     /// The next that can go now.
@@ -302,9 +311,73 @@ impl Model {
     }
 
     /// Gives up what is held or adopted, and whose time is over.
-    pub(crate) fn return_late(&mut self, deadlines: &Deadlines, times: Times, tick_us: u64) -> Vec<Returned> {
+    pub(crate) fn return_late(
+        &mut self,
+        shard: &ShardState<'_>,
+        deadlines: &Deadlines,
+        times: Times,
+        tick_us: u64,
+    ) -> Vec<Returned> {
+        self.keys_mut().map_or(Vec::new(), |keys| {
+            keys.return_late(shard, deadlines, times, tick_us)
+        })
+    }
+}
+
+/// Its part in batches over shards (rules C).
+impl Model {
+    /// Whether a leader of this term may have requests to keep from held slots.
+    #[inline]
+    pub(crate) fn is_guarded(&self, term: Term) -> bool {
+        self.keys().is_some_and(|keys| !keys.holds.is_open(term))
+    }
+
+    /// Whether [`Model::stops_read`] must be asked.
+    #[inline]
+    pub(crate) fn may_stop_read(&self, term: Term, query: &Query) -> bool {
+        self.is_guarded(term) || matches!(query, Query::Hold(_))
+    }
+
+    /// Whether a read must go to [`Model::hold_read`], even if it may overtake others.
+    pub(crate) fn stops_read(&mut self, shard: &ShardState<'_>, query: &Query) -> bool {
+        self.keys_mut().is_some_and(|keys| keys.stops_read(shard, query))
+    }
+
+    /// The requests that it was to hold, and has answered or turned away.
+    pub(crate) fn take_returned(&mut self) -> Vec<Returned> {
         self.keys_mut()
-            .map_or(Vec::new(), |keys| keys.return_late(deadlines, times, tick_us))
+            .map_or(Vec::new(), |keys| keys.holds.take_returned())
+    }
+
+    /// Writes what a batch has prepared.
+    pub(crate) fn commit(
+        &mut self,
+        batch: &mut Applying<'_>,
+        descriptor: &Descriptor,
+        sessions: &mut SessionTotals,
+        stamp_ms: u64,
+        prepare: Prepare,
+    ) -> Result<(), EngineError> {
+        self.keys_mut().map_or(Ok(()), |keys| {
+            keys.commit(batch, descriptor, sessions, stamp_ms, prepare)
+        })
+    }
+
+    /// The batch that has been prepared for so long that its coordinator is to be asked.
+    pub(crate) fn batch_in_doubt(&self) -> Option<BatchId> {
+        self.keys()?.holds.in_doubt()
+    }
+
+    /// How many slots a batch has, and for how many ticks it has had them.
+    pub(crate) fn held_slots(&self, descriptor: &Descriptor) -> Option<(u32, u64)> {
+        self.keys()?.holds.held(descriptor)
+    }
+
+    /// What has happened since the last call.
+    pub(crate) fn take_hold_counts(&mut self) -> HoldCounts {
+        self.keys_mut()
+            .map(|keys| keys.holds.take_counts())
+            .unwrap_or_default()
     }
 }
 

@@ -32,11 +32,12 @@ const DATA: [Range; 4] = [
     kv::buried_range,
 ];
 const ORDERED: Range = |space| range_of(quorate_ordered::KIND, space);
-const SESSIONS: [Range; 9] = [
+const SESSIONS: [Range; 10] = [
     kv::session_range,
     kv::answer_range,
     kv::control_range,
     kv::generations_range,
+    kv::batches::prepared_range,
     kv::database_ranges::table,
     kv::database_ranges::keys,
     kv::database_ranges::elements,

@@ -42,11 +42,13 @@ pub(crate) use post::Post;
 pub use quorate_keyspace as kv;
 pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
+pub(crate) use redis::participant::prepared;
 pub(crate) use redis::pubsub::{Here, PubSub};
 pub use redis::round::{Round, Rounded};
 pub(crate) use requests::{
     address_of_body, address_of_op, address_of_query, feature_of, fingerprint, frees_space, has_too_long_key,
-    is_ordered, may_be_limited, needs_quorum, needs_session, prepare_retry, question_about,
+    is_never_recorded, is_ordered, is_step_of_batch, may_be_limited, needs_quorum, needs_session,
+    prepare_retry, question_about,
 };
 pub use rows::{digest, value};
 pub(crate) use rows::{export, feature_of_pair, import_key};

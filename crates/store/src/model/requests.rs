@@ -90,6 +90,19 @@ pub(crate) fn needs_session(body: &ForwardBody) -> bool {
     matches!(body, ForwardBody::Write(op) if kv::scripts::scripted(op).is_some())
 }
 
+/// Whether a repeat of this write is harmless without a session. These change the session table themselves, which would
+/// interfere with the recording of their own answer.
+#[inline]
+pub(crate) fn is_never_recorded(op: &Op) -> bool {
+    matches!(op, Op::ForgetSessions { .. } | Op::ForgetSessionsAt(_)) || is_step_of_batch(op)
+}
+
+/// Whether it is a write that a coordinator sends, and repeats itself if need be.
+#[inline]
+pub(crate) fn is_step_of_batch(op: &Op) -> bool {
+    matches!(op, Op::Prepare(_) | Op::Finish(_))
+}
+
 /// Whether it is a read that can be deferred if its answer is too long.
 #[inline]
 pub(crate) fn may_be_limited(body: &ForwardBody) -> bool {

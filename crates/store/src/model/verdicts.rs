@@ -32,6 +32,8 @@ pub(crate) enum Served {
 pub(crate) enum Released {
     Read(PendingRead),
     Write(QueuedWrite),
+    /// The core is to get it before the next one is released, which depends on whether the core takes it.
+    Urgent(QueuedWrite),
     /// A split has given its address away. It has a session, so it is tried again.
     Moved(QueuedWrite),
     /// The driver is to run a round first: `Model::begin_round`.

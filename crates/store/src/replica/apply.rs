@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use quorate_member::entry_bytes;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Op, Outcome, UnknownReason,
+    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Finish, Op, Outcome, UnknownReason,
     decode_membership,
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
@@ -16,7 +16,7 @@ use quorate_shard::{Spaces, Txn};
 use super::Replica;
 use crate::error::StoreError;
 use crate::host::spaces::SpaceList;
-use crate::model::{self, Applying};
+use crate::model::{self, Applying, prepared};
 use crate::pending::waiters::Waiter;
 use crate::replica::steps;
 
@@ -163,9 +163,7 @@ fn apply_command(
     command: &Command,
 ) -> Result<Outcome, StoreError> {
     let (space, stamp_ms) = (replica.descriptor.sessions, replica.applied.stamp_ms);
-    // An entry that forgets sessions may be repeated, and could remove the row that its answer is recorded in.
-    let is_recorded = |_: &_| !matches!(command.op, Op::ForgetSessions { .. } | Op::ForgetSessionsAt(_));
-    let Some(write) = command.session.filter(is_recorded) else {
+    let Some(write) = command.session.filter(|_| !model::is_never_recorded(&command.op)) else {
         return apply_op(batch, replica, command).map(Outcome::Done);
     };
     match sessions::standing(
@@ -198,12 +196,17 @@ fn apply_command(
 fn apply_op(batch: &mut Batch<'_>, replica: &mut Replica, command: &Command) -> Result<Answer, StoreError> {
     let txn = &mut batch.state.txn;
     match &command.op {
-        Op::Flush => {
-            batch.dropped.push(replica.descriptor.spaces());
-            replica.descriptor.space = batch.spaces.take();
-            replica.descriptor.is_shared = false;
-            replica.put_descriptor(txn);
+        Op::Flush => flush(batch, replica),
+        Op::Prepare(prepare) => {
+            return Ok(prepared::put(
+                txn,
+                &replica.descriptor,
+                &replica.sessions,
+                replica.applied,
+                prepare,
+            )?);
         }
+        Op::Finish(finish) => return apply_finish(batch, replica, finish),
         Op::ExpireSessions { clients } => {
             replica.forgetting.is_under_way = false;
             let space = replica.descriptor.sessions;
@@ -234,6 +237,29 @@ fn apply_op(batch: &mut Batch<'_>, replica: &mut Replica, command: &Command) -> 
     Ok(replica
         .model
         .apply(&mut batch.state, descriptor, stamp_ms, command)?)
+}
+
+/// Switches the data to an empty space.
+fn flush(batch: &mut Batch<'_>, replica: &mut Replica) {
+    batch.dropped.push(replica.descriptor.spaces());
+    replica.descriptor.space = batch.spaces.take();
+    replica.descriptor.is_shared = false;
+    let txn = &mut batch.state.txn;
+    replica.put_descriptor(txn);
+}
+
+#[inline(never)]
+fn apply_finish(batch: &mut Batch<'_>, replica: &mut Replica, finish: &Finish) -> Result<Answer, StoreError> {
+    if let Some(prepare) = prepared::take(&mut batch.state.txn, &replica.descriptor, finish)? {
+        if prepare.flushes {
+            flush(batch, replica);
+        }
+        let (sessions, stamp_ms) = (&mut replica.sessions, replica.applied.stamp_ms);
+        replica
+            .model
+            .commit(&mut batch.state, &replica.descriptor, sessions, stamp_ms, prepare)?;
+    }
+    Ok(Answer::Ok)
 }
 
 /// Forgets sessions that were opened until now. Returns whether some are left.

@@ -1,6 +1,6 @@
 //! Lends a replica's model what it needs, and sends back the requests that the model has held.
 
-use quorate_proto::{Op, Outcome, SessionWrite};
+use quorate_proto::{Op, Outcome, Query, SessionWrite};
 use quorate_raft::ProposeError;
 use quorate_storage::engine::{Engine, EngineError};
 
@@ -36,17 +36,51 @@ impl Replica {
         session: Option<SessionWrite>,
         write: NewWrite,
     ) {
-        if !self.model.holds_back(&op) {
+        if !self.model.holds_back(self.raft.term(), &op) {
             return self.take_write(host, times, op, session, write);
         }
         let version = self.descriptor.epoch.version;
-        self.model.hold_write(QueuedWrite {
-            op,
-            session,
-            write,
-            version,
-        });
+        let (model, shard) = self.lend();
+        model.hold_write(
+            &shard,
+            QueuedWrite {
+                op,
+                session,
+                write,
+                version,
+            },
+        );
+        self.send_returned(host);
         self.mark_dirty(host);
+    }
+
+    /// Whether a read must wait for a batch over shards, or is a step of one.
+    #[inline]
+    pub(crate) fn stops_read(&mut self, query: &Query) -> bool {
+        self.model.may_stop_read(self.raft.term(), query) && {
+            let (model, shard) = self.lend();
+            model.stops_read(&shard, query)
+        }
+    }
+
+    /// Keeps a read behind what the model holds back.
+    pub(crate) fn hold_read<E: Engine>(&mut self, host: &mut Host<E>, read: PendingRead) {
+        let (model, shard) = self.lend();
+        model.hold_read(&shard, read);
+        self.send_returned(host);
+        self.mark_dirty(host);
+    }
+
+    /// Whether it leads, and has held slots or does not know yet that it has none (C5).
+    #[inline]
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.model.is_guarded(self.raft.term()) && self.is_leader()
+    }
+
+    /// Sends back the requests that the model has not kept.
+    pub(crate) fn send_returned<E: Engine>(&mut self, host: &mut Host<E>) {
+        let returned = self.model.take_returned();
+        self.send_back(host, returned);
     }
 
     /// Takes a write of the store itself for which nobody waits.
@@ -101,10 +135,14 @@ impl Replica {
 
     /// Sends back what cannot be held any longer.
     pub(crate) fn end_late_held<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
-        let returned = self
-            .model
-            .return_late(&host.deadlines, times, host.options.tick_us);
+        let (model, shard) = self.lend();
+        let returned = model.return_late(&shard, &host.deadlines, times, host.options.tick_us);
         self.send_back(host, returned);
+        self.send_returned(host);
+        let counts = self.model.take_hold_counts();
+        host.counters.holds += counts.begun;
+        host.counters.holds_timed_out += counts.timed_out;
+        host.counters.requests_parked += counts.parked;
     }
 
     fn send_back<E: Engine>(&mut self, host: &mut Host<E>, returned: Vec<Returned>) {

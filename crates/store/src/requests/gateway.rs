@@ -345,7 +345,7 @@ impl Requests {
         place: Place,
         routed: &mut Routed,
     ) {
-        if !matches!(routed.request.body, ForwardBody::Write(_)) {
+        if !matches!(&routed.request.body, ForwardBody::Write(op) if !model::is_step_of_batch(op)) {
             return;
         }
         let (shard, shard_ms) = match place {

@@ -34,7 +34,11 @@ impl<E: Engine> Store<E> {
                 self.collect_log(at);
                 // Mostly nothing follows, and another round for the replica would be in vain.
                 let replica = &mut self.shards[at];
-                if replica.needs_turn() || replica.model.holds_any() || replica.model.has_adopted() {
+                if replica.needs_turn()
+                    || replica.model.holds_any()
+                    || replica.model.has_adopted()
+                    || replica.is_guarded()
+                {
                     replica.mark_dirty(&mut self.host);
                 }
                 self.serve_applied(times, at)?;

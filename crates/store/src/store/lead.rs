@@ -79,8 +79,8 @@ impl<E: Engine> Store<E> {
                     wall_ms_max: u64::MAX,
                     request,
                 };
-                if in_order && self.shards[at].model.holds_any() {
-                    self.shards[at].model.hold_read(read);
+                if in_order && self.shards[at].model.holds_any() || self.shards[at].stops_read(&read.query) {
+                    self.shards[at].hold_read(&mut self.host, read);
                     return Ok(());
                 }
                 match self.shards[at].take_read(&mut self.host, times, in_order, read) {
@@ -212,7 +212,7 @@ impl<E: Engine> Store<E> {
                     .reads_mut()
                     .wait_for(index, read.put_off(times.wall_ms));
             }
-            Served::Behind => model.hold_read(read.put_off(times.wall_ms)),
+            Served::Behind => self.shards[at].hold_read(&mut self.host, read.put_off(times.wall_ms)),
             Served::Adopted => self.shards[at].adopt_read(&mut self.host, times, read),
         }
         Ok(())

@@ -15,6 +15,7 @@
 //! | `lead` | takes requests as a leader |
 //! | `follow`, `follower_reads` | serve reads as a follower |
 //! | `rounds` | takes what a model has held back, and has the driver run its rounds |
+//! | `prepared`, `inquiries` | ask the coordinator about batches that stay prepared |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
 //! | `listeners` | tells publish/subscribe of the replicas and requests here |
 //! | `turn` | sends and stores what the consensus cores ask for |
@@ -26,12 +27,14 @@
 mod apply;
 mod follow;
 mod follower_reads;
+mod inquiries;
 mod lead;
 mod limited_reads;
 mod listeners;
 mod log_gc;
 mod open;
 mod peers;
+mod prepared;
 mod regions;
 mod rounds;
 mod status;
@@ -74,6 +77,7 @@ use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
 use crate::store::follower_reads::FollowerReads;
+use crate::store::inquiries::Inquiries;
 use crate::store::telling::Telling;
 use crate::time::{SteadyClock, Times};
 use crate::users::{self, UserCopy};
@@ -86,6 +90,7 @@ pub struct Store<E: Engine> {
     shards: Shards,
     requests: Requests,
     follower_reads: FollowerReads,
+    inquiries: Inquiries,
     snapshots: Snapshots<E>,
     control: Control,
     users: UserCopy,
@@ -297,6 +302,10 @@ impl<E: Engine> Store<E> {
                 if let Some(request) = self.control.collector.ended(&self.host.options, reply.1) {
                     self.client(times, request)?;
                 }
+                continue;
+            }
+            if inquiries::IDS.contains(&reply.0.0) {
+                self.take_decision(times, reply.0, &reply.1);
                 continue;
             }
             if reply.0 == users::QUESTION {

@@ -9,6 +9,7 @@ use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 
 use super::Store;
 use super::follower_reads::FollowerReads;
+use super::inquiries::Inquiries;
 use super::telling::Telling;
 use crate::control::Control;
 use crate::control::survey::Survey;
@@ -120,6 +121,7 @@ impl<E: Engine> Store<E> {
                 survey: Survey::default(),
                 telling: Telling::default(),
                 follower_reads: FollowerReads::default(),
+                inquiries: Inquiries::default(),
                 to_apply: Vec::new(),
                 buffers: Buffers::new(),
             };

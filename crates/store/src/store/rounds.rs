@@ -5,6 +5,7 @@ use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::error::StoreError;
+use crate::membership::split_checker::propose_split;
 use crate::model::{self, Released, Round, Rounded};
 use crate::pending::waiters::QueuedWrite;
 use crate::time::Times;
@@ -16,17 +17,24 @@ impl<E: Engine> Store<E> {
             self.shards[at].return_held(&mut self.host);
             return Ok(());
         }
-        self.shards[at].model.begin_release();
+        let (model, shard) = self.shards[at].lend();
+        model.begin_release(&self.host.engine, &shard)?;
         loop {
             let (model, shard) = self.shards[at].lend();
-            match model.release(&shard) {
+            let released = model.release(&shard);
+            self.shards[at].send_returned(&mut self.host);
+            match released {
                 None => return Ok(()),
                 Some(Released::Read(read)) => {
                     if let Some(read) = self.shards[at].take_read(&mut self.host, times, true, read) {
                         self.serve_read(times, at, read)?;
                     }
                 }
-                Some(Released::Write(queued)) => self.take_queued(times, at, queued),
+                Some(Released::Write(queued)) => self.take_queued(times, at, queued)?,
+                Some(Released::Urgent(queued)) => {
+                    self.take_queued(times, at, queued)?;
+                    self.shards[at].propose_new(&mut self.host, times)?;
+                }
                 Some(Released::Moved(queued)) => {
                     let outcome = self.shards.stale_epoch(at, model::address_of_op(&queued.op));
                     self.host.answer(queued.write.waiter, outcome);
@@ -47,14 +55,17 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    fn take_queued(&mut self, times: Times, at: usize, queued: QueuedWrite) {
+    fn take_queued(&mut self, times: Times, at: usize, queued: QueuedWrite) -> Result<(), StoreError> {
         let replica = &mut self.shards[at];
         let is_split = replica.is_splitting() || queued.version != replica.descriptor().epoch.version;
         if queued.op == Op::Flush && is_split {
             self.refuse_flush(queued.write);
+        } else if let Op::Split(split) = queued.op {
+            propose_split(&mut self.host, &mut self.shards, times, at, *split, queued.write)?;
         } else {
             replica.take_write(&mut self.host, times, queued.op, queued.session, queued.write);
         }
+        Ok(())
     }
 
     /// Takes what a round of [`Effects::rounds`](crate::Effects::rounds) has done.

@@ -73,6 +73,7 @@ impl<E: Engine> Store<E> {
         for request in asked_again.into_iter().chain(question).chain(collection) {
             self.client(times, request)?;
         }
+        self.ask_for_decisions(times)?;
         self.with_pubsub(times, |pubsub, host, here| pubsub.listening.tick(host, here));
         self.host.process.end_tick(times.mono_us);
         self.bound_replay();

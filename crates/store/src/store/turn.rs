@@ -29,7 +29,7 @@ impl<E: Engine> Store<E> {
         let turn = self.host.turn.take_list();
         for &at in &turn {
             let shard = self.shards[at].descriptor().shard;
-            if self.shards[at].model.may_release() {
+            if self.shards[at].model.may_release() || self.shards[at].is_guarded() {
                 self.release_held(times, at)?;
             }
             self.shards[at].set_dirty(false);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_keyspace::{self as kv, EntryTime, Generations, Keys};
-use quorate_proto::{Answer, Command, EntryMark, Op, Published};
+use quorate_proto::{Answer, Command, EntryMark, Op, Published, Ran};
 use quorate_raft::{Entry, Role};
 use quorate_storage::engine::{EngineError, View};
 
@@ -46,14 +46,21 @@ impl Redis {
                 let mut keys = Keys::for_write(txn, descriptor.space, time, &mut self.generations, 0);
                 return kv::backup::load(&mut keys, &(*slot..descriptor.span.slots().end), records);
             }
-            Op::Ran(ran) => {
-                self.generations = Generations::new(descriptor.sessions);
-                batch.outbox.publications.clone_from(&ran.publications);
-                return kv::scripts::apply(txn, descriptor.spaces(), ran);
-            }
+            Op::Ran(ran) => return self.apply_effects(batch, descriptor, ran),
             _ => {}
         }
         self.apply_to_keys(batch, descriptor, time, op)
+    }
+
+    pub(super) fn apply_effects(
+        &mut self,
+        batch: &mut Applying<'_>,
+        descriptor: &Descriptor,
+        ran: &Ran,
+    ) -> Result<Answer, EngineError> {
+        self.generations = Generations::new(descriptor.sessions);
+        batch.outbox.publications.clone_from(&ran.publications);
+        kv::scripts::apply(&mut batch.txn, descriptor.spaces(), ran)
     }
 
     #[inline]
@@ -122,6 +129,7 @@ impl Redis {
             self.expiry.no_keys_due = None;
         }
         self.expiry.frontiers.note(changes.rows);
+        self.looks.note(changes);
         if !self.watches.is_empty() {
             self.watches.applied(before, descriptor.sessions, changes.rows)?;
         }

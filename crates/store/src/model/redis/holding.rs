@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use quorate_keyspace as kv;
 use quorate_keyspace::scripts::scripted;
 use quorate_proto::{Answer, Op};
+use quorate_raft::Term;
 
 use super::Redis;
 use super::queue::Queue;
@@ -17,27 +18,20 @@ use crate::time::Times;
 
 impl Redis {
     /// Whether a write has a script or a watch, whether such writes are before it, or whether it may be a pop that comes too early.
+    /// Or whether it may concern a batch over shards.
     #[inline]
-    pub(crate) fn holds_back(&self, op: &Op) -> bool {
-        !self.waits.promises.is_empty()
+    pub(crate) fn holds_back(&self, term: Term, op: &Op) -> bool {
+        !self.holds.is_open(term)
+            || matches!(op, Op::Prepare(_) | Op::Finish(_))
+            || !self.waits.promises.is_empty()
             || self.queue.is_busy()
             || scripted(op).is_some()
             || !op.watched().is_empty()
     }
 
-    pub(crate) fn hold_write(&mut self, write: QueuedWrite) {
-        if let Some(queued) = self.waits.promises.hold(write) {
-            self.queue.hold_write(queued);
-        }
-    }
-
     #[inline]
     pub(crate) fn holds_any(&self) -> bool {
         self.queue.holds_any()
-    }
-
-    pub(crate) fn hold_read(&mut self, read: PendingRead) {
-        self.queue.hold_read(read);
     }
 
     #[inline]
@@ -46,9 +40,9 @@ impl Redis {
     }
 
     /// Puts the pops whose turn has come into the queue.
-    pub(crate) fn begin_release(&mut self) {
+    pub(crate) fn queue_due_pops(&mut self) {
         for pop in self.waits.promises.take_due() {
-            self.queue.hold_write(pop);
+            self.queue_pop(pop);
         }
     }
 
@@ -79,17 +73,26 @@ impl Redis {
         writes
             .map(|queued| Returned::Write(queued.write))
             .chain(reads)
+            .chain(self.holds.give_up())
             .collect()
     }
 
     /// Sends back what will not be proposed before its deadline. It is early, so that a store which has forwarded a write
     /// still hears that it was not applied. Waits whose time is over get nothing.
-    pub(crate) fn return_late(&mut self, deadlines: &Deadlines, times: Times, tick_us: u64) -> Vec<Returned> {
+    pub(crate) fn return_late(
+        &mut self,
+        shard: &ShardState<'_>,
+        deadlines: &Deadlines,
+        times: Times,
+        tick_us: u64,
+    ) -> Vec<Returned> {
         let mut returned = Vec::new();
         let soon_us = times.mono_us + 2 * tick_us;
+        self.tick_holds(shard, deadlines, times, soon_us);
+        self.looks.tick();
         let is_late = |queued: &QueuedWrite| deadlines.is_late(queued.write.deadline_us, soon_us);
         for pop in self.waits.promises.take_late(is_late) {
-            self.queue.hold_write(pop);
+            self.queue_pop(pop);
         }
         if let Some(round) = &mut self.queue.running
             && let Some(first) = round.writes.iter().position(is_late)

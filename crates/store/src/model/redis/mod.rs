@@ -11,6 +11,7 @@
 //! | `blocked` | a blocked client, at its own node |
 //! | `watching` | the keys that clients watch (rules V) |
 //! | `pubsub`, `audience` | messages and changed keys, and who listens to them (rules E) |
+//! | `participant` | holds slots for transactions over shards, and commits them (rules C) |
 //! | `size_scan` | finds the slot at which to split |
 
 mod apply;
@@ -20,6 +21,7 @@ mod expiry;
 mod holding;
 pub(super) mod listings;
 pub(super) mod long_replies;
+pub(super) mod participant;
 mod promises;
 pub(super) mod pubsub;
 mod queue;
@@ -43,6 +45,8 @@ use quorate_shard::{Space, Txn};
 use quorate_storage::engine::EngineError;
 
 use self::expiry::Expiry;
+use self::participant::holds::Holds;
+use self::participant::looks::Looks;
 use self::queue::Queue;
 use self::waits::Waits;
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
@@ -52,6 +56,8 @@ pub(crate) struct Redis {
     expiry: Expiry,
     removals: Removals,
     queue: Queue,
+    pub(super) holds: Holds,
+    looks: Looks,
     waits: Waits,
     watches: Watches,
     /// The term in which it led when `watches` was begun.
@@ -74,6 +80,8 @@ impl Redis {
             generations: Generations::new(descriptor.sessions),
             removals: Removals::default(),
             queue: Queue::default(),
+            holds: Holds::default(),
+            looks: Looks::default(),
             waits: Waits::default(),
             watches: Watches::default(),
             watches_term: None,

@@ -1,8 +1,8 @@
 //! Answers reads from the applied state.
 
 use bytes::Bytes;
-use quorate_keyspace::{self as kv, Read, ReadTime};
-use quorate_proto::{Answer, BackupQuery, Outcome, Query, ScanPosition};
+use quorate_keyspace::{self as kv, KeyCounts, Read, ReadTime};
+use quorate_proto::{Answer, BackupQuery, Look, Outcome, Query, ScanPosition};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError};
@@ -30,7 +30,11 @@ impl Redis {
         let done = |answer| Served::Done(Outcome::Done(answer));
         let long_replies = &mut context.services.long_replies;
         match read.query {
-            Query::Wait(_) | Query::Replicas { .. } | Query::Leave { .. } | Query::KillScript => {
+            Query::Wait(_)
+            | Query::Replicas { .. }
+            | Query::Leave { .. }
+            | Query::KillScript
+            | Query::Release(_) => {
                 return Ok(Served::Adopted);
             }
             Query::Rest(rest) => return long_replies.go_on(rest, now_us).map(done),
@@ -41,6 +45,9 @@ impl Redis {
                     .map(Served::Done);
             }
             Query::Backup(query) => return serve_backup(context, time, query).map(done),
+            Query::Hold(ref hold) => return self.serve_hold(context, time, hold),
+            Query::Look(ref look) => return self.serve_look(context, time, read, look),
+            Query::SecondLook(ref look) => return Ok(done(self.looks.second(shard, look))),
             _ => {}
         }
         let spaces = descriptor.spaces();
@@ -77,19 +84,52 @@ impl Redis {
                 Served::TooLong(answer.bytes() as u32)
             }
             Read::Answer(answer) => done(self.mark_watched(shard, times, &read.query, answer)),
-            // T2: the key has expired by the wall clock and still exists. It is removed through the log, so that no later
-            // read can see it again, whatever clock it goes by.
-            Read::ExpiredByWall { .. } if self.queue.running.is_some() => Served::Behind,
-            Read::ExpiredByWall { database, key } if shard.serves() => {
-                self.remove_expired(shard, (database, key))
-            }
-            Read::ExpiredByWall { .. } => Served::Elsewhere,
+            Read::ExpiredByWall { database, key } => self.remove_expired(shard, &read.query, (database, key)),
         })
     }
 
-    /// Lets a read wait until its expired key is gone. One proposal serves all reads of the key.
-    fn remove_expired(&mut self, shard: &ShardState<'_>, expired: (u8, Bytes)) -> Served {
+    #[inline(never)]
+    fn serve_look<E: Engine>(
+        &mut self,
+        context: &mut Context<'_, E>,
+        time: ReadTime,
+        read: &PendingRead,
+        look: &Look,
+    ) -> Result<Served, EngineError> {
+        let (shard, mut counts) = (&context.shard, KeyCounts::default());
+        // A read of one slot that came before the hold may show the state before the batch. This one could show it beside
+        // later writes on other slots.
+        if self.holds.is_ahead_of(&read.query, shard.applied.index) {
+            return Ok(Served::Behind);
+        }
+        Ok(
+            match self.looks.first(context.engine, shard, time, look, &mut counts)? {
+                Read::Answer(answer) if read.bytes_max.is_some_and(|max| answer.bytes() > max as usize) => {
+                    Served::TooLong(answer.bytes() as u32)
+                }
+                Read::Answer(answer) => {
+                    context.services.key_counts += counts;
+                    Served::Done(Outcome::Done(answer))
+                }
+                Read::ExpiredByWall { database, key } => {
+                    self.remove_expired(shard, &read.query, (database, key))
+                }
+            },
+        )
+    }
+
+    /// T2: the key has expired by the wall clock and still exists. It is removed through the log, so that no later read can
+    /// see it again, whatever clock it goes by. One proposal serves all reads of the key.
+    #[cold]
+    fn remove_expired(&mut self, shard: &ShardState<'_>, query: &Query, expired: (u8, Bytes)) -> Served {
         let applied = shard.applied.index;
+        // X2, C1: a script or a batch may have found the key alive.
+        if self.queue.running.is_some() || self.holds.is_ahead_of(query, applied) {
+            return Served::Behind;
+        }
+        if !shard.serves() {
+            return Served::Elsewhere;
+        }
         if self.removals.until <= applied {
             self.removals.keys.clear();
         }
@@ -100,6 +140,7 @@ impl Redis {
         let index = shard.last_taken().next();
         self.removals.keys.insert(expired, index);
         self.removals.until = index;
+        self.holds.note_removal(&removal, index);
         Served::After(index, Some(Box::new(removal)))
     }
 

@@ -30,6 +30,7 @@ fn fits_round(op: &Op) -> bool {
 impl Redis {
     /// Takes out what is first in the queue, if it can go now.
     pub(crate) fn release(&mut self, shard: &ShardState<'_>) -> Option<Released> {
+        self.follow_finish(shard);
         if let Some(read) = self.queue.next_read() {
             return Some(Released::Read(read));
         }
@@ -54,7 +55,7 @@ impl Redis {
             return Some(Released::Moved(queued));
         }
         self.own_watches(shard).judge(&mut queued.op);
-        Some(Released::Write(queued))
+        Some(self.let_go(shard, queued))
     }
 
     pub(crate) fn begin_round<E: Engine>(

@@ -65,13 +65,17 @@ impl Redis {
         let mut found = kv::due(view, spaces, now_ms, after, SWEEP_MAX)?;
         self.expiry.has_backlog = found.has_backlog();
         found.reach(now_ms);
-        let kv::Due { entries: due, more } = found;
+        let kv::Due {
+            entries: mut due,
+            more,
+        } = found;
         if due.is_empty() && more.is_none() {
             let until_ms = kv::first_deadline(view, spaces.data)?.unwrap_or(u64::MAX);
             self.expiry.no_keys_due = Some(NothingDue { until_ms, ..now });
         }
         // Keys of other shards in the same space are skipped, so the next search continues behind them.
         self.expiry.swept_through = more.filter(|_| spaces.only.is_some());
+        due.retain(|(_, key)| !self.holds.is_stalled(kv::slot_of(key)));
         self.expiry.is_sweeping = !due.is_empty();
         Ok(self.expiry.is_sweeping.then_some(Op::Sweep { due }))
     }
@@ -79,7 +83,9 @@ impl Redis {
     /// The removal of elements of large collections that were deleted, a few with each entry.
     fn sweep_elements(&mut self, view: &impl View, shard: &ShardState<'_>) -> Result<Vec<Op>, EngineError> {
         let frontiers = self.expiry.frontiers.in_term(shard.raft.term());
-        let sweeps = kv::element_sweeps(view, shard.descriptor.spaces(), &mut frontiers.marks)?;
+        let mut sweeps = kv::element_sweeps(view, shard.descriptor.spaces(), &mut frontiers.marks)?;
+        sweeps
+            .retain(|sweep| !matches!(sweep, Op::SweepElements { slot, .. } if self.holds.is_stalled(*slot)));
         self.expiry.is_sweeping_elements = !sweeps.is_empty();
         Ok(sweeps)
     }

@@ -39,7 +39,7 @@ fn reads_stream(wait: &Wait) -> bool {
 }
 
 impl Redis {
-    /// Takes a read that concerns those who wait, or the script that runs.
+    /// Takes a read that concerns those who wait, a hold, or the script that runs.
     pub(crate) fn adopt_read(
         &mut self,
         shard: &ShardState<'_>,
@@ -55,6 +55,9 @@ impl Redis {
                 let left = self.waits.leave(*seed).into_iter();
                 returned.extend(left.map(|waiter| Returned::Answered(waiter, Answer::Nil)));
                 returned.push(Returned::Answered(read.waiter, Answer::Ok));
+            }
+            Query::Release(release) => {
+                returned.push(Returned::Answered(read.waiter, self.take_release(shard, release)))
             }
             Query::KillScript => returned.push(Returned::Answered(read.waiter, self.kill_script(times))),
             query => unreachable!("{query:?} is answered at once"),
