@@ -72,6 +72,8 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::Ordered(_)
         | Op::Prepare(_)
         | Op::Finish(_)
+        | Op::Across(_)
+        | Op::Decide(_)
         | Op::Ran(_)
         | Op::Split(_) => {}
     }
@@ -224,6 +226,8 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::Ordered(_)
         | Op::Prepare(_)
         | Op::Finish(_)
+        | Op::Across(_)
+        | Op::Decide(_)
         | Op::Ran(_)
         | Op::Split(_) => Ok(Answer::Ok),
     }

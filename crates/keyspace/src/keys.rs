@@ -48,6 +48,8 @@ pub struct Keys<'t, 'v> {
     pub counts: KeyCounts,
     /// Whether the current command's lookups are hits and misses.
     pub(crate) counts_lookups: bool,
+    /// Whether the rows of all shards are in view, as at the coordinator.
+    pub(crate) spans_shards: bool,
 }
 
 /// A collection that a command reads and changes. [`Keys::close`] writes it back.
@@ -87,6 +89,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             publications: Vec::new(),
             counts: KeyCounts::default(),
             counts_lookups: false,
+            spans_shards: false,
         }
     }
 
@@ -111,16 +114,20 @@ impl<'t, 'v> Keys<'t, 'v> {
             publications: Vec::new(),
             counts: KeyCounts::default(),
             counts_lookups: false,
+            spans_shards: false,
         }
     }
 
-    /// Goes to a database from 1 on, in the shard that has them.
+    /// Goes to a database from 1 on, in the shard that has them. The coordinator can go to any.
     ///
     /// # Errors
     ///
     /// The engine's, and damage found in it.
     pub fn enter(&mut self, database: u8) -> Result<(), EngineError> {
-        self.home = Databases::load(self.txn, self.generations.space())?.home(database);
+        self.home = match database {
+            0 => Home::Slots(self.spread_space()?),
+            _ => Databases::load(self.txn, self.generations.space())?.home(database),
+        };
         self.database = database;
         Ok(())
     }
@@ -192,8 +199,13 @@ impl<'t, 'v> Keys<'t, 'v> {
     }
 
     /// Renames a key, and replaces the key that has the new name. The elements of a large collection stay where they
-    /// are.
+    /// are, unless that is under another slot.
     pub(crate) fn rename(&mut self, from: &[u8], to: &[u8], stored: &Stored) -> Result<(), Stop> {
+        if self.spans_shards && matches!(self.home, Home::Slots(_)) && slot_of(from) != slot_of(to) {
+            let copy = self.copy_elements((self.home, from), to, stored)?;
+            self.erase(from, self.at(from), stored);
+            return self.put_stored(to, &copy);
+        }
         self.release(from, stored);
         self.put_stored(to, stored)
     }

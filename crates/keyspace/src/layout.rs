@@ -42,6 +42,9 @@ pub(super) fn own_range(spaces: &Spaces, kind: u8) -> (Vec<u8>, Vec<u8>) {
 #[must_use]
 pub fn longest_key(body: &ForwardBody) -> usize {
     match body {
+        ForwardBody::Write(Op::Across(across)) | ForwardBody::Read(Query::Across(across)) => {
+            across.work.keys().map(Bytes::len).max().unwrap_or(0)
+        }
         ForwardBody::Write(op) => op.keys().map(Bytes::len).max().unwrap_or(0),
         ForwardBody::Manage(_) => 0,
         ForwardBody::Read(Query::Run(run) | Query::RunIn(RunIn { run, .. })) => {
@@ -130,6 +133,7 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Hold(_)
         | Query::Release(_)
         | Query::Decision(_)
+        | Query::Across(_)
         | Query::SecondLook(_)
         | Query::Leave { .. }
         | Query::Replicas { .. }

@@ -40,6 +40,7 @@
 //! The index may also have stale entries: a plain SET reads nothing, so it leaves the entry of a deadline
 //! that it has overwritten. So the sweep checks the key's own deadline before it removes anything.
 
+pub mod across;
 mod apply;
 pub mod backup;
 pub mod batches;

@@ -112,6 +112,7 @@ pub fn query_counting(
         | Query::Hold(_)
         | Query::Release(_)
         | Query::Decision(_)
+        | Query::Across(_)
         | Query::Look(_)
         | Query::SecondLook(_)
         | Query::Leave { .. }

@@ -26,6 +26,16 @@ pub(super) fn scan(
         0 => Home::Slots(spaces.data),
         database => Databases::load(&Txn::new(view), spaces.sessions)?.home(database),
     };
+    scan_home(view, home, time, asked)
+}
+
+/// The same in the database that lies there.
+pub(crate) fn scan_home(
+    view: &dyn View,
+    home: Home,
+    time: ReadTime,
+    asked: &ScanIn,
+) -> Result<Answer, EngineError> {
     // A page promises nothing about keys that come and go meanwhile. So it may hide keys that have only expired by the wall
     // clock.
     let time = ReadTime {

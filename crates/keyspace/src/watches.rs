@@ -344,12 +344,24 @@ pub fn numbers(answer: &Answer) -> Vec<u128> {
 ///
 /// The engine's, and damage found in it.
 pub fn may_break(txn: &Txn<'_>, spaces: Spaces, op: &Op) -> Result<bool, EngineError> {
-    let home = match op.commands().filter(|_| !op.watched().is_empty()) {
-        None => return Ok(false),
-        Some((0, _)) => Home::Slots(spaces.data),
-        Some(_) if txn.change_of(&home::table_key(spaces.sessions)).is_some() => return Ok(true),
-        Some((database, _)) => Databases::load(txn, spaces.sessions)?.home(database),
+    op.commands().map_or(Ok(false), |(database, run)| {
+        are_written(txn, spaces, database, &run.watched)
+    })
+}
+
+/// The same for watched keys of a database.
+pub(crate) fn are_written(
+    txn: &Txn<'_>,
+    spaces: Spaces,
+    database: u8,
+    watched: &[(Bytes, u128)],
+) -> Result<bool, EngineError> {
+    let home = match database {
+        _ if watched.is_empty() => return Ok(false),
+        0 => Home::Slots(spaces.data),
+        _ if txn.change_of(&home::table_key(spaces.sessions)).is_some() => return Ok(true),
+        _ => Databases::load(txn, spaces.sessions)?.home(database),
     };
     let is_written = |(key, _): &(Bytes, u128)| txn.change_of(&home.data_key(key)).is_some();
-    Ok(op.watched().iter().any(is_written))
+    Ok(watched.iter().any(is_written))
 }

@@ -180,6 +180,8 @@ impl Model {
             | Op::Ordered(_)
             | Op::Prepare(_)
             | Op::Finish(_)
+            | Op::Across(_)
+            | Op::Decide(_)
             | Op::Ran(_)
             | Op::SweepDatabases { .. } => unreachable!("not generated"),
         }

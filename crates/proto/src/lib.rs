@@ -7,6 +7,7 @@
 //! Decoding borrows: every `Bytes` in a decoded value is a slice of the input, so whoever keeps one for long keeps the whole
 //! input alive and should copy it instead.
 
+mod across;
 mod answer;
 mod backup;
 mod clients;
@@ -40,6 +41,7 @@ mod set;
 mod stored;
 mod users;
 
+pub use across::{Across, Decide, Work};
 pub use answer::{Answer, CommandError, ReadIndex};
 pub use backup::{BACKUP_MAGIC, BackupQuery, BackupStep, Content, Field, Moment, PAGE_ROWS_MAX, Record};
 pub use clients::{

@@ -10,7 +10,8 @@ use crate::holds::{Finish, Prepare};
 use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
 use crate::{
-    ControlCommand, Epoch, Expiry, Feature, ForwardBody, Publication, Query, Reply, SetCondition, SetExpiry,
+    Across, ControlCommand, Decide, Epoch, Expiry, Feature, ForwardBody, Publication, Query, Reply,
+    SetCondition, SetExpiry,
 };
 
 /// What the bytes of an [`Op::Split`] begin with.
@@ -189,6 +190,10 @@ wire! {
         Prepare(Box<Prepare>) = 64,
         /// Writes or discards what a batch has prepared, if that is still there. Answers Ok.
         Finish(Box<Finish>) = 65,
+        /// A transaction for the coordinator. It never goes into a log.
+        Across(Box<Across>) = 72,
+        /// Commits a batch, or forgets decisions. Answers Ok. Proposed by the coordinator only.
+        Decide(Box<Decide>) = 73,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
         Split(Box<Split>) = TAG_SPLIT,
         /// [`Op::Settle`] for a write at this address of an ordered key space.
@@ -304,7 +309,7 @@ impl Op {
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
             Op::ForgetSessions { .. } => Some(Feature::Backups),
             Op::Ran(_) => Some(Feature::Queues),
-            Op::Prepare(_) | Op::Finish(_) => Some(Feature::CrossShard),
+            Op::Prepare(_) | Op::Finish(_) | Op::Across(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Control(command) => command.feature(),
             Op::Split(split) => split.border.key_space().map(|_| Feature::OrderedKeys),
             Op::SettleAt(_) | Op::ForgetSessionsAt(_) => Some(Feature::OrderedKeys),
@@ -350,6 +355,8 @@ impl Op {
             | Op::ForgetSessionsAt(_)
             | Op::Prepare(_)
             | Op::Finish(_)
+            | Op::Across(_)
+            | Op::Decide(_)
             | Op::Ran(_)
             | Op::Split(_) => (None, &[], &[]),
         };

@@ -152,6 +152,13 @@ wire! {
         Unknown(UnknownReason) = 6,
         /// The answer to a [`PeerMessage::LimitedRead`] would have so many bytes.
         TooLong(u32) = 9,
+        /// A script needs more than its slot, so it is for the coordinator. Not applied, and not recorded in its session.
+        LeavesSlot = 72,
+        /// The coordinator could not run it before its deadline. Not applied.
+        Late {
+            /// The shard that it needs, if that does not answer.
+            silent: Option<ShardId>,
+        } = 73,
     }
 }
 

@@ -6,7 +6,7 @@ use quorate_request::Address;
 use crate::codec::{Fixed, wire};
 use crate::holds::{BatchId, Hold, Look, Release, SecondLook};
 use crate::ordered::OrderedRead;
-use crate::{BackupQuery, BackupStep, ControlQuery, Feature, Run, RunIn, Session};
+use crate::{Across, BackupQuery, BackupStep, ControlQuery, Feature, Run, RunIn, Session};
 
 wire! {
     /// A read.
@@ -125,6 +125,8 @@ wire! {
         Look(Box<Look>) = 67,
         /// Answers Ok if slots are unchanged, and Nil if they may have changed.
         SecondLook(Box<SecondLook>) = 68,
+        /// A transaction for the coordinator that only reads.
+        Across(Box<Across>) = 72,
         /// Reads nothing, but confirms that the shard answers, for barriers. Answers Ok.
         Barrier = 7,
         /// Asks what a follower must apply before it serves the reads that it has now. Answers with a
@@ -207,6 +209,7 @@ impl Query {
             Query::Hold(_)
             | Query::Release(_)
             | Query::Decision(_)
+            | Query::Across(_)
             | Query::Look(_)
             | Query::SecondLook(_) => Some(Feature::CrossShard),
             Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {

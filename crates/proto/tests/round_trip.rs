@@ -132,6 +132,10 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::Superseded,
         Outcome::DiskFull,
         Outcome::TooLong(u32::MAX),
+        Outcome::LeavesSlot,
+        Outcome::Late {
+            silent: Some(ShardId(3)),
+        },
     ];
     outcomes.extend(
         CommandError::ALL
@@ -154,9 +158,11 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::Session(_) => 6,
         Outcome::Unknown(_) => 7,
         Outcome::TooLong(_) => 8,
+        Outcome::LeavesSlot => 9,
+        Outcome::Late { .. } => 10,
     };
     let kinds: std::collections::BTreeSet<_> = outcomes.iter().map(kind).collect();
-    assert_eq!(kinds.len(), 9, "each kind of outcome");
+    assert_eq!(kinds.len(), 11, "each kind of outcome");
     let mut forms = std::collections::BTreeSet::new();
     for outcome in outcomes {
         let message = PeerMessage::Response(Response { id: 1, outcome });

@@ -430,7 +430,7 @@ mod tests {
         };
         let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
         let ran = scripts::run(&Txn::new(&engine), setting, (1, 0), &run, &mut worker).unwrap();
-        (ran != scripts::nothing(0, NO_ROOM)).then(|| worker.end_round())
+        (ran != Some(scripts::nothing(0, NO_ROOM))).then(|| worker.end_round())
     }
 
     #[test]

@@ -146,11 +146,15 @@ impl List {
 
     /// Removes the element at an end. There must be one.
     pub(crate) fn pop(&mut self, keys: &mut Keys<'_, '_>, end: End) -> Result<Bytes, EngineError> {
-        let index = match end {
-            End::Left => 0,
-            End::Right => self.len().saturating_sub(1),
+        let (index, inwards) = match end {
+            End::Left => (0, Order::Ascending),
+            End::Right => (self.len().saturating_sub(1), Order::Descending),
         };
-        let element = self.get(keys, index)?;
+        // The coordinator reads ahead in a range, so one fetch serves all pops of a batch.
+        let ahead = keys
+            .spans_shards
+            .then(|| self.range(keys, 0..self.len(), inwards).next());
+        let element = ahead.flatten().unwrap_or_else(|| self.get(keys, index))?;
         self.remove(keys, &[index])?;
         Ok(element)
     }

@@ -84,13 +84,25 @@ impl Collection for Set {
 
 /// The generations under which a value has rows. Only a hash with deadlines can have two.
 pub(crate) fn generations_of(stored: &Stored) -> impl Iterator<Item = u64> {
+    generation_places(stored).map(|(_, generation)| generation)
+}
+
+/// The same, each with its place in the payload.
+pub(crate) fn generation_places(stored: &Stored) -> impl Iterator<Item = (usize, u64)> {
     let parts: [&[u8]; 2] = match stored.kind {
         Kind::String => [&[], &[]],
         _ => FieldTimes::split(&stored.payload).map_or([&stored.payload[..], &[]], |(_, parts)| parts),
     };
-    parts
+    let second = stored.payload.len() - parts[1].len();
+    [second - parts[0].len(), second]
         .into_iter()
-        .filter_map(|part| Some(u64::from_le_bytes(*part.strip_prefix(&[SPREAD])?.first_chunk()?)))
+        .zip(parts)
+        .filter_map(|(at, part)| {
+            Some((
+                at + 1,
+                u64::from_le_bytes(*part.strip_prefix(&[SPREAD])?.first_chunk()?),
+            ))
+        })
 }
 
 /// Whether the value of a collection says that it is spread, and the rest of it.

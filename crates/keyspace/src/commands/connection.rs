@@ -18,6 +18,11 @@ commands! {
         arity: -1, feature: Databases,
     }
 
+    /// TIME in a transaction or a script
+    "time" => time {
+        arity: 1, feature: CrossShard,
+    }
+
     /// UNWATCH in a transaction
     "unwatch" => unwatch {
         arity: 1, feature: Databases,
@@ -35,6 +40,14 @@ fn ping(_keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
         [message] => reply.bulk(message),
         _ => return Err(args.wrong_number().into()),
     }
+    Ok(())
+}
+
+/// The time stands still while they run.
+fn time(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    reply.array(2);
+    reply.bulk((keys.now_ms() / 1000).to_string().as_bytes());
+    reply.bulk((keys.now_ms() % 1000 * 1000).to_string().as_bytes());
     Ok(())
 }
 

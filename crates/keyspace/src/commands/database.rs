@@ -1,9 +1,10 @@
-//! Commands on whole databases, and from one to another. Database 0 is spread over the cluster, so it takes no part.
+//! Commands on whole databases, and from one to another. Database 0 is spread over the cluster, so it takes part only
+//! at the coordinator.
 
 use quorate_proto::ReplyWriter;
 
 use super::{Args, Done, Failure, Function, commands};
-use crate::databases::{DATABASES, Databases};
+use crate::databases::{self, DATABASES, Databases};
 use crate::integer;
 use crate::key_events::Class;
 use crate::keys::Keys;
@@ -16,6 +17,16 @@ commands! {
         arity: -1, flags: "write", tips: "request_policy:all_shards response_policy:all_succeeded", route: FlushShards,
         frees: Always, alone: true, is_audited: true,
         feature: Databases, since: "1.0.0", complexity: "O(S), S being the number of shards",
+    }
+
+    /// FLUSHALL at the coordinator
+    "flushall" => flush_all {
+        arity: -1, flags: "write", frees: Always, is_inner: true, feature: CrossShard,
+    }
+
+    /// SELECT in a transaction or a script
+    "select" => select {
+        arity: 2, databases: Some(|_| 1..2), is_inner: true, feature: CrossShard,
     }
 
     /// Swaps two Redis databases
@@ -46,14 +57,45 @@ fn database(args: &Args<'_>, at: usize, otherwise: Failure) -> Result<Option<u8>
     Ok(u8::try_from(number).ok().filter(|number| *number < DATABASES))
 }
 
+fn check_flush(args: &Args<'_>) -> Result<(), Failure> {
+    if args.len() > 2 || args.len() == 2 && !args.is(1, "async") && !args.is(1, "sync") {
+        return Err(Failure::SYNTAX);
+    }
+    Ok(())
+}
+
+fn check_all_in_view(keys: &Keys<'_, '_>) -> Result<(), Failure> {
+    if keys.spans_shards { Ok(()) } else { Err(SPREAD) }
+}
+
+/// `SELECT index`
+fn select(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let to = database(args, 1, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
+    check_all_in_view(keys)?;
+    keys.enter(to)?;
+    reply.ok();
+    Ok(())
+}
+
+/// `FLUSHALL [ASYNC | SYNC]`
+fn flush_all(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    check_flush(args)?;
+    check_all_in_view(keys)?;
+    databases::flush_all(keys)?;
+    keys.flush_spread()?;
+    reply.ok();
+    Ok(())
+}
+
 /// `FLUSHDB [ASYNC | SYNC]`
 fn flush(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    if args.len() > 2 || args.len() == 2 && !args.is(1, "async") && !args.is(1, "sync") {
-        return Err(Failure::SYNTAX.into());
-    }
+    check_flush(args)?;
     let selected = keys.database;
     if selected == 0 {
-        return Err(SPREAD.into());
+        check_all_in_view(keys)?;
+        keys.flush_spread()?;
+        reply.ok();
+        return Ok(());
     }
     let mut databases = Databases::load(keys.txn, keys.generations.space())?;
     databases.flush(keys.txn, keys.generations, selected)?;
@@ -87,8 +129,10 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     if from == to {
         return Err(Failure::SAME_OBJECT.into());
     }
-    if from == 0 || to == 0 {
-        return Err(SPREAD.into());
+    // The elements of the other databases lie together, and can stay where they are.
+    let (copies, home) = (from == 0 || to == 0, keys.home);
+    if copies {
+        check_all_in_view(keys)?;
     }
     let Some(stored) = keys.find(key)? else {
         reply.int(0);
@@ -96,12 +140,19 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     };
     keys.enter(to)?;
     let is_free = keys.find(key)?.is_none();
-    if is_free {
+    if is_free && copies {
+        let copy = keys.copy_elements((home, key), key, &stored)?;
+        keys.put_stored(key, &copy)?;
+    } else if is_free {
         keys.put_stored(key, &stored)?;
     }
     keys.enter(from)?;
     if is_free {
-        keys.release(key, &stored);
+        if copies {
+            keys.erase(key, keys.at(key), &stored);
+        } else {
+            keys.release(key, &stored);
+        }
         keys.notify(Class::Generic, "move_from", key);
         keys.database = to;
         keys.notify(Class::Generic, "move_to", key);
@@ -112,10 +163,10 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
 }
 
 /// The database to which COPY copies.
-pub(super) fn copy_target(args: &Args<'_>, at: usize, from: u8) -> Result<u8, Failure> {
+pub(super) fn copy_target(keys: &Keys<'_, '_>, args: &Args<'_>, at: usize) -> Result<u8, Failure> {
     let to = database(args, at, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
-    if from != to && (from == 0 || to == 0) {
-        return Err(SPREAD);
+    if (keys.database == 0) != (to == 0) {
+        check_all_in_view(keys)?;
     }
     Ok(to)
 }

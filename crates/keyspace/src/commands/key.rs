@@ -350,7 +350,7 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
             replace = true;
         } else if args.is(at, "db") && at + 1 < args.len() {
             at += 1;
-            target = copy_target(args, at, database)?;
+            target = copy_target(keys, args, at)?;
         } else {
             return Err(Failure::SYNTAX.into());
         }
@@ -363,12 +363,18 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
         reply.int(0);
         return Ok(());
     };
+    let home = keys.home;
     if target != database {
         keys.enter(target)?;
     }
     let is_free = replace || keys.find(to)?.is_none();
     if is_free {
-        put_copy(keys, to, slot_of(from), &stored)?;
+        if keys.spans_shards {
+            let copy = keys.copy_elements((home, from), to, &stored)?;
+            keys.put_stored(to, &copy)?;
+        } else {
+            put_copy(keys, to, slot_of(from), &stored)?;
+        }
         keys.notify(Class::Generic, "copy_to", to);
     }
     if target != database {

@@ -20,9 +20,11 @@ mod key;
 mod lcs;
 mod limits;
 mod list;
+pub mod listing;
 mod memory;
 mod parts;
 mod publish;
+mod reach;
 mod scan;
 mod scripts;
 mod set;
@@ -48,6 +50,7 @@ pub(crate) use corrected::{unmark, unmarked};
 pub use failure::Failure;
 pub use parts::{Part, part};
 pub use publish::{CHANNEL_BYTES_MAX, Receivers, count_receivers};
+pub(crate) use reach::{Reach, reach_of};
 pub use scripts::{FAIL, FIND_SCRIPT, FORGET_SCRIPTS, RUN_SCRIPT, SCRIPTS_EXIST};
 pub(crate) use scripts::{keep_script, use_script};
 pub use short::{Form, Parsed, Parser, Request};
@@ -101,7 +104,10 @@ impl Command<Function> {
 
 /// The refusal of a command that needs a later version of the cluster, in whichever form it is.
 pub(crate) fn too_new(args: &[Bytes], cluster_version: u16) -> Option<Failure> {
-    find(unmarked(args.first()?))?.too_new(&Args(args), cluster_version)
+    // Scripts could list keys and ask for the time before transactions could.
+    find(unmarked(args.first()?))
+        .filter(|spec| spec.feature != Feature::CrossShard)?
+        .too_new(&Args(args), cluster_version)
 }
 
 /// The arguments of a command that stand for databases.

@@ -7,7 +7,7 @@ use quorate_proto::Feature;
 use super::spec::{Command, Index, Spec};
 use super::{
     Function, bits, blocking, compare, connection, database, dump, functions, geo, hash, hyperloglog, key,
-    lcs, list, memory, publish, scripts, set, sort, sorted_set, stream, string, unmarked,
+    lcs, list, listing, memory, publish, scripts, set, sort, sorted_set, stream, string, unmarked,
 };
 
 static FILES: &[&[Command<Function>]] = &[
@@ -28,6 +28,7 @@ static FILES: &[&[Command<Function>]] = &[
     key::COMMANDS,
     lcs::COMMANDS,
     list::COMMANDS,
+    listing::COMMANDS,
     memory::COMMANDS,
     publish::COMMANDS,
     scripts::COMMANDS,

@@ -7,7 +7,7 @@ mod call;
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Library, Publication, Ran, Reply, ReplyWriter, Run, ScanIn};
+use quorate_proto::{Answer, Library, Publication, Ran, Reply, ReplyWriter, Run};
 use quorate_random::mix;
 use quorate_storage::engine::EngineError;
 
@@ -92,6 +92,28 @@ pub struct Shard<'t, 'v> {
     setting: Setting<'t>,
     published_bytes: usize,
     failure: Option<EngineError>,
+    has_left: bool,
+}
+
+/// Where commands run.
+#[derive(Clone, Copy)]
+pub(crate) struct Place {
+    /// The selected one.
+    database: u8,
+    /// The slot by which they were routed; `None` at the coordinator.
+    slot: Option<u16>,
+    /// Whether a script has found that it needs the coordinator.
+    is_left: bool,
+}
+
+impl Place {
+    pub(crate) fn across(database: u8) -> Self {
+        Self {
+            database,
+            slot: None,
+            is_left: false,
+        }
+    }
 }
 
 impl Shard<'_, '_> {
@@ -121,11 +143,22 @@ impl Shard<'_, '_> {
         self.keys.publications.push(read);
     }
 
-    /// Answers a page of a scan, in the script's database. `None`: the script must be cut off.
-    pub fn scan(&mut self, mut asked: ScanIn) -> Option<Answer> {
-        asked.database = self.keys.database;
-        let page = crate::scan::scan(self.keys.txn, self.setting.spaces, self.keys.read_time(), &asked);
-        page.map_err(|error| self.failure = Some(error)).ok()
+    /// Whether a command needs more than this shard for another reason than the keys that it names.
+    #[must_use]
+    pub fn is_too_narrow_for(&self, args: &[Bytes]) -> bool {
+        !self.keys.spans_shards && crate::across::reaches_further(self.keys.database, args)
+    }
+
+    /// Has the whole request sent to the coordinator. The script must be cut off, and nothing of it stays.
+    pub fn leave(&mut self) {
+        assert!(!self.keys.spans_shards, "the coordinator reaches every key");
+        self.has_left = true;
+    }
+
+    /// The version of the cluster that is in force.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        self.setting.cluster_version
     }
 
     /// The time, which stands still while the script runs.
@@ -171,7 +204,8 @@ fn engine_error(stop: Stop) -> EngineError {
     }
 }
 
-/// Runs commands with scripts among them, which were routed by `slot`. `state` is left as it is.
+/// Runs commands with scripts among them, which were routed by `slot`. `state` is left as it is. `None`: a script
+/// [needs the coordinator](Shard::leave).
 ///
 /// # Errors
 ///
@@ -182,19 +216,59 @@ pub fn run(
     (database, slot): (u8, u16),
     run: &Run,
     runner: &mut dyn Runner,
-) -> Result<Ran, EngineError> {
+) -> Result<Option<Ran>, EngineError> {
     let mut txn = Txn::new(state);
+    let mut place = Place {
+        slot: Some(slot),
+        ..Place::across(database)
+    };
+    let ran = run_on(
+        &mut txn,
+        setting,
+        &mut place,
+        (database, &run.watched),
+        run,
+        runner,
+    )?;
+    let Some((reply, publications)) = ran else {
+        return Ok((!place.is_left).then(|| nothing(slot, TOO_MUCH)));
+    };
+    // Spaces differ between stores.
+    let without_space = |(row, value): (Bytes, _)| ([&row[..1], &row[HEADER_BYTES..]].concat().into(), value);
+    Ok(Some(Ran {
+        slot,
+        changes: txn.into_batch().changes.into_iter().map(without_space).collect(),
+        publications,
+        reply,
+    }))
+}
+
+/// Runs commands if the verdicts on their watched keys allow it. `None`: they have done too much or left their place, and
+/// `txn` must be dropped.
+pub(crate) fn run_on(
+    txn: &mut Txn<'_>,
+    setting: Setting<'_>,
+    place: &mut Place,
+    (watched_in, verdicts): (u8, &[(Bytes, u128)]),
+    run: &Run,
+    runner: &mut dyn Runner,
+) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
     let (mut publications, mut reply) = (Vec::new(), ReplyWriter::default());
-    let place = (database, slot);
+    let has_texts = place.database > 0;
     let is_unchanged = |shard: &mut Shard<'_, '_>| {
-        for (key, fingerprint) in &run.watched {
+        for (key, fingerprint) in verdicts {
             if shard.keys.fingerprint(key)? != *fingerprint {
                 return Ok(Ok(false));
             }
         }
         Ok(Ok(true))
     };
-    let may_run = step(&mut txn, &mut publications, setting, place, 0, is_unchanged)? == Ok(true);
+    let mut watched = Place {
+        database: watched_in,
+        ..*place
+    };
+    let may_run = verdicts.is_empty()
+        || step(txn, &mut publications, setting, &mut watched, 0, is_unchanged)? == Ok(true);
     if !may_run {
         reply.nil_array();
     } else if run.is_transaction {
@@ -203,13 +277,17 @@ pub fn run(
     for (at, command) in run.commands.iter().enumerate().filter(|_| may_run) {
         let seed = mix(run.seed, at as u64);
         let replied = step(
-            &mut txn,
+            txn,
             &mut publications,
             setting,
             place,
             seed,
             |shard| match ScriptCall::of(command) {
-                Some(call) => script(shard, &call, runner),
+                Some(call) => {
+                    // A script's SELECT ends with it.
+                    let selected = shard.keys.database;
+                    script(shard, &call, has_texts, runner).inspect(|_| shard.keys.database = selected)
+                }
                 None if command
                     .first()
                     .is_some_and(|name| name == functions::ADD_LIBRARIES) =>
@@ -221,20 +299,16 @@ pub fn run(
         )?;
         match replied {
             Ok(replied) => reply.reply(&replied),
+            Err(text) if text == TOO_MUCH && place.slot.is_none() => return Ok(None),
             Err(text) => reply.error(&text),
         }
-        if changed_bytes(&txn) + published_bytes(&publications) + reply.len() > EFFECTS_BYTES_MAX {
-            return Ok(nothing(slot, TOO_MUCH));
+        if place.is_left
+            || changed_bytes(txn) + published_bytes(&publications) + reply.len() > EFFECTS_BYTES_MAX
+        {
+            return Ok(None);
         }
     }
-    // Spaces differ between stores.
-    let without_space = |(row, value): (Bytes, _)| ([&row[..1], &row[HEADER_BYTES..]].concat().into(), value);
-    Ok(Ran {
-        slot,
-        changes: txn.into_batch().changes.into_iter().map(without_space).collect(),
-        publications,
-        reply: reply.finish(),
-    })
+    Ok(Some((reply.finish(), publications)))
 }
 
 /// The effects of commands that have done nothing, and reply with an error.
@@ -253,7 +327,7 @@ fn step<T>(
     txn: &mut Txn<'_>,
     publications: &mut Vec<Publication>,
     setting: Setting<'_>,
-    (database, slot): (u8, u16),
+    place: &mut Place,
     seed: u64,
     work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
 ) -> Result<Result<T, Vec<u8>>, EngineError> {
@@ -266,19 +340,22 @@ fn step<T>(
         seed,
     );
     keys.key_events = setting.key_events;
-    if database > 0 {
-        keys.enter(database)?;
+    keys.spans_shards = place.slot.is_none();
+    if place.database > 0 || keys.spans_shards {
+        keys.enter(place.database)?;
     }
     let mut shard = Shard {
-        only_slot: (database == 0).then_some(slot),
+        only_slot: place.slot.filter(|_| place.database == 0),
         seed,
         keys,
         setting,
         published_bytes: 0,
         failure: None,
+        has_left: false,
     };
     let done = work(&mut shard).map_err(engine_error)?;
     shard.failure.take().map_or(Ok(()), Err)?;
+    (place.database, place.is_left) = (shard.keys.database, shard.has_left);
     if shard.bytes() > EFFECTS_BYTES_MAX {
         return Ok(Err(TOO_MUCH.to_vec()));
     }
@@ -306,9 +383,9 @@ fn add_libraries(
 fn script(
     shard: &mut Shard<'_, '_>,
     call: &ScriptCall<'_>,
+    has_texts: bool,
     runner: &mut dyn Runner,
 ) -> Result<Result<Reply, Vec<u8>>, Stop> {
-    let has_texts = shard.only_slot.is_none();
     if let Some(function) = call.function {
         let code = match call.source {
             _ if has_texts => functions::code_of_function(&mut shard.keys, function)?,

@@ -356,6 +356,11 @@ fn op(of: &Op) -> String {
         Op::SettleAt(address) => format!("STATUS at {address}"),
         Op::Settle { key } => format!("STATUS {}", shown(key)),
         Op::Prepare(prepare) => format!("prepare {} rows of {}", prepare.changes.len(), prepare.batch),
+        Op::Across(_) => "transaction".into(),
+        Op::Decide(decide) => match &decide.commits {
+            Some((batch, _)) => format!("decide {batch}"),
+            None => format!("forget {} decisions", decide.forgets.len()),
+        },
         Op::Finish(finish) if finish.commits => format!("commit {}", finish.batch),
         Op::Finish(finish) => format!("abort {}", finish.batch),
         Op::Flush => "FLUSHALL".to_owned(),

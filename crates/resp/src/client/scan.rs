@@ -3,16 +3,16 @@
 //! In cluster mode they cover only the shards that this node leads, because cluster clients ask every node and combine
 //! the answers. `leaders` sees to it that no shard falls between two nodes.
 
-use bytes::Bytes;
 use quorate_proto::{Feature, ForwardBody, Op, ScanPosition};
 use quorate_store::kv::DATABASES_SLOT;
+pub(super) use quorate_store::kv::commands::listing::PAGE_KEYS;
+use quorate_store::kv::commands::listing::{SCAN_COUNT, parse_cursor, position, scan_options};
 use quorate_store::{Refusal, RouteMode, Target};
 
 use super::failure::{self, Failure};
 use super::gather::{Gather, Part};
 use super::leaders::BETWEEN_SCANS_MS;
-use super::numbers::integer;
-use super::walk::{Aim, Walk, position};
+use super::walk::{Aim, Walk};
 use super::{ClientContext, ClientSession, Handled, Handler, commands};
 use crate::wire::Args;
 
@@ -54,34 +54,13 @@ commands! {
     }
 }
 
-/// The most keys that one request looks at if all are wanted.
-pub(super) const PAGE_KEYS: u32 = 4096;
-/// The number of keys that SCAN looks at by default, as in Redis.
-const SCAN_COUNT: u32 = 10;
-
-/// Parses a cursor as Redis does with C's `strtoul`: signs are allowed, and an empty text is 0.
-fn parse_cursor(text: &[u8]) -> Option<u64> {
-    let (negative, digits) = match text {
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] => (false, digits),
-        digits => (false, digits),
-    };
-    let number = match digits {
-        [] => (text.is_empty()).then_some(0),
-        digits => std::str::from_utf8(digits)
-            .ok()
-            .filter(|text| !text.starts_with('+'))
-            .and_then(|text| text.parse::<u64>().ok()),
-    }?;
-    Some(if negative { number.wrapping_neg() } else { number })
-}
-
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 ///
 /// The cursor is a position, so it is valid on every node and after restarts.
 fn scan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let mut walk = Walk::new(Aim::Page(Vec::new()), session, SCAN_COUNT);
-    (walk.from, walk.limit, walk.pattern, walk.kind) = options(args)?;
+    let asked = scan_options(args).map_err(Failure::Fixed)?;
+    (walk.from, walk.limit, walk.pattern, walk.kind) = (asked.from, asked.limit, asked.pattern, asked.kind);
     if session.routing.mode() == RouteMode::Redirect {
         let cursor = parse_cursor(args.get(1)).unwrap_or_default();
         walk.resume(cursor, ctx);
@@ -100,31 +79,6 @@ fn scan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     }
     session.send_walk(ctx, walk);
     Ok(())
-}
-
-/// The position, the count, the pattern and the type of a SCAN.
-pub(super) fn options(args: &Args) -> Result<(ScanPosition, u32, Option<Bytes>, Option<Bytes>), Failure> {
-    let cursor = parse_cursor(args.get(1)).ok_or(Failure::Fixed("ERR invalid cursor"))?;
-    let (mut limit, mut pattern, mut kind) = (SCAN_COUNT, None, None);
-    for at in (2..args.len()).step_by(2) {
-        if at + 1 >= args.len() {
-            return Err(Failure::Syntax);
-        }
-        match args.get(at).to_ascii_lowercase().as_slice() {
-            b"count" => {
-                let count = integer(args.get(at + 1))?;
-                if count < 1 {
-                    return Err(Failure::Syntax);
-                }
-                // COUNT is a hint, as in Redis. The limit bounds what one request costs its shard.
-                limit = u32::try_from(count).unwrap_or(u32::MAX).min(PAGE_KEYS);
-            }
-            b"match" => pattern = Some(args.bytes(at + 1)).filter(|pattern| pattern != "*"),
-            b"type" => kind = Some(args.bytes(at + 1)),
-            _ => return Err(Failure::Syntax),
-        }
-    }
-    Ok((position(cursor), limit, pattern, kind))
 }
 
 /// KEYS pattern

@@ -5,25 +5,23 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_access::{Denial, Login, Table};
-use quorate_proto::{Answer, Reply, ScanIn, ScanPosition, Token};
+use quorate_proto::{RedisVersion, Reply, Token};
 use quorate_store::kv::scripts::{ScriptCall, Shard};
 use quorate_store::kv::{KEY_BYTES_MAX, commands, slot_of};
 
 use super::failure::USE_DATABASE_1;
 use super::numbering::Numbering;
 use super::rights::{self, Refused};
-use super::table::CommandSpec;
-use super::walk::cursor;
-use super::{scan, table};
+use super::table::{self, CommandSpec};
 use crate::command_stats::Figure;
 use crate::wire::Args;
 
-/// The most keys that KEYS and DBSIZE look at in a script. Nothing can cut them off.
-const WALKED_MAX: u32 = 1 << 20;
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
 /// The flags in the first byte of an encoded caller. With the second, the client's id stands before the user's name.
 const IS_SINGLE: u8 = 1;
 const TRACKS: u8 = 2;
+const MAY_CROSS: u8 = 4;
 
 /// Who has sent a script, and what it may do.
 #[derive(Debug)]
@@ -32,17 +30,15 @@ pub struct Caller {
     /// `None` if the user was deleted meanwhile.
     login: Option<Login>,
     is_read_only: bool,
+    /// Whether a script that needs more than its slot goes to the coordinator. Otherwise it gets an error.
+    may_cross: bool,
     /// If the client tracks what the script reads: its id, and the keys that its node knows of.
     tracker: Option<(u64, RefCell<BTreeSet<Bytes>>)>,
 }
 
 impl Caller {
-    pub(super) fn encode(numbering: Numbering, tracker: Option<u64>, user: &[u8]) -> Bytes {
-        let flags = if numbering == Numbering::SINGLE {
-            IS_SINGLE
-        } else {
-            0
-        };
+    pub(super) fn encode(numbering: Numbering, may_cross: bool, tracker: Option<u64>, user: &[u8]) -> Bytes {
+        let flags = u8::from(numbering == Numbering::SINGLE) * IS_SINGLE + u8::from(may_cross) * MAY_CROSS;
         match tracker {
             Some(client) => [&[flags | TRACKS][..], &client.to_le_bytes(), user]
                 .concat()
@@ -66,12 +62,13 @@ impl Caller {
             },
             login: users.get(user).map(Login::new),
             is_read_only,
+            may_cross: flags & MAY_CROSS != 0,
             tracker: client.map(|client| (client, RefCell::new(call.keys.iter().cloned().collect()))),
         }
     }
 
     /// Runs a command. `None`: the script must be cut off.
-    pub fn call(&self, words: Vec<Bytes>, shard: &mut Shard<'_, '_>) -> Option<Reply> {
+    pub fn call(&self, mut words: Vec<Bytes>, shard: &mut Shard<'_, '_>) -> Option<Reply> {
         if let [first, command @ ..] = &words[..]
             && first == quorate_script::MAY_RUN
             && !command.is_empty()
@@ -79,9 +76,17 @@ impl Caller {
             return Some(self.may_run(&Args::of(command)));
         }
         let args = Args::of(&words);
-        let spec = match self.judge(&args, shard.only_slot) {
-            Ok(spec) => spec,
-            Err(text) => {
+        self.numbering.translate(&mut words);
+        let judged = self
+            .judge(&args)
+            .map(|spec| (spec, self.beyond(shard, spec, &args, &words)));
+        let spec = match judged {
+            Ok((spec, None)) => spec,
+            Ok((_, Some(_))) if self.may_cross => {
+                shard.leave();
+                return None;
+            }
+            Ok((_, Some(text))) | Err(text) => {
                 if let Ok(spec) = table::look_up(&args) {
                     spec.counters().add(Figure::Rejected, 1);
                 }
@@ -111,11 +116,7 @@ impl Caller {
         shard: &mut Shard<'_, '_>,
     ) -> Option<Reply> {
         match name {
-            "time" => Some(Reply::of(|reply| {
-                reply.array(2);
-                reply.bulk((shard.now_ms() / 1000).to_string().as_bytes());
-                reply.bulk((shard.now_ms() % 1000 * 1000).to_string().as_bytes());
-            })),
+            "info" => Some(info(args, shard.cluster_version())),
             "xread" | "xreadgroup"
                 if commands::stream_read(&words).is_some_and(|read| read.block_ms.is_some()) =>
             {
@@ -124,9 +125,7 @@ impl Caller {
                     "ERR {name} command is not allowed with BLOCK option from scripts"
                 )))
             }
-            "scan" | "keys" | "dbsize" => walk(name, args, shard),
             _ => {
-                self.numbering.translate(&mut words);
                 commands::dump::name_restore(&mut words);
                 // In any version of the cluster, since only the effects reach the log.
                 commands::correct(&mut words);
@@ -154,21 +153,14 @@ impl Caller {
     }
 
     /// The command if the script may call it, and otherwise the error.
-    fn judge(&self, args: &Args, only_slot: Option<u16>) -> Result<&'static CommandSpec, String> {
+    fn judge(&self, args: &Args) -> Result<&'static CommandSpec, String> {
         let spec = table::look_up(args).map_err(|_| "ERR Unknown Redis command called from script")?;
         if !spec.arity_fits(args.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
         let known = spec.in_shard;
-        let is_walk = matches!(spec.name, "scan" | "keys" | "dbsize");
-        if is_walk && only_slot.is_some() {
-            return Err(format!(
-                "ERR This Redis command is not allowed from script in a database that is spread over shards. Unless in \
-                 cluster mode, {USE_DATABASE_1}"
-            ));
-        }
-        if spec.has_flag("noscript") || known.is_none() && !is_walk && spec.name != "time" {
-            return Err("ERR This Redis command is not allowed from script".into());
+        if spec.has_flag("noscript") || known.is_none() && spec.name != "info" {
+            return Err(NOT_ALLOWED.into());
         }
         self.judge_rights(spec, args).map_err(|refused| match refused {
             Refused::Denied(Denial::Command, _) => {
@@ -188,14 +180,39 @@ impl Caller {
         spec.each_key(args, |at, _| {
             if args.get(at).len() > KEY_BYTES_MAX {
                 judged = Err("ERR the key is longer than 65000 bytes".into());
-            } else if only_slot.is_some_and(|slot| slot != slot_of(args.get(at))) {
-                judged = Err(format!(
-                    "ERR Script attempted to access keys that do not hash to the same slot as its KEYS. Give them a common \
-                     {{tag}} or, unless in cluster mode, {USE_DATABASE_1}"
-                ));
             }
         });
         judged
+    }
+
+    /// The error for a command that needs more than the script's shard or slot.
+    fn beyond(
+        &self,
+        shard: &Shard<'_, '_>,
+        spec: &CommandSpec,
+        args: &Args,
+        words: &[Bytes],
+    ) -> Option<String> {
+        let mut has_other_slot = false;
+        if let Some(slot) = shard.only_slot {
+            spec.each_key(args, |at, _| has_other_slot |= slot != slot_of(args.get(at)));
+        }
+        if has_other_slot {
+            return Some(format!(
+                "ERR Script attempted to access keys that do not hash to the same slot as its KEYS. Give them a common \
+                 {{tag}} or, unless in cluster mode, {USE_DATABASE_1}"
+            ));
+        }
+        // Those that have no handler say themselves what they cannot reach.
+        if !(self.may_cross || spec.handler.is_some()) || !shard.is_too_narrow_for(words) {
+            return None;
+        }
+        Some(match spec.name {
+            "flushall" | "select" => NOT_ALLOWED.into(),
+            _ => format!(
+                "{NOT_ALLOWED} in a database that is spread over shards. Unless in cluster mode, {USE_DATABASE_1}"
+            ),
+        })
     }
 }
 
@@ -203,36 +220,27 @@ fn error(text: &str) -> Reply {
     Reply::of(|reply| reply.error(text.as_bytes()))
 }
 
-/// SCAN, KEYS and DBSIZE, in a database from 1 on.
-fn walk(name: &str, args: &Args, shard: &mut Shard<'_, '_>) -> Option<Reply> {
-    let mut asked = ScanIn {
-        database: 0,
-        kind: None,
-        from: ScanPosition::default(),
-        end_slot: 1,
-        limit: WALKED_MAX,
-        pattern: (name == "keys").then(|| args.bytes(1)),
-        count_only: name == "dbsize",
+/// INFO. A script need not run on its client's node, so it learns only what holds for all of them.
+fn info(args: &Args, cluster_version: u16) -> Reply {
+    let is_asked = |section: &str| {
+        let names = [section, "default", "all", "everything"];
+        args.len() == 1
+            || args.iter().skip(1).any(|word| {
+                names
+                    .iter()
+                    .any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+            })
     };
-    if name == "scan" {
-        match scan::options(args) {
-            Ok(options) => (asked.from, asked.limit, asked.pattern, asked.kind) = options,
-            Err(failure) => return Some(error(&failure.to_string())),
-        }
-    }
-    let Answer::Page { next, keys, count } = shard.scan(asked)? else {
-        return None;
-    };
-    Some(Reply::of(|reply| {
-        if name == "scan" {
-            reply.array(2);
-            reply.bulk(next.map_or(0, cursor).to_string().as_bytes());
-        } else if next.is_some() {
-            return reply.error(b"ERR the database has too many keys for this command in a script; use SCAN");
-        } else if name == "dbsize" {
-            return reply.length(count);
-        }
-        reply.array(keys.len());
-        keys.iter().for_each(|key| reply.bulk(key));
-    }))
+    let sections = [
+        (
+            "Server",
+            format!("redis_version:{}", RedisVersion::of(cluster_version)),
+        ),
+        ("Memory", "maxmemory_policy:noeviction".into()),
+        ("Persistence", "loading:0".into()),
+        ("Replication", "role:master".into()),
+    ];
+    let asked = sections.iter().filter(|(name, _)| is_asked(name));
+    let texts = Vec::from_iter(asked.map(|(name, line)| format!("# {name}\r\n{line}\r\n")));
+    Reply::of(|reply| reply.bulk(texts.join("\r\n").as_bytes()))
 }

@@ -187,7 +187,7 @@ impl ClientSession {
         let too_many = Failure::Fixed("ERR Number of keys can't be greater than number of args");
         let (keys, args) = words.split_at_checked(keys).ok_or(too_many)?;
         let call = ScriptCall {
-            caller: &Caller::encode(self.routing.numbering(), tracker, self.user_name()),
+            caller: &Caller::encode(self.routing.numbering(), false, tracker, self.user_name()),
             source: source.as_ref().or(found.as_ref()),
             mode: if spec.name.ends_with("_ro") {
                 ScriptMode::Read

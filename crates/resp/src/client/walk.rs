@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, ForwardBody, Query, ScanIn, ScanPosition};
 use quorate_store::kv::DATABASES_SLOT;
+use quorate_store::kv::commands::listing::{cursor, position};
 use quorate_store::{ClientOutcome, Refusal, RouteMode, SLOTS, Target};
 
 use super::failure::{self, Text};
@@ -307,18 +308,4 @@ fn stamp(ctx: &ClientContext<'_>) -> u64 {
 
 fn no_shard() -> Next {
     Next::Failed(failure::unavailable(Refusal::NoShard))
-}
-
-/// A position as SCAN's cursor. Only the start of the walk is 0, and no page ends there.
-pub(super) fn cursor(position: ScanPosition) -> u64 {
-    u64::from(position.slot) << 32 | u64::from(position.hash)
-}
-
-/// The position of a cursor. Behind the last slot there are no keys.
-pub(super) fn position(cursor: u64) -> ScanPosition {
-    let slot = u16::try_from(cursor >> 32).unwrap_or(SLOTS).min(SLOTS);
-    ScanPosition {
-        slot,
-        hash: cursor as u32,
-    }
 }

@@ -112,7 +112,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::Ran(_)
         | Op::Noop
         | Op::Prepare(_)
-        | Op::Finish(_)
+        | Op::Finish(_) | Op::Across(_) | Op::Decide(_)
         | Op::Settle { .. }
         | Op::SettleAt(_)
         | Op::Control(_)

@@ -2,7 +2,8 @@
 
 use quorate_keyspace::EntryTime;
 use quorate_proto::{
-    Answer, BatchId, Command, CommandError, EntryMark, KeySpace, Op, Prepare, Query, SessionTotals,
+    Answer, BatchId, Command, CommandError, EntryMark, ForwardBody, KeySpace, Op, Outcome, Prepare, Query,
+    SessionTotals, Whole,
 };
 use quorate_raft::{Entry, Term};
 use quorate_shard::Txn;
@@ -10,6 +11,7 @@ use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, View};
 
 use super::context::{Applying, Changes, Context, ShardState, Tick};
+use super::coordinator::decisions;
 use super::redis::Redis;
 use super::redis::participant::holds::HoldCounts;
 use super::redis::round::{Round, Rounded};
@@ -32,6 +34,8 @@ pub(crate) enum Model {
     Redis(Redis),
     /// It holds nothing back, adopts no reads and has no background work.
     Ordered(KeySpace),
+    /// The log of decisions. Its leader's work is that of [`Coordinator`](super::coordinator::Coordinator).
+    Coordinator,
 }
 
 /// Writes and reads.
@@ -39,6 +43,9 @@ impl Model {
     pub(crate) fn of(descriptor: &Descriptor, applied: Applied) -> Self {
         if let Some(space) = descriptor.span.key_space() {
             return Self::Ordered(space);
+        }
+        if descriptor.span.as_whole() == Some(Whole::Coordinator) {
+            return Self::Coordinator;
         }
         let keys = Redis::new(descriptor, applied);
         if descriptor.shard == CONTROLLER {
@@ -52,7 +59,7 @@ impl Model {
     fn keys(&self) -> Option<&Redis> {
         match self {
             Self::Controller(keys) | Self::Redis(keys) => Some(keys),
-            Self::Ordered(_) => None,
+            Self::Ordered(_) | Self::Coordinator => None,
         }
     }
 
@@ -66,8 +73,19 @@ impl Model {
     fn keys_mut(&mut self) -> Option<&mut Redis> {
         match self {
             Self::Controller(keys) | Self::Redis(keys) => Some(keys),
-            Self::Ordered(_) => None,
+            Self::Ordered(_) | Self::Coordinator => None,
         }
+    }
+
+    /// Whether a request to its leader is for the coordinator.
+    #[inline]
+    pub(crate) fn coordinates(&self, body: &ForwardBody) -> bool {
+        matches!(self, Self::Coordinator)
+            && matches!(
+                body,
+                ForwardBody::Write(Op::Across(_))
+                    | ForwardBody::Read(Query::Across(_) | Query::Decision(_) | Query::KillScript)
+            )
     }
 
     /// Completes and checks a write by what only the leader knows.
@@ -75,7 +93,9 @@ impl Model {
     pub(crate) fn admit<E: Engine>(&self, context: &Context<'_, E>, op: &mut Op) -> Admission {
         match (self, op) {
             (Self::Controller(_), Op::Control(command)) => controller::admit(context, command),
-            (Self::Controller(_) | Self::Redis(_) | Self::Ordered(_), _) => Admission::Now,
+            (Self::Controller(_) | Self::Redis(_) | Self::Ordered(_) | Self::Coordinator, _) => {
+                Admission::Now
+            }
         }
     }
 
@@ -103,6 +123,12 @@ impl Model {
                 Ok(rsm::apply(txn, batch.machine, space, stamp_ms, command))
             }
             (_, Op::Control(_)) => Ok(Answer::Error(CommandError::NotController)),
+            (Self::Coordinator, op) => {
+                if let Op::Decide(decide) = op {
+                    decisions::apply(&mut batch.txn, descriptor.sessions, decide);
+                }
+                Ok(Answer::Ok)
+            }
             (Self::Ordered(_), op) => ordered::apply(&mut batch.txn, descriptor, op),
             (Self::Controller(keys) | Self::Redis(keys), op) => {
                 keys.apply(batch, descriptor, EntryTime::of(stamp_ms, command), op)
@@ -121,6 +147,10 @@ impl Model {
     ) {
         if let Some(keys) = self.keys_mut() {
             keys.entry_applied(&mut batch.outbox, shard, entry, command);
+        } else if let Op::Decide(decide) = &command.op
+            && let Some((id, _)) = &decide.commits
+        {
+            assert_eq!(id.term, entry.term, "a batch is decided in its own term (C7)");
         }
     }
 
@@ -156,6 +186,7 @@ impl Model {
             (Self::Ordered(_), Query::RawBackup { start, step }) => {
                 ordered::serve_backup(context, start, *step)
             }
+            (Self::Coordinator, _) => Ok(Served::Done(Outcome::Done(Answer::Nil))),
             (Self::Ordered(_), _) => ordered::serve(context.engine, context.shard.descriptor, read),
         }
     }
@@ -192,6 +223,7 @@ impl Model {
     pub(crate) fn data_ranges(&self, of: &Descriptor) -> Vec<(Vec<u8>, Vec<u8>)> {
         match self {
             Self::Controller(_) | Self::Redis(_) => Part::ALL.map(|part| part.range(&of.spaces())).into(),
+            Self::Coordinator => Vec::new(),
             Self::Ordered(_) => ordered::ranges(of.space, &of.span),
         }
     }
@@ -199,7 +231,7 @@ impl Model {
     /// Begins the search for the point at which to split.
     pub(crate) fn split_search(&self) -> SplitSearch {
         match self {
-            Self::Controller(_) | Self::Redis(_) => SplitSearch::Slots(Sizes::new()),
+            Self::Controller(_) | Self::Redis(_) | Self::Coordinator => SplitSearch::Slots(Sizes::new()),
             Self::Ordered(space) => SplitSearch::Keys {
                 space: *space,
                 survey: Default::default(),
@@ -224,6 +256,7 @@ impl Model {
     /// The shard's state is that of a snapshot now. Only by its first one does a new replica learn its model.
     pub(crate) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
         match self.keys_mut() {
+            _ if of.span.as_whole() == Some(Whole::Coordinator) => *self = Self::Coordinator,
             Some(keys) if of.span.key_space().is_none() => keys.snapshot_installed(of.space, applied),
             _ => *self = Self::of(of, applied),
         }

@@ -16,14 +16,18 @@
 //! | `controller`, [`rsm`] | the controller's model, and the state machine behind it |
 //! | `redis` | Redis's model |
 //! | `ordered` | the model of `raw` and `txn` |
+//! | `coordinator` | the coordinator of transactions over shards |
+//! | `jobs` | what the driver runs beside the store |
 //! | `split_search` | where to split a shard |
 
 mod backup_views;
 mod context;
 mod controller;
+pub(crate) mod coordinator;
 mod dispatch;
 mod following;
 pub(crate) mod garbage;
+mod jobs;
 mod ordered;
 mod post;
 mod redis;
@@ -37,6 +41,8 @@ mod verdicts;
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, bound_memory};
 pub(crate) use following::{serve_as_follower, suits_follower};
+pub(crate) use jobs::{Job, JobDone};
+pub use jobs::{Round, Rounded};
 pub(crate) use post::Post;
 /// Redis's commands, for the crates above the store.
 pub use quorate_keyspace as kv;
@@ -44,11 +50,10 @@ pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub(crate) use redis::participant::prepared;
 pub(crate) use redis::pubsub::{Here, PubSub};
-pub use redis::round::{Round, Rounded};
 pub(crate) use requests::{
     address_of_body, address_of_op, address_of_query, feature_of, fingerprint, frees_space, has_too_long_key,
     is_never_recorded, is_ordered, is_step_of_batch, may_be_limited, needs_quorum, needs_session,
-    prepare_retry, question_about,
+    prepare_retry, question_about, slot_of_answer,
 };
 pub use rows::{digest, value};
 pub(crate) use rows::{export, feature_of_pair, import_key};

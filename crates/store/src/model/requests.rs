@@ -87,7 +87,7 @@ pub(crate) fn has_too_long_key(body: &ForwardBody) -> bool {
 /// Whether it needs a session even if its leader is here, because it may come back without its operation.
 #[inline]
 pub(crate) fn needs_session(body: &ForwardBody) -> bool {
-    matches!(body, ForwardBody::Write(op) if kv::scripts::scripted(op).is_some())
+    matches!(body, ForwardBody::Write(op) if matches!(op, Op::Across(_)) || kv::scripts::scripted(op).is_some())
 }
 
 /// Whether a repeat of this write is harmless without a session. These change the session table themselves, which would
@@ -101,6 +101,15 @@ pub(crate) fn is_never_recorded(op: &Op) -> bool {
 #[inline]
 pub(crate) fn is_step_of_batch(op: &Op) -> bool {
     matches!(op, Op::Prepare(_) | Op::Finish(_))
+}
+
+/// The slot whose shard records the answer of a write, if the write goes elsewhere (C10).
+#[inline]
+pub(crate) fn slot_of_answer(body: &ForwardBody) -> Option<u16> {
+    match body {
+        ForwardBody::Write(Op::Across(across)) => Some(kv::across::home_slot(&across.work)),
+        _ => None,
+    }
 }
 
 /// Whether it is a read that can be deferred if its answer is too long.
@@ -121,6 +130,7 @@ pub(crate) fn question_about(op: &Op) -> Option<Op> {
         // The question has to come to the same shard. Databases from 1 on lie at the slot of the empty key, whatever
         // their keys are called.
         Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
+        Op::Across(across) => return kv::across::question_about(across),
         Op::Ordered(_) => return address_of_op(op).map(Op::SettleAt),
         op => op.keys().next().cloned(),
     };
@@ -175,7 +185,9 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         Op::Ordered(write) => write.frees_space(),
         Op::Prepare(prepare) => prepare.frees_space,
         // Its slots would stay closed, also for deletes.
-        Op::Finish(_) => true,
+        Op::Finish(_) | Op::Decide(_) => true,
+        // The shards that it writes judge it.
+        Op::Across(_) => true,
         Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),
         Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands, wall_ms),
         Op::Expire { expiry, .. } | Op::GetExpire { expiry: Some(expiry), .. } => match *expiry {

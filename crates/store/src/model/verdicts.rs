@@ -53,6 +53,8 @@ pub(crate) enum Returned {
 /// The writes that a round has decided.
 pub(crate) struct Proposals {
     pub(crate) writes: Vec<QueuedWrite>,
+    /// The write behind them, if its script needs the coordinator.
+    pub(crate) left: Option<QueuedWrite>,
     /// The wall clock for their entries.
     pub(crate) wall_ms: u64,
     /// How many of them had a script.

@@ -95,6 +95,10 @@ impl Requests {
             }
             // An earlier attempt may have run. If the shard says that it did not, the next one is refused with the reason.
             Outcome::DiskFull => self.lanes.returned_as_question(routed),
+            Outcome::LeavesSlot => self.refuse(host, &routed, Refusal::Busy),
+            Outcome::Late { silent } => {
+                self.refuse(host, &routed, silent.map_or(Refusal::Behind, Refusal::NoLeader))
+            }
             Outcome::Superseded => self.lanes.returned(routed, None),
             Outcome::Session(refusal) => self.session_refused(host, routed, refusal),
             Outcome::Unknown(UnknownReason::Forgotten) if routed.may_change_session() => {
@@ -116,6 +120,14 @@ impl Requests {
                 self.lanes.returned(routed, None);
             }
         }
+    }
+
+    /// Ends a request whose last attempt was not applied. An earlier one may have been.
+    fn refuse<E: Engine>(&mut self, host: &mut Host<E>, routed: &Routed, refusal: Refusal) {
+        let outcome = routed
+            .unsure
+            .map_or(ClientOutcome::NotApplied(refusal), ClientOutcome::Unknown);
+        self.conclude(host, routed, outcome);
     }
 
     fn session_refused<E: Engine>(&mut self, host: &mut Host<E>, routed: Routed, refusal: SessionRefusal) {

@@ -149,7 +149,8 @@ impl Requests {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::KeyTooLong));
             return None;
         }
-        if self.under_way > host.options.requests_max {
+        // The clients' requests may be waiting for the store's own.
+        if self.under_way > host.options.requests_max && !request.id.is_own() {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::Busy));
             return None;
         }
@@ -348,7 +349,8 @@ impl Requests {
         if !matches!(&routed.request.body, ForwardBody::Write(op) if !model::is_step_of_batch(op)) {
             return;
         }
-        let (shard, shard_ms) = match place {
+        let home = model::slot_of_answer(&routed.request.body).and_then(|slot| shards.place_of_slot(slot));
+        let (shard, shard_ms) = match home.unwrap_or(place) {
             Place::Here(at) => {
                 let replica = &shards[at];
                 (replica.descriptor().shard, replica.session_ms())

@@ -195,6 +195,22 @@ impl Shards {
         })
     }
 
+    pub(crate) fn place_of_slot(&self, slot: u16) -> Option<Place> {
+        self.router.place_of(Target::Slot(slot))
+    }
+
+    pub(crate) fn shard_at(&self, slot: u16) -> Option<ShardId> {
+        Some(match self.place_of_slot(slot)? {
+            Place::Here(at) => self[at].descriptor().shard,
+            Place::Elsewhere(shard) => shard,
+        })
+    }
+
+    /// The place of the coordinator's replica, if this worker has it.
+    pub(crate) fn coordinator(&self) -> Option<usize> {
+        self.find(self.shard_at(Whole::Coordinator.slot())?)
+    }
+
     /// A shard and the epoch that requests for it carry.
     pub(crate) fn epoch_of(&self, place: Place) -> Option<(ShardId, Epoch)> {
         match place {

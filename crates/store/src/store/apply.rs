@@ -25,6 +25,7 @@ impl<E: Engine> Store<E> {
                 let replica = &mut self.shards[at];
                 if let Some(last) = entries.last() {
                     let shard = replica.descriptor().shard;
+                    self.coordinator.applied(shard);
                     replica
                         .raft
                         .apply_done(last.index)

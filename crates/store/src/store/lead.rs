@@ -49,6 +49,9 @@ impl<E: Engine> Store<E> {
 
     /// Takes a request for a shard that this store leads.
     pub(super) fn lead(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
+        if self.shards[request.at].model.coordinates(&request.body) {
+            return self.ask_coordinator(times, request);
+        }
         let ForLeader {
             at,
             waiter,

@@ -16,6 +16,7 @@
 //! | `follow`, `follower_reads` | serve reads as a follower |
 //! | `rounds` | takes what a model has held back, and has the driver run its rounds |
 //! | `prepared`, `inquiries` | ask the coordinator about batches that stay prepared |
+//! | `coordinate` | drives the coordinator of transactions over shards |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
 //! | `listeners` | tells publish/subscribe of the replicas and requests here |
 //! | `turn` | sends and stores what the consensus cores ask for |
@@ -25,6 +26,7 @@
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 
 mod apply;
+mod coordinate;
 mod follow;
 mod follower_reads;
 mod inquiries;
@@ -69,6 +71,7 @@ use crate::membership::leaders::transfer_to;
 use crate::membership::lifecycle::{self, UnknownShards};
 use crate::membership::split::first_records_written;
 use crate::membership::split_checker::{drop_split_plan, ids_for_split};
+use crate::model::coordinator::{self, Coordinator};
 use crate::model::{Audience, Services};
 use crate::pending::waiters::Waiter;
 use crate::repair::{rebuild, recovery};
@@ -93,6 +96,7 @@ pub struct Store<E: Engine> {
     inquiries: Inquiries,
     snapshots: Snapshots<E>,
     control: Control,
+    coordinator: Coordinator,
     users: UserCopy,
     services: Services<E>,
     unknown_shards: UnknownShards,
@@ -298,6 +302,10 @@ impl<E: Engine> Store<E> {
                 self.take_read_index(reply.0, &reply.1)?;
                 continue;
             }
+            if coordinator::io::REQUESTS.contains(&reply.0.0) {
+                self.coordinator.answered(reply.0, &reply.1);
+                continue;
+            }
             if reply.0 == collector::REQUEST {
                 if let Some(request) = self.control.collector.ended(&self.host.options, reply.1) {
                     self.client(times, request)?;
@@ -380,6 +388,7 @@ impl<E: Engine> Store<E> {
             || !self.to_apply.is_empty()
             || self.requests.has_ready()
             || self.follower_reads.has_new()
+            || self.coordinator.is_due()
     }
 
     /// What the driver is to do. The driver takes it out.
@@ -420,6 +429,7 @@ impl<E: Engine> Store<E> {
 
     /// Answers all requests with what is known of them, for example because the node stops without being drained.
     pub fn abandon(&mut self) {
+        self.abandon_transactions();
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
             self.shards[at].return_held(&mut self.host);

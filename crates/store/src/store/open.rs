@@ -120,6 +120,7 @@ impl<E: Engine> Store<E> {
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),
                 telling: Telling::default(),
+                coordinator: Default::default(),
                 follower_reads: FollowerReads::default(),
                 inquiries: Inquiries::default(),
                 to_apply: Vec::new(),

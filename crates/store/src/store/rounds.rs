@@ -1,12 +1,12 @@
 //! Takes the requests that a model has held back, and has the driver run its rounds (rules X).
 
-use quorate_proto::Op;
+use quorate_proto::{Op, Outcome};
 use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::error::StoreError;
 use crate::membership::split_checker::propose_split;
-use crate::model::{self, Released, Round, Rounded};
+use crate::model::{self, Job, JobDone, Released, Round, Rounded};
 use crate::pending::waiters::QueuedWrite;
 use crate::time::Times;
 
@@ -51,7 +51,7 @@ impl<E: Engine> Store<E> {
         let (number, version) = (self.host.counters.script_rounds, self.host.version.in_force());
         let (model, context) = self.lend(times, at);
         let round = model.begin_round(&context, number, version);
-        self.host.out.rounds.push(round);
+        self.host.out.rounds.push(Round(Job::Shard(Box::new(round))));
         Ok(())
     }
 
@@ -74,7 +74,14 @@ impl<E: Engine> Store<E> {
     ///
     /// As [`Store::handle`].
     pub fn round_ended(&mut self, times: Times, rounded: Rounded) -> Result<(), StoreError> {
-        let Some(at) = self.shards.find(rounded.shard()) else {
+        let rounded = match rounded.0 {
+            JobDone::Shard(rounded) => rounded,
+            JobDone::Batch(passed) => {
+                self.coordinator.passed(passed);
+                return Ok(());
+            }
+        };
+        let Some(at) = self.shards.find(rounded.shard) else {
             return Ok(());
         };
         let replica = &mut self.shards[at];
@@ -93,6 +100,9 @@ impl<E: Engine> Store<E> {
             replica.take_write(&mut self.host, then, queued.op, queued.session, queued.write);
         }
         replica.mark_dirty(&mut self.host);
+        if let Some(left) = proposals.left {
+            self.host.answer(left.write.waiter, Outcome::LeavesSlot);
+        }
         self.run_queues(times)
     }
 }

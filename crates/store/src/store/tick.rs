@@ -75,6 +75,8 @@ impl<E: Engine> Store<E> {
         }
         self.ask_for_decisions(times)?;
         self.with_pubsub(times, |pubsub, host, here| pubsub.listening.tick(host, here));
+        self.seat_coordinator();
+        self.coordinator.tick();
         self.host.process.end_tick(times.mono_us);
         self.bound_replay();
         Ok(())

@@ -19,6 +19,9 @@ impl<E: Engine> Store<E> {
         if self.follower_reads.has_new() {
             self.begin_follower_reads(times)?;
         }
+        if self.coordinator.is_due() {
+            self.coordinate(times)?;
+        }
         let mut writes = LogWrites::after(self.host.turn.last_token());
         for op in self.host.turn.take_log_ops() {
             match self.shards.find(op.shard()) {
@@ -222,6 +225,7 @@ impl<E: Engine> Store<E> {
         }
         let is_elected = role == Role::Leader && seen.1 != Role::Leader;
         self.host.routes_changed();
+        self.seat_coordinator();
         if is_elected {
             self.shards.tell_non_members(&mut self.host, at);
             self.services

@@ -77,7 +77,7 @@ struct Asked {
 fn sort(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     // Patterns name keys, and in database 0 those of other slots may be elsewhere.
-    let slot = (keys.database == 0).then(|| slot_of(key));
+    let slot = (keys.database == 0 && !keys.spans_shards).then(|| slot_of(key));
     let mut asked = Asked::parse(args, slot)?;
     let kind = keys.find_uncounted(key)?.map(|stored| stored.kind);
     if kind == Some(Kind::Set) && !asked.sorts && asked.target.is_some() {
@@ -102,6 +102,12 @@ fn sort(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
             Ok(())
         }
     }
+}
+
+/// Whether a pattern may name keys outside the slot of the sorted key.
+pub(super) fn names_other_slots(args: &Args<'_>) -> bool {
+    let slot = args.get(1).ok().map(|key| slot_of(key));
+    Asked::parse(args, slot).err() != Asked::parse(args, None).err()
 }
 
 /// Stores results as a list. What is missing becomes empty.

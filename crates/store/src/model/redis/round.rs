@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_keyspace::scripts::{self, Runner, Setting};
 use quorate_keyspace::{self as kv, EntryTime, Generations, KeyCounts};
-use quorate_proto::{Feature, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
+use quorate_proto::{KeyEvents, Op, Ran, SessionTotals, SessionWrite};
 use quorate_shard::sessions::{self, Standing};
 use quorate_shard::{Spaces, Txn};
 use quorate_storage::ShardId;
@@ -18,8 +18,8 @@ use super::audience::Audience;
 const CHANGED_BYTES_MAX: usize = 1 << 20;
 
 /// Writes, and the state behind all entries before them.
-pub struct Round {
-    pub(super) shard: ShardId,
+pub(crate) struct Round {
+    pub(crate) shard: ShardId,
     /// No other round of this process has it.
     pub(super) number: u64,
     pub(super) view: Box<dyn View + Send>,
@@ -27,54 +27,34 @@ pub struct Round {
     pub(super) sessions: SessionTotals,
     pub(super) time: EntryTime,
     pub(super) key_events: KeyEvents,
-    pub(super) cluster_version: u16,
+    pub(crate) cluster_version: u16,
     pub(super) audience: Arc<Audience>,
     /// With their deadlines made absolute and their watches judged. The first one has a script.
     pub(super) writes: Vec<(Op, Option<SessionWrite>)>,
-    pub(super) is_killed: Arc<AtomicBool>,
+    pub(crate) is_killed: Arc<AtomicBool>,
 }
 
-/// What a [`Round`] has done. The driver passes it to [`Store::round_ended`](crate::Store::round_ended).
+/// What a [`Round`] has done.
 #[derive(Debug)]
-pub struct Rounded {
-    pub(super) shard: ShardId,
+pub(crate) struct Rounded {
+    pub(crate) shard: ShardId,
     pub(super) number: u64,
     /// For the first of its writes: the effects of those with scripts.
     pub(super) effects: Result<Vec<Option<Ran>>, EngineError>,
+    /// Whether the write behind those has a script that needs the coordinator.
+    pub(super) next_leaves: bool,
     pub(crate) counts: KeyCounts,
 }
 
-impl Rounded {
-    /// The shard whose round it was.
-    #[must_use]
-    pub fn shard(&self) -> ShardId {
-        self.shard
-    }
-}
-
 impl Round {
-    /// What the store must know before it proposes the effects. X3: only then their entries have the wall clock.
-    pub(crate) const FEATURE: Feature = Feature::Queues;
-
-    /// The version of the cluster that is in force.
-    #[must_use]
-    pub fn cluster_version(&self) -> u16 {
-        self.cluster_version
-    }
-
-    /// Set when the script that runs is to be cut off.
-    #[must_use]
-    pub fn is_killed(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.is_killed)
-    }
-
     /// Runs at least the first write, and others as long as there is time.
-    pub fn run(self, runner: &mut dyn Runner) -> Rounded {
-        let counts = RefCell::default();
+    pub(crate) fn run(self, runner: &mut dyn Runner) -> Rounded {
+        let (counts, mut next_leaves) = (RefCell::default(), false);
         Rounded {
             shard: self.shard,
             number: self.number,
-            effects: self.effects(runner, &counts),
+            effects: self.effects(runner, &counts, &mut next_leaves),
+            next_leaves,
             counts: counts.take(),
         }
     }
@@ -84,6 +64,7 @@ impl Round {
         &self,
         runner: &mut dyn Runner,
         counts: &RefCell<KeyCounts>,
+        next_leaves: &mut bool,
     ) -> Result<Vec<Option<Ran>>, EngineError> {
         let setting = Setting {
             spaces: self.spaces,
@@ -113,6 +94,11 @@ impl Round {
             }
             let run = |(database, run)| scripts::run(&txn, setting, (database, slot), run, runner);
             let ran = scripts::scripted(op).map(run).transpose()?;
+            if matches!(ran, Some(None)) {
+                *next_leaves = true;
+                break;
+            }
+            let ran = ran.flatten();
             let answer = match &ran {
                 Some(ran) => scripts::apply(&mut txn, self.spaces, ran)?,
                 None => kv::apply(

@@ -99,7 +99,7 @@ impl Redis {
             number: round.number,
             behind: (shard.raft.term(), shard.last_taken()),
             began: times,
-            is_killed: round.is_killed(),
+            is_killed: Arc::clone(&round.is_killed),
             writes,
             verdicts: round.writes.iter().map(|(op, _)| op.watched().to_vec()).collect(),
         });
@@ -122,6 +122,7 @@ impl Redis {
             wall_ms: round.began.wall_ms,
             scripts: effects.iter().flatten().count() as u64,
             writes: Vec::with_capacity(effects.len()),
+            left: None,
         };
         let mut writes = round.writes.into_iter();
         for ((ran, verdicts), mut queued) in effects.into_iter().zip(round.verdicts).zip(&mut writes) {
@@ -130,6 +131,9 @@ impl Redis {
                 queued.op = Op::Ran(Box::new(ran));
             }
             proposals.writes.push(queued);
+        }
+        if is_valid && rounded.next_leaves {
+            proposals.left = writes.next();
         }
         writes
             .rev()

@@ -1,0 +1,308 @@
+//! The passes over a batch, and what it will write.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use quorate_proto::{Outcome, Prepare, Publication, RowRange};
+use quorate_request::SLOTS;
+
+use super::fetched::{Fetched, Need};
+use super::rows::{FETCHED, FLUSHED, slot_of, space_of, with_space, without_space};
+use super::transaction::{Effects, Transaction, home_slot};
+use super::view::{PartialView, Region};
+use super::whole::flushed_to;
+use crate::counts::KeyCounts;
+use crate::scripts::{Runner, Setting};
+use crate::txn::Txn;
+use crate::{home, layout};
+
+/// A batch ends behind the transaction with which it has written and replied so much,
+const FULL_BYTES: usize = 1 << 20;
+/// and before one that has so much alone, because together they might not fit into an entry.
+const LARGE_BYTES: usize = 32 << 20;
+
+/// After so many passes that were in vain, elements are fetched with their neighbors.
+const STALLS_BEFORE_READING_AROUND: u32 = 3;
+
+/// What a pass and the store tell each other while it runs.
+#[derive(Clone, Debug, Default)]
+pub struct Signals {
+    /// The script that runs is to be cut off, and no other is to begin.
+    pub is_killed: Arc<AtomicBool>,
+    /// Nothing that runs from now on counts.
+    pub has_missed: Arc<AtomicBool>,
+}
+
+/// The transactions of a batch that have run without a miss, in order.
+#[derive(Debug, Default)]
+pub struct Draft {
+    /// What they run on.
+    pub fetched: Fetched,
+    /// The error with which the next one is to end without running.
+    pub refusal: Option<&'static str>,
+    written: Written,
+    stalls: u32,
+    reads: BTreeMap<Region, RowRange>,
+}
+
+#[derive(Debug, Default)]
+struct Written {
+    ran: Vec<Ran>,
+    /// By slot, and row without its space.
+    changes: BTreeMap<(u16, Bytes), Option<Bytes>>,
+    /// Whether database 0 is emptied before them.
+    flushes: bool,
+    /// The last one that was given out, or 0.
+    generation: u64,
+    bytes: usize,
+    counts: KeyCounts,
+}
+
+#[derive(Debug)]
+struct Ran {
+    effects: Effects,
+    home: u16,
+    /// The slots that it writes.
+    slots: BTreeSet<u16>,
+    frees_space: bool,
+}
+
+/// One run of a transaction.
+struct Trial {
+    ran: Ran,
+    changes: Vec<(Bytes, Option<Bytes>)>,
+    counts: KeyCounts,
+}
+
+impl Draft {
+    /// Runs the next transactions. Those behind the first one that misses run only to find their own misses.
+    ///
+    /// Returns the needs of each from that one on. Those that it has not come to are left for another batch.
+    pub fn pass(
+        &mut self,
+        transactions: &[Arc<Transaction>],
+        mut setting: Setting<'_>,
+        signals: &Signals,
+        runner: &mut dyn Runner,
+    ) -> Vec<Vec<Need>> {
+        setting.spaces = FETCHED.into();
+        setting.time.shard_ms = setting.time.shard_ms.max(self.fetched.shard_ms);
+        let view = PartialView::new(&self.fetched, self.written.generation, &signals.has_missed);
+        let mut txn = Txn::new(&view);
+        for ((_, row), value) in &self.written.changes {
+            txn.change(with_space(row), value.clone());
+        }
+        let (mut missed, mut bytes) = (Vec::new(), self.written.bytes);
+        self.stalls += 1;
+        for transaction in transactions {
+            let refusal = self.refusal.filter(|_| missed.is_empty());
+            let trial = Trial::run(transaction, refusal, (&txn, &view), setting, runner);
+            if trial.is_none() && missed.is_empty() && self.stalls > STALLS_BEFORE_READING_AROUND {
+                view.read_around(self.stalls - STALLS_BEFORE_READING_AROUND);
+            }
+            let needs = view.take_needs();
+            let counts = needs.is_empty() && missed.is_empty();
+            if !counts {
+                missed.push(needs);
+            }
+            let mut is_last = !runner.has_time() || signals.is_killed.load(Ordering::Relaxed);
+            if let Some(trial) = trial {
+                bytes += trial.bytes();
+                // The watches of later ones could not be judged behind a flush or a swap.
+                is_last |= bytes > FULL_BYTES || trial.writes(FLUSHED) || trial.writes(home::TABLE);
+                for (row, value) in trial.changes.iter().filter(|_| !is_last) {
+                    txn.change(row.clone(), value.clone());
+                }
+                if counts && (bytes <= LARGE_BYTES || self.written.ran.is_empty()) {
+                    self.written.add(trial);
+                    (self.written.bytes, self.stalls, self.refusal) = (bytes, 0, None);
+                }
+            }
+            if is_last {
+                break;
+            }
+        }
+        for (region, mut range) in view.take_reads() {
+            range.limit = range
+                .limit
+                .max(self.reads.get(&region).map_or(0, |before| before.limit));
+            self.reads.insert(region, range);
+        }
+        missed
+    }
+
+    /// How many transactions have run.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.written.ran.len()
+    }
+
+    /// What they have written, published and replied.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.written.bytes
+    }
+
+    /// Their outcomes.
+    pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
+        self.written.ran.iter().map(|ran| &ran.effects.outcome)
+    }
+
+    /// What they have found.
+    #[must_use]
+    pub fn key_counts(&self) -> KeyCounts {
+        self.written.counts
+    }
+
+    /// The ranges of elements that were read last, with their slots. The limit of each is the number of rows that were read.
+    pub fn reads(&self) -> impl Iterator<Item = (u16, &RowRange)> {
+        self.reads.values().map(|range| (slot_of(&range.start), range))
+    }
+
+    /// For each transaction, whether a full store with these slots refuses it (H1).
+    pub fn needs_space(&self, slots: &Range<u16>) -> impl Iterator<Item = bool> {
+        let all = self.written.ran.iter();
+        all.map(|ran| !ran.frees_space && ran.slots.range(slots.clone()).next().is_some())
+    }
+
+    /// Fills in what is written in these slots. Returns whether that is anything.
+    pub fn fill(&self, slots: &Range<u16>, prepare: &mut Prepare) -> bool {
+        let written = &self.written;
+        let changes = written
+            .changes
+            .range((slots.start, Bytes::new())..(slots.end, Bytes::new()));
+        prepare.changes = changes
+            .map(|((_, row), value)| (row.clone(), value.clone()))
+            .collect();
+        for Ran { effects, home, .. } in &written.ran {
+            let answers = effects
+                .answers
+                .iter()
+                .filter(|answer| slots.contains(&answer.slot));
+            prepare.answers.extend(answers.cloned());
+            if slots.contains(home) {
+                prepare.publications.extend_from_slice(&effects.publications);
+            }
+        }
+        prepare.flushes = written.flushes;
+        prepare.generation = written.generation;
+        prepare.frees_space = !self.needs_space(slots).any(|needs| needs);
+        prepare.flushes || prepare.changes.len() + prepare.answers.len() + prepare.publications.len() > 0
+    }
+}
+
+impl Written {
+    fn add(&mut self, trial: Trial) {
+        assert!(!self.flushes, "a flush ends its batch");
+        let flush = trial.changes.iter().rfind(|(row, _)| row[0] == FLUSHED);
+        let space = flushed_to(flush.and_then(|(_, value)| value.as_ref()));
+        self.flushes = flush.is_some();
+        if self.flushes {
+            self.changes.retain(|(_, row), _| home::KINDS.contains(&row[0]));
+        }
+        for (row, value) in trial.changes {
+            if row[0] == layout::GENERATIONS {
+                let last = value.and_then(|value| value.first_chunk().copied());
+                self.generation = last.map_or(self.generation, u64::from_le_bytes);
+            } else if home::KINDS.contains(&row[0]) || space_of(&row) == space {
+                let row = without_space(&row);
+                self.changes.insert((slot_of(&row), row), value);
+            }
+        }
+        self.counts += trial.counts;
+        self.ran.push(trial.ran);
+    }
+}
+
+impl Trial {
+    /// `None` if a miss has cut it off. The view has its needs afterwards.
+    fn run(
+        transaction: &Transaction,
+        refusal: Option<&'static str>,
+        (earlier, view): (&Txn<'_>, &PartialView<'_>),
+        setting: Setting<'_>,
+        runner: &mut dyn Runner,
+    ) -> Option<Self> {
+        let (mut txn, counts) = (Txn::new(earlier), RefCell::default());
+        let setting = Setting {
+            counts: &counts,
+            ..setting
+        };
+        view.omits_strings.set(transaction.omits_strings);
+        let result = match refusal {
+            Some(error) => Ok(Err(error)),
+            None => transaction.run((&mut txn, earlier, view), setting, runner),
+        };
+        let (effects, changes) = match result {
+            Ok(Ok(effects)) => (effects, txn.into_batch().changes),
+            Ok(Err(error)) => (transaction.refuse(view, error).ok()?, Vec::new()),
+            Err(_) if view.has_missed() => return None,
+            // The damage is another store's, so it does not stop this one.
+            Err(damage) => {
+                let error = format!("ERR {damage}; the transaction has changed nothing");
+                (transaction.refuse(view, &error).ok()?, Vec::new())
+            }
+        };
+        let home = home_slot(transaction.work());
+        let rows = changes
+            .iter()
+            .filter(|(row, _)| ![FLUSHED, layout::GENERATIONS].contains(&row[0]));
+        let mut slots = BTreeSet::from_iter(rows.map(|(row, _)| slot_of(&without_space(row))));
+        slots.extend(effects.answers.iter().map(|answer| answer.slot));
+        slots.extend((!effects.publications.is_empty()).then_some(home));
+        let frees_space = transaction.frees_space(setting.time.now_ms());
+        let trial = Self {
+            ran: Ran {
+                effects,
+                home,
+                slots,
+                frees_space,
+            },
+            changes,
+            counts: counts.take(),
+        };
+        // C4: what is written without being read must be held too.
+        let flushed = if trial.writes(FLUSHED) { 0..SLOTS } else { 0..0 };
+        for mut need in trial
+            .ran
+            .slots
+            .iter()
+            .copied()
+            .map(Need::Slot)
+            .chain(flushed.map(Need::Shard))
+        {
+            if view.fetched.lacks(&mut need) {
+                view.note(need);
+            }
+        }
+        Some(trial)
+    }
+
+    fn writes(&self, kind: u8) -> bool {
+        self.changes.iter().any(|(row, _)| row[0] == kind)
+    }
+
+    fn bytes(&self) -> usize {
+        let Effects {
+            outcome,
+            publications,
+            ..
+        } = &self.ran.effects;
+        let replied = if let Outcome::Done(answer) = outcome {
+            answer.bytes()
+        } else {
+            0
+        };
+        let rows = self
+            .changes
+            .iter()
+            .map(|(row, value)| row.len() + value.as_ref().map_or(0, Bytes::len));
+        rows.chain(publications.iter().map(Publication::bytes))
+            .sum::<usize>()
+            + replied
+    }
+}

@@ -1,0 +1,43 @@
+//! The coordinator's names for rows. Between stores they travel without their space.
+
+use bytes::Bytes;
+
+use crate::home;
+use crate::layout::{self, DATABASES_SLOT, HEADER_BYTES, Space};
+
+/// Where commands find the rows of all shards. Each flush of database 0 goes on to the next space, which is empty.
+pub(super) const FETCHED: Space = Space(0);
+
+/// The kind of the row that has the space of database 0 after a flush. It never leaves the coordinator.
+pub(super) const FLUSHED: u8 = b'F';
+
+pub(super) fn without_space(row: &[u8]) -> Bytes {
+    [&row[..1], &row[HEADER_BYTES..]].concat().into()
+}
+
+pub(super) fn with_space(row: &[u8]) -> Bytes {
+    [&row[..1], &FETCHED.0.to_be_bytes(), &row[1..]].concat().into()
+}
+
+pub(super) fn space_of(row: &[u8]) -> Space {
+    Space(row[1..].first_chunk().copied().map_or(0, u32::from_be_bytes))
+}
+
+/// The slot of a row without its space, or of the start of a range.
+pub(super) fn slot_of(row: &[u8]) -> u16 {
+    match row {
+        [layout::DATA | layout::ELEMENT | layout::BURIED, high, low, ..] => u16::from_be_bytes([*high, *low]),
+        [layout::EXPIRY, entry @ ..] => layout::slot_of(&entry[size_of::<u64>()..]),
+        _ => DATABASES_SLOT,
+    }
+}
+
+/// Of an element without its space: what all rows of its collection begin with, and the generation.
+pub(super) fn collection_of(row: &[u8]) -> Option<(&[u8], u64)> {
+    let prefix = match *row.first()? {
+        layout::ELEMENT => row.get(..1 + size_of::<u16>() + size_of::<u64>())?,
+        home::ELEMENT => row.get(..1 + size_of::<u64>())?,
+        _ => return None,
+    };
+    Some((prefix, u64::from_be_bytes(*prefix.last_chunk()?)))
+}

@@ -1,0 +1,243 @@
+//! The fetched rows as commands read them. What is missing is noted.
+//!
+//! A missing row is guessed to be absent, so that one pass finds many misses. A range fails where it is not known.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use quorate_proto::RowRange;
+use quorate_request::SLOTS;
+use quorate_storage::engine::{EngineError, Pairs, View};
+
+use super::fetched::{Fetched, Need};
+use super::rows::{FETCHED, FLUSHED, collection_of, space_of, with_space, without_space};
+use crate::{home, layout};
+
+/// A range that is missed is asked for with so many rows, and so many more for each that the pass has read there.
+const AHEAD_ROWS: u32 = 32;
+const AHEAD_FACTOR: u32 = 4;
+const AHEAD_ROWS_MAX: u32 = 1 << 16;
+
+/// A pass guesses no more once the rows that it has missed have such long names together.
+const GUESSED_BYTES_MAX: usize = 4 << 20;
+
+/// A collection with the first byte of a name, which tells its parts apart, and whether it is read backwards.
+pub(super) type Region = (Bytes, bool);
+
+/// The last range that was read in a region, and the rows of all that were.
+type Reads = (RowRange, Rc<Cell<u32>>);
+
+pub(super) struct PartialView<'a> {
+    pub(super) fetched: &'a Fetched,
+    /// The last generation that was given out.
+    generation: u64,
+    has_missed: &'a AtomicBool,
+    /// Whether the transaction that runs looks at no string.
+    pub(super) omits_strings: Cell<bool>,
+    needs: RefCell<Vec<Need>>,
+    /// The collections of which an element was guessed. Their ranges could contradict that, which no command expects.
+    guessed: RefCell<BTreeSet<Vec<u8>>>,
+    guessed_bytes: Cell<usize>,
+    reads: RefCell<BTreeMap<Region, Reads>>,
+}
+
+impl<'a> PartialView<'a> {
+    pub(super) fn new(fetched: &'a Fetched, given: u64, has_missed: &'a AtomicBool) -> Self {
+        Self {
+            fetched,
+            generation: given.max(fetched.generation),
+            has_missed,
+            omits_strings: Cell::default(),
+            needs: RefCell::default(),
+            guessed: RefCell::default(),
+            guessed_bytes: Cell::default(),
+            reads: RefCell::default(),
+        }
+    }
+
+    pub(super) fn note(&self, need: Need) {
+        self.has_missed.store(true, Ordering::Relaxed);
+        self.needs.borrow_mut().push(need);
+    }
+
+    /// Notes a need without which the transaction cannot go on.
+    pub(super) fn miss(&self, need: Need) -> EngineError {
+        self.note(need);
+        unknown()
+    }
+
+    /// Asks for the elements on both sides of the last miss, for a transaction that walks a collection in small steps.
+    pub(super) fn read_around(&self, doublings: u32) {
+        let row = match self.needs.borrow().last() {
+            Some(Need::Row(row) | Need::Range(RowRange { start: row, .. })) => row.clone(),
+            _ => return,
+        };
+        let Some((prefix, generation)) = collection_of(&row) else {
+            return;
+        };
+        let behind = [
+            &prefix[..prefix.len() - size_of::<u64>()],
+            &(generation + 1).to_be_bytes(),
+        ]
+        .concat();
+        let sides = [
+            (row.slice_ref(prefix), row.clone(), true),
+            (row.clone(), behind.into(), false),
+        ];
+        for (start, end, is_descending) in sides.into_iter().filter(|(start, end, _)| start < end) {
+            self.note(Need::Range(RowRange {
+                start,
+                end,
+                is_descending,
+                limit: (AHEAD_ROWS << doublings.min(16)).min(AHEAD_ROWS_MAX),
+                omits_strings: false,
+            }));
+        }
+    }
+
+    pub(super) fn has_missed(&self) -> bool {
+        self.has_missed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn take_needs(&self) -> Vec<Need> {
+        self.needs.take()
+    }
+
+    /// The ranges of elements that were read, each with the number of rows as its limit.
+    pub(super) fn take_reads(&self) -> impl Iterator<Item = (Region, RowRange)> + use<> {
+        let reads = self.reads.take().into_iter();
+        reads
+            .map(|(region, (range, rows))| {
+                (
+                    region,
+                    RowRange {
+                        limit: rows.get(),
+                        ..range
+                    },
+                )
+            })
+            .filter(|(_, range)| !range.omits_strings)
+    }
+
+    /// Whether it is an element of a collection that this batch has spread, so that no shard has it.
+    fn is_new(&self, row: &[u8]) -> bool {
+        collection_of(row).is_some_and(|(_, generation)| generation > self.fetched.generation)
+    }
+
+    fn guess(&self, row: Bytes) -> Result<Option<Bytes>, EngineError> {
+        self.guessed_bytes.set(self.guessed_bytes.get() + row.len());
+        let may_guess = match collection_of(&row) {
+            // Its fields and their deadlines must agree.
+            Some((_, generation)) if self.fetched.timed.contains(&generation) => false,
+            Some((prefix, _)) => {
+                self.guessed.borrow_mut().insert(prefix.to_vec());
+                true
+            }
+            None => row[0] != home::TABLE,
+        };
+        let is_outline = row[0] == layout::DATA && self.omits_strings.get();
+        self.note(if is_outline {
+            Need::outline(row)
+        } else {
+            Need::Row(row)
+        });
+        if may_guess && self.guessed_bytes.get() <= GUESSED_BYTES_MAX {
+            Ok(None)
+        } else {
+            Err(unknown())
+        }
+    }
+
+    fn range(&self, start: &[u8], end: &[u8], is_descending: bool) -> Pairs<'_> {
+        let is_flushed = space_of(start) != FETCHED;
+        let end = match space_of(end) {
+            FETCHED => without_space(end),
+            _ => [&start[..1], &SLOTS.to_be_bytes()].concat().into(),
+        };
+        let start = without_space(start);
+        if is_flushed || start >= end || self.is_new(&start) {
+            return Box::new(iter::empty());
+        }
+        let collection = collection_of(&start).map(|(prefix, _)| prefix);
+        let is_guessed = collection.is_some_and(|prefix| self.guessed.borrow().contains(prefix));
+        let region = start.slice(..start.len().min(collection.map_or(0, <[u8]>::len) + 1));
+        let mut rest = RowRange {
+            omits_strings: collection.is_none(),
+            start: start.clone(),
+            end: end.clone(),
+            is_descending,
+            limit: AHEAD_ROWS,
+        };
+        let count = self.note_read((region, is_descending), &rest);
+        let known: Box<dyn Iterator<Item = (&Bytes, &Bytes)>> = if is_descending {
+            rest.end = self.fetched.known_before(&end).max(&start).clone();
+            Box::new(self.fetched.listed.range(rest.end.clone()..end).rev())
+        } else {
+            rest.start = self.fetched.known_from(&start).min(&end).clone();
+            Box::new(self.fetched.listed.range(start..rest.start.clone()))
+        };
+        let rest = (rest.start < rest.end).then_some(rest);
+        if is_guessed {
+            let error = rest.map_or_else(unknown, |rest| self.miss(Need::Range(rest)));
+            return Box::new(iter::once(Err(error)));
+        }
+        let counted = Rc::clone(&count);
+        let known = known.map(move |(row, value)| {
+            counted.set(counted.get().saturating_add(1));
+            Ok((with_space(row), value.clone()))
+        });
+        Box::new(known.chain(rest.into_iter().map(move |mut rest| {
+            rest.limit += count.get().saturating_mul(AHEAD_FACTOR).min(AHEAD_ROWS_MAX);
+            Err(self.miss(Need::Range(rest)))
+        })))
+    }
+
+    /// Returns the count of the region's rows.
+    fn note_read(&self, region: Region, range: &RowRange) -> Rc<Cell<u32>> {
+        let mut reads = self.reads.borrow_mut();
+        let count = reads
+            .get(&region)
+            .map_or_else(Rc::default, |(_, count)| Rc::clone(count));
+        reads.insert(region, (range.clone(), Rc::clone(&count)));
+        count
+    }
+}
+
+impl View for PartialView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if key[0] == layout::GENERATIONS {
+            return Ok(Some(Bytes::copy_from_slice(&self.generation.to_le_bytes())));
+        }
+        let row = without_space(key);
+        if key[0] == FLUSHED || space_of(key) != FETCHED || self.is_new(&row) {
+            return Ok(None);
+        }
+        if let Some(value) = self.fetched.rows.get(&row) {
+            return Ok(value.clone());
+        }
+        let is_listed_whole = self.omits_strings.get() || collection_of(&row).is_some();
+        if is_listed_whole && *self.fetched.known_from(&row) != row {
+            return Ok(self.fetched.listed.get(&row).cloned());
+        }
+        self.guess(row)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.range(start, end, false)
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.range(start, end, true)
+    }
+}
+
+fn unknown() -> EngineError {
+    EngineError {
+        action: "read",
+        reason: "the row is not fetched yet".into(),
+    }
+}

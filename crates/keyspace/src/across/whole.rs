@@ -1,0 +1,60 @@
+//! What commands can do only where all shards are in view.
+
+use bytes::Bytes;
+use quorate_storage::engine::{EngineError, Pair};
+
+use super::rows::{FETCHED, FLUSHED};
+use crate::collections::generation_places;
+use crate::home::Home;
+use crate::keys::Keys;
+use crate::layout::{Space, prefix_of, slot_of};
+use crate::txn::Order;
+use crate::value::Stored;
+
+/// The space that a row of kind [`FLUSHED`] names.
+pub(super) fn flushed_to(value: Option<&Bytes>) -> Space {
+    let number = value.and_then(|value| value.first_chunk());
+    number.map_or(FETCHED, |number| Space(u32::from_be_bytes(*number)))
+}
+
+impl Keys<'_, '_> {
+    /// The space of database 0.
+    pub(crate) fn spread_space(&self) -> Result<Space, EngineError> {
+        assert!(self.spans_shards, "a shard has only a part of database 0");
+        Ok(flushed_to(self.txn.get(&prefix_of(FLUSHED, FETCHED))?.as_ref()))
+    }
+
+    /// Empties database 0. That is one row, so it is undone like any other write.
+    pub(crate) fn flush_spread(&mut self) -> Result<(), EngineError> {
+        let next = self.spread_space()?.0 + 1;
+        self.txn
+            .put(prefix_of(FLUSHED, FETCHED), next.to_be_bytes().to_vec());
+        self.enter(self.database)
+    }
+
+    /// Copies the elements of a key of any database, and returns the value with which the key `to` of this one has them.
+    pub(crate) fn copy_elements(
+        &mut self,
+        (home, from): (Home, &[u8]),
+        to: &[u8],
+        stored: &Stored,
+    ) -> Result<Stored, EngineError> {
+        let (mut copy, slot) = (stored.clone(), slot_of(to));
+        for (at, old) in generation_places(stored) {
+            let [start, end] =
+                [old, old + 1].map(|generation| home.element_key(slot_of(from), generation, &[]));
+            let rows: Vec<Pair> = self
+                .txn
+                .range(&start, &end, Order::Ascending)
+                .collect::<Result<_, _>>()?;
+            let new = self.generations.next(self.txn)?;
+            for (row, value) in rows {
+                self.txn
+                    .put(self.home.element_key(slot, new, &row[start.len()..]), value);
+            }
+            let behind = &copy.payload[at + size_of::<u64>()..];
+            copy.payload = [&copy.payload[..at], &new.to_le_bytes(), behind].concat().into();
+        }
+        Ok(copy)
+    }
+}

@@ -1,0 +1,196 @@
+//! Commands on all keys of a database, in a transaction or a script. Outside of those a node asks for them page by page.
+
+use bytes::Bytes;
+use quorate_proto::{Answer, ReplyWriter, ScanIn, ScanPosition};
+use quorate_request::SLOTS;
+
+use super::{Args, Done, Failure, Function, Stop, Words, commands};
+use crate::keys::Keys;
+use crate::scan::scan_home;
+
+commands! {
+    for Function { is_inner: true, feature: CrossShard }
+
+    /// DBSIZE in a transaction or a script
+    "dbsize" => dbsize {
+        arity: 1,
+    }
+
+    /// KEYS in a transaction or a script
+    "keys" => all_keys {
+        arity: 2,
+    }
+
+    /// RANDOMKEY in a transaction or a script
+    "randomkey" => random_key {
+        arity: 1,
+    }
+
+    /// SCAN in a transaction or a script
+    "scan" => scan {
+        arity: -2,
+    }
+}
+
+/// The most keys that one request looks at if all are wanted.
+pub const PAGE_KEYS: u32 = 4096;
+/// The number of keys that SCAN looks at by default, as in Redis.
+pub const SCAN_COUNT: u32 = 10;
+
+/// The most keys that KEYS and DBSIZE look at here. Nothing can cut them off.
+const WALKED_MAX: u32 = 1 << 20;
+
+const TOO_MANY: Failure =
+    Failure::new("ERR the database has too many keys for this command in a script or transaction; use SCAN");
+const SPREAD: Failure =
+    Failure::new("ERR the database is spread over shards, and this command reaches only one");
+
+fn everything() -> ScanIn {
+    ScanIn {
+        database: 0,
+        kind: None,
+        from: ScanPosition::default(),
+        end_slot: SLOTS,
+        limit: WALKED_MAX,
+        pattern: None,
+        count_only: false,
+    }
+}
+
+/// Where to go on, the keys, and their number.
+fn page(keys: &Keys<'_, '_>, asked: &ScanIn) -> Result<(Option<ScanPosition>, Vec<Bytes>, u64), Stop> {
+    if keys.database == 0 && !keys.spans_shards {
+        return Err(SPREAD.into());
+    }
+    match scan_home(keys.txn, keys.home, keys.read_time(), asked)? {
+        Answer::Page { next, keys, count } => Ok((next, keys, count)),
+        other => unreachable!("a scan answers {other:?}"),
+    }
+}
+
+fn put_keys(reply: &mut ReplyWriter, keys: &[Bytes]) {
+    reply.array(keys.len());
+    keys.iter().for_each(|key| reply.bulk(key));
+}
+
+fn dbsize(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let asked = ScanIn {
+        count_only: true,
+        ..everything()
+    };
+    let (None, _, count) = page(keys, &asked)? else {
+        return Err(TOO_MANY.into());
+    };
+    reply.length(count);
+    Ok(())
+}
+
+fn all_keys(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let pattern = Some(args.get(1)?.clone()).filter(|pattern| pattern != "*");
+    let (None, found, _) = page(
+        keys,
+        &ScanIn {
+            pattern,
+            ..everything()
+        },
+    )?
+    else {
+        return Err(TOO_MANY.into());
+    };
+    put_keys(reply, &found);
+    Ok(())
+}
+
+/// One of the keys behind a random place in the order of the scan, or else behind its start.
+fn random_key(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let slots = if keys.database == 0 { SLOTS } else { 1 };
+    for start in [keys.random.below(u64::from(slots) << 32), 0] {
+        let mut next = Some(position(start));
+        while let Some(from) = next {
+            let asked = ScanIn {
+                from,
+                limit: SCAN_COUNT,
+                ..everything()
+            };
+            let (behind, found, count) = page(keys, &asked)?;
+            if count > 0 {
+                reply.bulk(&found[keys.random.below(count) as usize]);
+                return Ok(());
+            }
+            next = behind;
+        }
+    }
+    reply.nil();
+    Ok(())
+}
+
+fn scan(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let (next, found, _) = page(keys, &scan_options(args).map_err(Failure::new)?)?;
+    reply.array(2);
+    reply.bulk(next.map_or(0, cursor).to_string().as_bytes());
+    put_keys(reply, &found);
+    Ok(())
+}
+
+/// What `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]` asks of database 0.
+///
+/// # Errors
+///
+/// The text of the reply.
+pub fn scan_options(args: &dyn Words) -> Result<ScanIn, &'static str> {
+    const SYNTAX: &str = "ERR syntax error";
+    let from = position(parse_cursor(args.word(1)).ok_or("ERR invalid cursor")?);
+    let mut asked = ScanIn {
+        from,
+        limit: SCAN_COUNT,
+        ..everything()
+    };
+    for at in (2..args.count()).step_by(2) {
+        match args.word(at).to_ascii_lowercase().as_slice() {
+            _ if at + 1 == args.count() => return Err(SYNTAX),
+            b"count" => match args.int(at + 1) {
+                // COUNT is a hint, as in Redis. The limit bounds what one request costs its shard.
+                Ok(count @ 1..) => asked.limit = count.min(PAGE_KEYS.into()) as u32,
+                Ok(_) => return Err(SYNTAX),
+                Err(_) => return Err("ERR value is not an integer or out of range"),
+            },
+            b"match" => asked.pattern = Some(args.shared(at + 1)).filter(|pattern| pattern != "*"),
+            b"type" => asked.kind = Some(args.shared(at + 1)),
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok(asked)
+}
+
+/// Parses a cursor as Redis does with C's `strtoul`: signs are allowed, and an empty text is 0.
+#[must_use]
+pub fn parse_cursor(text: &[u8]) -> Option<u64> {
+    let (negative, digits) = match text {
+        [b'-', digits @ ..] => (true, digits),
+        [b'+', digits @ ..] => (false, digits),
+        digits => (false, digits),
+    };
+    let number = match digits {
+        [] => (text.is_empty()).then_some(0),
+        digits => std::str::from_utf8(digits)
+            .ok()
+            .filter(|text| !text.starts_with('+'))
+            .and_then(|text| text.parse::<u64>().ok()),
+    }?;
+    Some(if negative { number.wrapping_neg() } else { number })
+}
+
+/// The cursor of a position.
+#[must_use]
+pub fn cursor(position: ScanPosition) -> u64 {
+    u64::from(position.slot) << 32 | u64::from(position.hash)
+}
+
+/// The position of a cursor. Behind the last slot there are no keys.
+#[must_use]
+pub fn position(cursor: u64) -> ScanPosition {
+    ScanPosition {
+        slot: u16::try_from(cursor >> 32).unwrap_or(SLOTS).min(SLOTS),
+        hash: cursor as u32,
+    }
+}

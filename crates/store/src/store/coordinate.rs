@@ -1,0 +1,131 @@
+//! Drives the coordinator of transactions over shards, while a replica here leads its shard (rules C).
+
+use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query, UnknownReason};
+use quorate_storage::ShardId;
+use quorate_storage::engine::Engine;
+
+use super::Store;
+use crate::error::StoreError;
+use crate::model::coordinator::decisions;
+use crate::model::coordinator::io::Surroundings;
+use crate::model::coordinator::queue::Member;
+use crate::model::{Job, Round};
+use crate::pending::waiters::Waiter;
+use crate::requests::ForLeader;
+use crate::time::Times;
+
+impl<E: Engine> Store<E> {
+    /// Tells the coordinator whether it leads. Returns the place of its replica if it does.
+    pub(super) fn seat_coordinator(&mut self) -> Option<usize> {
+        let at = self.shards.coordinator().filter(|at| self.shards[*at].serves());
+        let replica = at.map(|at| &self.shards[at]);
+        self.coordinator
+            .lead(replica.map(|replica| (replica.descriptor().shard, replica.raft.term())));
+        at
+    }
+
+    /// Takes a request that the coordinator answers from its memory, or through a batch.
+    #[inline(never)]
+    pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
+        // With its request, a read of a client here can be tried again like one that was forwarded.
+        let waiter = request.request.map_or(request.waiter, Waiter::Session);
+        if self.seat_coordinator() != Some(request.at) {
+            self.host.answer(waiter, Outcome::NotLeader { leader: None });
+            return Ok(());
+        }
+        let session = request
+            .session
+            .filter(|_| matches!(request.body, ForwardBody::Write(_)));
+        let verdict = match request.body {
+            ForwardBody::Write(Op::Across(across)) | ForwardBody::Read(Query::Across(across)) => {
+                let time = (times.mono_us, request.deadline_us);
+                self.coordinator
+                    .take(Member::new(*across, session, waiter, time, request.bytes_max));
+                return Ok(());
+            }
+            ForwardBody::Read(Query::Decision(batch)) => {
+                let space = self.shards[request.at].descriptor().sessions;
+                self.coordinator.decision((&self.host.engine, space), batch)?
+            }
+            ForwardBody::Read(Query::KillScript) => Some(self.coordinator.kill_script(times.mono_us)),
+            body => unreachable!("{body:?} is not for the coordinator"),
+        };
+        let answer = verdict.map_or(Answer::Nil, |verdict| Answer::Int(verdict.into()));
+        self.host.answer(waiter, Outcome::Done(answer));
+        Ok(())
+    }
+
+    /// Lets the coordinator go on. It comes just before the turn's proposals, so a Decide is of its batch's term (C7).
+    #[inline(never)]
+    pub(super) fn coordinate(&mut self, times: Times) -> Result<(), StoreError> {
+        let at = self.seat_coordinator();
+        if let Some(at) = at {
+            // Its shard was made after the switch, which this store may not have heard of.
+            self.host.note_version(Feature::CrossShard.since())?;
+            self.step_coordinator(times, at)?;
+        }
+        let output = self.coordinator.take_output();
+        let counters = &mut self.host.counters;
+        counters.batches_committed += output.committed;
+        counters.batches_aborted += output.aborted;
+        counters.batch_transactions += output.transactions;
+        counters.batch_passes += output.passes.len() as u64;
+        self.services.key_counts += output.key_counts;
+        for decide in output.proposals {
+            let Some(at) = at else {
+                unreachable!("only a leader decides")
+            };
+            self.shards[at].take_own_write(&mut self.host, times, Op::Decide(Box::new(decide)));
+        }
+        for pass in output.passes {
+            self.host.out.rounds.push(Round(Job::Batch(Box::new(pass))));
+        }
+        for request in output.requests {
+            self.client(times, request)?;
+        }
+        for (waiter, outcome) in output.answers {
+            self.host.answer(waiter, outcome);
+        }
+        self.run_queues(times)
+    }
+
+    fn step_coordinator(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+        let (host, shards, replica) = (&self.host, &self.shards, &self.shards[at]);
+        let applied = replica.applied();
+        Ok(self.coordinator.step(&Surroundings {
+            times,
+            tick_us: host.options.tick_us,
+            election_us: host.options.election_timeout_us(),
+            cluster_version: host.version.in_force(),
+            deadlines: &host.deadlines,
+            pubsub: &self.services.pubsub,
+            state: (&host.engine, replica.descriptor().sessions),
+            has_applied_all: (applied.term, applied.index) == (replica.raft.term(), replica.last_taken()),
+            is_handing_over: replica.raft.transferring_to().is_some(),
+            // Slots without a known shard are asked for together.
+            shard_of: &|slot| shards.shard_at(slot).unwrap_or(ShardId(u64::MAX)),
+            outage: &|shard, since_us| {
+                let outage = shards.outage_of(shard)?;
+                Some(outage.ends_wait_of(since_us, &host.options, &host.deadlines, times.mono_us))
+            },
+        })?)
+    }
+
+    pub(super) fn abandon_transactions(&mut self) {
+        self.coordinator.send_all_back(UnknownReason::ShuttingDown);
+        for (waiter, outcome) in self.coordinator.output().answers.drain(..) {
+            self.host.answer(waiter, outcome);
+        }
+    }
+
+    /// How many decisions the coordinator's replica keeps, if this worker has it and can read them. For checks.
+    #[must_use]
+    pub fn kept_decisions(&self) -> usize {
+        let space = self
+            .shards
+            .coordinator()
+            .map(|at| self.shards[at].descriptor().sessions);
+        let kept = space.and_then(|space| decisions::kept((&self.host.engine, space)).ok());
+        kept.map_or(0, |kept| kept.len())
+    }
+}
