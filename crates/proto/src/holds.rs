@@ -261,19 +261,34 @@ impl Held {
 macro_rules! in_bulk {
     ($($type:ident),+) => {$(
         impl $type {
+            /// Its bytes.
+            #[must_use]
+            pub fn encode(&self) -> Vec<u8> {
+                let mut out = Vec::new();
+                self.put(&mut out);
+                out
+            }
+
+            /// Reads them.
+            ///
+            /// # Errors
+            ///
+            /// Anything but exactly one value.
+            pub fn decode(source: &Bytes) -> Result<Self, DecodeError> {
+                only(Reader::new(source), stringify!($type))
+            }
+
             /// The answer that carries it.
             #[must_use]
             pub fn to_answer(&self) -> Answer {
-                let mut out = Vec::new();
-                self.put(&mut out);
-                Answer::Bulk(out.into())
+                Answer::Bulk(self.encode().into())
             }
 
             /// What an answer carries; `None` for a refusal.
             #[must_use]
             pub fn of(answer: &Answer) -> Option<Self> {
                 let Answer::Bulk(bytes) = answer else { return None };
-                only(Reader::new(bytes), stringify!($type)).ok()
+                Self::decode(bytes).ok()
             }
         }
     )+};

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quorate_proto::*;
 
 use crate::common::forms::piece;
+use crate::common::holds::HOLD_MESSAGES;
 use crate::common::ordered::{MESSAGES, PIECES};
 use crate::common::{
     BODIES, CONTROL_COMMANDS, CONTROL_QUERIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, QUEUE_MESSAGES,
@@ -267,6 +268,13 @@ fn ordered_keys() {
 }
 
 #[test]
+fn holds() {
+    let mut g = Gen::new(41);
+    let cases = peer_cases((0..HOLD_MESSAGES).map(|kind| (format!("hold {kind}"), g.hold_message(kind))));
+    check("holds.hex", &cases, decode_peer);
+}
+
+#[test]
 fn snapshots() {
     let mut g = Gen::new(25);
     let cases = peer_cases((0..10u64).map(|kind| match kind {
@@ -443,6 +451,7 @@ fn rows_of_the_session_table() {
     row!("session_row.hex", SessionRow, session_row);
     row!("answer_row.hex", AnswerRow, answer_row);
     row!("session_totals.hex", SessionTotals, session_totals);
+    row!("prepared_row.hex", Prepare, prepare);
 }
 
 #[test]

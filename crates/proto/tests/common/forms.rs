@@ -72,7 +72,7 @@ macro_rules! answer {
     };
 }
 
-/// A row of the session table.
+/// A value that encodes itself, such as a row of the session table.
 macro_rules! row {
     ($name:literal, $type:ident, $value:ident) => {
         Form {
@@ -212,4 +212,15 @@ pub(crate) const FORMS: &[Form] = &[
         decode_first_region
     ),
     stored!("safe point", safe_point, encode_safe_point, decode_safe_point),
+    Form {
+        name: "message of a batch",
+        generate: |g| {
+            let kind = g.next();
+            peer(&g.hold_message(kind))
+        },
+        again: peer_again,
+    },
+    row!("prepared row", Prepare, prepare),
+    row!("answer to a hold", Held, held),
+    row!("answer to a look", Looked, looked),
 ];

@@ -55,7 +55,7 @@ impl Gen {
             reply: reply.finish(),
         }))
     }
-    fn publication(&mut self) -> Publication {
+    pub(super) fn publication(&mut self) -> Publication {
         if self.bool() {
             Publication::Message {
                 channel: self.bytes(),

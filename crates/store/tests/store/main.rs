@@ -12,6 +12,7 @@ mod deadlines;
 mod deferred;
 mod epochs;
 mod followers;
+mod holds;
 mod log_size;
 mod memory;
 mod order;

@@ -1,0 +1,142 @@
+//! Of a coordinator and its shards.
+
+use quorate_proto::*;
+use quorate_request::{Address, Span};
+use quorate_storage::ShardId;
+
+use super::Gen;
+
+/// The kinds of [`Gen::hold_message`].
+pub(crate) const HOLD_MESSAGES: u64 = 9;
+
+impl Gen {
+    pub(crate) fn hold_message(&mut self, kind: u64) -> PeerMessage {
+        let (at, batch, ticket) = (self.slot_address(), self.batch_id(), self.ticket());
+        let answered = |answer| {
+            PeerMessage::Response(Response {
+                id: 1,
+                outcome: Outcome::Done(answer),
+            })
+        };
+        let body = match kind % HOLD_MESSAGES {
+            0 => ForwardBody::Read(Query::Hold(Box::new(self.hold()))),
+            1 => ForwardBody::Read(Query::Release(Box::new(Release {
+                at,
+                batch,
+                ticket,
+                batch_writes: self.bool(),
+            }))),
+            2 => ForwardBody::Write(Op::Prepare(Box::new(self.prepare()))),
+            3 => ForwardBody::Write(Op::Finish(Box::new(Finish {
+                at,
+                batch,
+                commits: self.bool(),
+            }))),
+            4 => ForwardBody::Read(Query::Decision(batch)),
+            5 => ForwardBody::Read(Query::Look(Box::new(Look {
+                keys: self.list(Gen::bytes),
+                wants_values: self.bool(),
+            }))),
+            6 => ForwardBody::Read(Query::SecondLook(Box::new(SecondLook {
+                slots: self.list(|g| g.next() as u16),
+                mark: self.look_mark(),
+            }))),
+            7 => return answered(self.held().to_answer()),
+            _ => return answered(self.looked().to_answer()),
+        };
+        self.request(body)
+    }
+    pub(crate) fn prepare(&mut self) -> Prepare {
+        Prepare {
+            at: self.slot_address(),
+            batch: self.batch_id(),
+            ticket: self.ticket(),
+            flushes: self.bool(),
+            changes: self.list(|g| (g.bytes(), g.option(Gen::bytes))),
+            publications: self.list(Gen::publication),
+            answers: self.list(|g| PreparedAnswer {
+                slot: g.next() as u16,
+                write: g.session_write(),
+                answer: g.answer_row().answer,
+            }),
+            generation: self.u64(),
+            frees_space: self.bool(),
+        }
+    }
+    pub(crate) fn held(&mut self) -> Held {
+        Held {
+            ticket: self.ticket(),
+            span: Span::from_slots(0..1 + self.below(16_384) as u16),
+            shard_ms: self.u64(),
+            generation: self.u64(),
+            rows: self.list(|g| (g.bytes(), g.option(Gen::bytes))),
+            ranges: self.list(|g| FetchedRange {
+                start: g.bytes(),
+                end: g.bytes(),
+                omits_strings: g.bool(),
+                rows: vec![(g.bytes(), g.bytes())],
+            }),
+            sessions: self.list(|g| {
+                (
+                    g.session_write(),
+                    g.option(|g| Outcome::Done(g.answer_row().answer)),
+                )
+            }),
+            watched: self.list(|g| (g.watched_key(), g.u128())),
+            view: None,
+        }
+    }
+    pub(crate) fn looked(&mut self) -> Looked {
+        Looked {
+            mark: self.look_mark(),
+            answers: self.list(|g| g.option(|g| g.answer_row().answer)),
+        }
+    }
+    fn hold(&mut self) -> Hold {
+        Hold {
+            is_whole: self.bool(),
+            slots: self.list(|g| g.next() as u16),
+            rows: self.list(Gen::bytes),
+            ranges: self.list(|g| RowRange {
+                start: g.bytes(),
+                end: g.bytes(),
+                is_descending: g.bool(),
+                limit: g.u64() as u32,
+                omits_strings: g.bool(),
+            }),
+            sessions: self.list(|g| (g.next() as u16, g.session_write())),
+            watched: self.list(Gen::watched_key),
+            ..Hold::new(self.slot_address(), self.batch_id(), self.option(Gen::ticket))
+        }
+    }
+    fn watched_key(&mut self) -> WatchedKey {
+        WatchedKey {
+            database: self.below(16) as u8,
+            key: self.bytes(),
+            mark: self.u128(),
+        }
+    }
+    fn slot_address(&mut self) -> Address {
+        Address::from_slot(self.below(16_384) as u16)
+    }
+    fn batch_id(&mut self) -> BatchId {
+        BatchId {
+            coordinator: ShardId(self.u64()),
+            term: self.term(),
+            number: self.u64(),
+        }
+    }
+    fn ticket(&mut self) -> HoldTicket {
+        HoldTicket {
+            shard: ShardId(self.u64()),
+            term: self.term(),
+        }
+    }
+    fn look_mark(&mut self) -> LookMark {
+        LookMark {
+            shard: ShardId(self.u64()),
+            term: self.term(),
+            index: self.index(),
+        }
+    }
+}
