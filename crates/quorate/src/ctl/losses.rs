@@ -124,7 +124,8 @@ impl Report {
         if going_on > 0 {
             text += &format!(
                 "{} on with one replica. Acknowledged writes that it lacks are lost, and cannot be listed:\n\
-                 the last ones before the failure, or many more if the survivor was behind or cut off.\n",
+                 the last ones before the failure, or many more if the survivor was behind or cut off.\n\
+                 A transaction over shards may be lost in one of them and kept in another.\n",
                 counted(going_on, "shard goes", "shards go")
             );
         }
@@ -185,6 +186,7 @@ mod tests {
         let wanted = "\
 998 shards go on with one replica. Acknowledged writes that it lacks are lost, and cannot be listed:
 the last ones before the failure, or many more if the survivor was behind or cut off.
+A transaction over shards may be lost in one of them and kept in another.
 CANNOT BE RECOVERED: shard 900.
 ALL DATA IS LOST; only --create-empty lets these serve again: shard 800.
 The survivor missed a change of the members, and ALL WRITES SINCE: shard 700.
@@ -199,10 +201,10 @@ shard  slots    survivor  remarks
 ";
         assert!(text.starts_with(wanted), "{text}");
         assert!(
-            text.lines().count() == 30 && text.contains("and 980 more"),
+            text.lines().count() == 31 && text.contains("and 980 more"),
             "{text}"
         );
-        assert_eq!(report().text(Format::Wide, true).lines().count(), 1009);
-        assert_eq!(report().text(Format::Short, false).lines().count(), 6);
+        assert_eq!(report().text(Format::Wide, true).lines().count(), 1010);
+        assert_eq!(report().text(Format::Short, false).lines().count(), 7);
     }
 }
