@@ -66,6 +66,12 @@ mod schedulers;
 #[path = "../../../resp/tests/session_streams.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod session_streams;
+#[path = "../../../store/tests/store"]
+#[allow(dead_code, reason = "other tests use the rest")]
+mod store {
+    mod cluster;
+    pub(crate) mod holds;
+}
 #[path = "../../../sim/tests/lab/support.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod support;
@@ -109,6 +115,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             (0..CORE_STEPS).for_each(|_| cluster.fault_step());
             cluster.heal();
         }),
+        "holds" => store::holds::run(seed),
         "log" => component(&mut || {
             log_power_loss::run(seed);
         }),
@@ -182,6 +189,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "timing" => 3,
         "workers" => 4,
         "zones" => 20,
+        "holds" => 40,
         "key-spaces" => 64,
         _ => 400,
     })

@@ -152,7 +152,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "every outcome is what it says",
         file: "crates/store/src/requests/gateway.rs",
-        original: "if !matches!(routed.request.body, ForwardBody::Write(_)) { return; }``",
+        original: "!model::is_step_of_batch(op)) { return; }``",
         replacement: "if routed.own_session.is_some() {
                 routed.request.session = None;
             }",

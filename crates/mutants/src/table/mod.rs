@@ -5,6 +5,7 @@ mod clients;
 mod consensus;
 mod fields;
 mod followers;
+mod holds;
 mod key_spaces;
 mod listeners;
 mod ordered;
@@ -22,6 +23,7 @@ mod zones;
 /// The suites that are no profile of the simulator:
 ///
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
+/// - `holds`: a shard's part in transactions over shards, `crates/store/tests/store/holds`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/sim/tests/lab/key_spaces.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/storage/tests/log_power_loss.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
@@ -31,8 +33,9 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/sim/tests/workers.rs` and `crates/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 10] = [
+pub const COMPONENT_SUITES: [&str; 11] = [
     "core",
+    "holds",
     "key-spaces",
     "log",
     "recovery",
@@ -86,6 +89,7 @@ pub fn mutants() -> Vec<Mutant> {
         watches::MUTANTS,
         fields::MUTANTS,
         followers::MUTANTS,
+        holds::MUTANTS,
         workers::MUTANTS,
         zones::MUTANTS,
     ]

@@ -60,13 +60,19 @@ fn a_follower_serves_no_held_slot(scene: &mut Scene) {
 }
 
 fn sweeps_leave_held_slots_alone(scene: &mut Scene) {
-    assert_eq!(scene.ask([expire("a", 20), expire("b", 20)]), [Int(1), Int(1)]);
-    scene.prepare_a(1);
-    scene.cluster.tick(20);
-    assert_eq!(scene.cluster.nodes[scene.leader].data_pairs(), 1);
-    assert_eq!(scene.ask([abort(1)]), [OK]);
-    scene.cluster.tick(20);
-    assert_eq!(scene.cluster.nodes[scene.leader].data_pairs(), 0);
+    // The search for expired keys comes every fifth tick. Each round begins at another distance from it.
+    for number in 1..=5 {
+        assert_eq!(
+            scene.ask([put("a", "1"), put("b", "2"), expire("a", 20), expire("b", 20)]),
+            [OK, OK, Int(1), Int(1)]
+        );
+        scene.prepare_a(number);
+        scene.cluster.tick(15);
+        assert_eq!(scene.cluster.nodes[scene.leader].data_pairs(), 1);
+        assert_eq!(scene.ask([abort(number)]), [OK]);
+        scene.cluster.tick(6);
+        assert_eq!(scene.cluster.nodes[scene.leader].data_pairs(), 0);
+    }
 }
 
 /// The second client's pop waits for that of the first one, outside the queue that a Hold waits for.

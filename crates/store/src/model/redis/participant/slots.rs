@@ -93,8 +93,11 @@ impl Slots {
             Query::Backup(backup) => backup.step == BackupStep::Open,
             Query::Look(look) => look.keys.iter().any(|key| self.has(kv::slot_of(key))),
             Query::SecondLook(look) => look.slots.iter().any(|slot| self.has(*slot)),
-            // The first reads an older view. The others show no data: a client that is woken sends its command again.
-            Query::Rest(_) | Query::Wait(_) | Query::Leave { .. } => false,
+            // These read an older view.
+            Query::Rest(_) => false,
+            Query::Listing { page, .. } if page.database == 0 => false,
+            // These show no data: a client that is woken sends its command again.
+            Query::Wait(_) | Query::Leave { .. } => false,
             query => kv::slot_of_query(query).is_some_and(|slot| self.has(slot)),
         }
     }
