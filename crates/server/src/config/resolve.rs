@@ -240,6 +240,10 @@ fn grpc_port(
         port: listen.port(),
     });
     let advertised = advertised(told_name, told.or(usual), listen, false)?.address;
+    // DNS's limit. Two such addresses fit into the handshake.
+    if advertised.host.len() > 253 {
+        return Err(invalid(told_name, &advertised, "a host has at most 253 bytes"));
+    }
     Ok(Some(GrpcPort {
         space,
         listen,
@@ -353,7 +357,12 @@ mod tests {
     fn grpc_addresses_are_distinct_and_can_be_reached() {
         let config = from_toml("grpc_txn = '0.0.0.0:9'\nadvertise_listen = 'kv:1'").unwrap();
         assert_eq!(config.grpc[0].advertised.to_string(), "kv:9");
+        let long = format!(
+            "grpc_raw = '0.0.0.0:9'\nadvertise_grpc_raw = '{}:9'",
+            "h".repeat(254)
+        );
         for (text, why) in [
+            (long.as_str(), "at most 253 bytes"),
             ("grpc_raw = '127.0.0.1:9'\ngrpc_txn = '127.0.0.1:9'", "of its own"),
             ("advertise_grpc_raw = 'kv:9'", "needs grpc_raw"),
         ] {
