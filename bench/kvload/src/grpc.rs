@@ -30,7 +30,7 @@ pub enum KvClient {
 
 pub async fn connect(args: &Args, channels: usize) -> Result<Vec<KvClient>, Status> {
     if args.proto == Proto::Tikv {
-        let client = tikv::Client::connect(&args.endpoints[0], args.op == Op::Transfer).await?;
+        let client = tikv::Client::connect(args).await?;
         return Ok(vec![KvClient::Tikv(client)]);
     }
     let endpoints = args.endpoints.iter().cycle().take(channels);

@@ -4,6 +4,7 @@
 //! the next as soon as it is answered. Threads share nothing but the window: each runs its own
 //! single-threaded runtime with its share of the clients.
 
+mod batch;
 mod channel;
 mod etcd;
 mod grpc;
@@ -79,6 +80,9 @@ pub struct Args {
     /// Serializable (possibly stale, local) instead of linearizable gets
     #[arg(long)]
     pub etcd_serializable: bool,
+    /// Send calls through BatchCommands, as TiKV's Go client does (tikv only)
+    #[arg(long)]
+    pub batch: bool,
     /// gRPC channels over all endpoints; rounded up to a multiple of the endpoints
     #[arg(long, default_value_t = 8)]
     pub channels: usize,

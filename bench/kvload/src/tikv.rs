@@ -1,8 +1,10 @@
 //! A small client of TiKV's protocol. It sends each call to its region's leader, and resolves no locks.
 
+use crate::batch::Batcher;
 use crate::channel::Channel;
 use crate::messages::{kvrpcpb as kv, metapb, pdpb};
 use crate::work::{add, SCAN_PAIRS};
+use crate::{Args, Op};
 use bytes::Bytes;
 use prost::Message;
 use std::cell::{Cell, RefCell};
@@ -17,6 +19,8 @@ pub struct Client {
     scheduler: Channel,
     cluster_id: u64,
     stores: BTreeMap<u64, Channel>,
+    /// Empty without `--batch`.
+    batchers: BTreeMap<u64, Rc<Batcher>>,
     /// By their first keys, each with the store that leads it.
     regions: Vec<(Bytes, metapb::Region, Cell<u64>)>,
     /// Who waits for a timestamp. `None` while none is being fetched.
@@ -25,12 +29,12 @@ pub struct Client {
 
 /// Makes a call for the region of a key, and follows its leader.
 macro_rules! call {
-    ($client:ident, $key:expr, $method:literal, $request:ident { $($fields:tt)* } -> $response:ident) => {{
+    ($client:ident, $key:expr, $method:literal = $number:literal, $request:ident { $($fields:tt)* } -> $response:ident) => {{
         let (_, region, leader) = $client.region($key);
         loop {
             #[allow(clippy::needless_update)]
             let request = kv::$request { context: Some(context(region)), $($fields)*, ..Default::default() };
-            let response: kv::$response = $client.at(leader.get(), concat!("/tikvpb.Tikv/", $method), request).await?;
+            let response: kv::$response = $client.at(leader.get(), concat!("/tikvpb.Tikv/", $method), $number, request).await?;
             let Some(error) = response.region_error else { break response };
             leader.set(error.not_leader.and_then(|cure| cure.leader).ok_or(Status::unavailable(error.message))?.store_id);
         }
@@ -38,8 +42,8 @@ macro_rules! call {
 }
 
 impl Client {
-    pub async fn connect(endpoint: &str, is_transactional: bool) -> Result<Rc<Self>, Status> {
-        let mut scheduler = Channel::connect(endpoint)?;
+    pub async fn connect(args: &Args) -> Result<Rc<Self>, Status> {
+        let mut scheduler = Channel::connect(&args.endpoints[0])?;
         let members: pdpb::GetMembersResponse = scheduler.call("/pdpb.PD/GetMembers", ()).await?;
         let cluster_id = members.header.unwrap_or_default().cluster_id;
         let only_header = || pdpb::GetMembersRequest {
@@ -49,14 +53,19 @@ impl Client {
         let stores = all
             .stores
             .iter()
-            .map(|store| Ok((store.id, Channel::connect(&store.address)?)));
+            .map(|store| Ok((store.id, Channel::connect(&store.address)?)))
+            .collect::<Result<BTreeMap<_, _>, Status>>()?;
+        let mut batchers = BTreeMap::new();
+        for (store, channel) in stores.iter().filter(|_| args.batch) {
+            batchers.insert(*store, Batcher::open(channel.clone()).await?);
+        }
         let found: pdpb::ScanRegionsResponse = scheduler.call("/pdpb.PD/ScanRegions", only_header()).await?;
         let regions = found
             .region_metas
             .into_iter()
             .zip(found.leaders)
             .map(|(region, leader)| {
-                let start = if is_transactional {
+                let start = if args.op == Op::Transfer {
                     decode(&region.start_key)
                 } else {
                     region.start_key.clone()
@@ -66,14 +75,15 @@ impl Client {
         Ok(Rc::new(Self {
             scheduler,
             cluster_id,
-            stores: stores.collect::<Result<_, Status>>()?,
+            stores,
+            batchers,
             regions: regions.collect(),
             waiting: RefCell::default(),
         }))
     }
 
     pub async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Status> {
-        let response = call!(self, &key, "RawPut", RawPutRequest { key: key.clone(), value: value.clone() } -> RawPutResponse);
+        let response = call!(self, &key, "RawPut" = 15, RawPutRequest { key: key.clone(), value: value.clone() } -> RawPutResponse);
         if response.error.is_empty() {
             Ok(())
         } else {
@@ -84,7 +94,7 @@ impl Client {
     /// Whether the key was found.
     pub async fn get(&self, key: Bytes) -> Result<bool, Status> {
         Ok(
-            !call!(self, &key, "RawGet", RawGetRequest { key: key.clone() } -> RawGetResponse)
+            !call!(self, &key, "RawGet" = 13, RawGetRequest { key: key.clone() } -> RawGetResponse)
                 .value
                 .is_empty(),
         )
@@ -94,7 +104,7 @@ impl Client {
     pub async fn scan(&self, mut start: Bytes, end: Bytes) -> Result<usize, Status> {
         let mut found = 0;
         while !start.is_empty() && start < end {
-            let page = call!(self, &start, "RawScan", RawScanRequest {
+            let page = call!(self, &start, "RawScan" = 19, RawScanRequest {
                 start_key: start.clone(), end_key: end.clone(), limit: SCAN_PAIRS as u32
             } -> RawScanResponse);
             found += page.kvs.len();
@@ -112,7 +122,7 @@ impl Client {
         };
         let (start, mut read) = (self.timestamp().await?, Vec::new());
         for keys in &groups {
-            read.extend(call!(self, &keys[0], "KvBatchGet", BatchGetRequest { keys: keys.clone(), version: start } -> BatchGetResponse).pairs);
+            read.extend(call!(self, &keys[0], "KvBatchGet" = 7, BatchGetRequest { keys: keys.clone(), version: start } -> BatchGetResponse).pairs);
         }
         if read.iter().any(|pair| pair.error.is_some()) {
             return Err(Status::aborted("conflict"));
@@ -129,19 +139,19 @@ impl Client {
             }
         };
         for (done, keys) in groups.iter().enumerate() {
-            let response = call!(self, &keys[0], "KvPrewrite", PrewriteRequest {
+            let response = call!(self, &keys[0], "KvPrewrite" = 3, PrewriteRequest {
                 mutations: keys.iter().map(mutation).collect(), primary_lock: from.clone(), start_version: start, lock_ttl: 3000
             } -> PrewriteResponse);
             if !response.errors.is_empty() {
                 for keys in &groups[..done] {
-                    call!(self, &keys[0], "KvBatchRollback", BatchRollbackRequest { keys: keys.clone(), start_version: start } -> BatchRollbackResponse);
+                    call!(self, &keys[0], "KvBatchRollback" = 8, BatchRollbackRequest { keys: keys.clone(), start_version: start } -> BatchRollbackResponse);
                 }
                 return Err(Status::aborted("conflict"));
             }
         }
         let commit = self.timestamp().await?;
         for keys in &groups {
-            let response = call!(self, &keys[0], "KvCommit", CommitRequest {
+            let response = call!(self, &keys[0], "KvCommit" = 4, CommitRequest {
                 keys: keys.clone(), start_version: start, commit_version: commit
             } -> CommitResponse);
             if let Some(error) = response.error {
@@ -194,9 +204,13 @@ impl Client {
         &self,
         store: u64,
         path: &'static str,
+        number_in_batch: u32,
         request: impl Message + 'static,
     ) -> Result<R, Status> {
-        self.stores[&store].clone().call(path, request).await
+        match self.batchers.get(&store) {
+            Some(batcher) => batcher.call(number_in_batch, request).await,
+            None => self.stores[&store].clone().call(path, request).await,
+        }
     }
 }
 
