@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_proto::{FetchedRange, RowRange};
 use quorate_request::SLOTS;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::{EngineError, Pairs, View};
 
 use crate::home;
 use crate::layout::{
@@ -120,7 +120,10 @@ impl<'a> Fetcher<'a> {
         };
         let (view, kind) = (self.view, start[0]);
         let (from, to) = (self.engine_key(kind, &start), self.engine_key(kind, &end));
-        let pairs = if asked.is_descending {
+        let pairs: Pairs<'_> = if to.strip_suffix(&[0]) == Some(&from[..]) {
+            // A lookup costs the engine far less than a scan.
+            Box::new(view.get(&from)?.map(|value| Ok((from.into(), value))).into_iter())
+        } else if asked.is_descending {
             view.scan_reverse(&from, &to)
         } else {
             view.scan(&from, &to)

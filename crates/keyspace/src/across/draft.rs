@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use quorate_proto::{Outcome, Prepare, Publication, RowRange};
-use quorate_request::SLOTS;
+use quorate_proto::{BatchId, HoldTicket, Outcome, Prepare, Publication, RowRange};
+use quorate_request::{Address, SLOTS};
 
 use super::fetched::{Fetched, Need};
+use super::likeness::Likeness;
 use super::rows::{FETCHED, FLUSHED, slot_of, space_of, with_space, without_space};
 use super::transaction::{Effects, Transaction, home_slot};
 use super::view::{PartialView, Region};
@@ -25,8 +26,11 @@ const FULL_BYTES: usize = 1 << 20;
 /// and before one that has so much alone, because together they might not fit into an entry.
 const LARGE_BYTES: usize = 32 << 20;
 
-/// After so many passes that were in vain, elements are fetched with their neighbors.
-const STALLS_BEFORE_READING_AROUND: u32 = 3;
+/// A transaction that has missed in so many passes gets elements with their neighbors, and other guesses in every second pass.
+const STALLS_MAX: u32 = 3;
+
+/// No more neighbors are fetched once the batch has so much.
+const AROUND_BYTES_MAX: usize = 128 << 20;
 
 /// What a pass and the store tell each other while it runs.
 #[derive(Clone, Debug, Default)]
@@ -100,9 +104,12 @@ impl Draft {
         self.stalls += 1;
         for transaction in transactions {
             let refusal = self.refusal.filter(|_| missed.is_empty());
+            let is_stalled = missed.is_empty() && self.stalls > STALLS_MAX;
+            view.likeness
+                .replace((is_stalled && self.stalls.is_multiple_of(2)).then(Likeness::default));
             let trial = Trial::run(transaction, refusal, (&txn, &view), setting, runner);
-            if trial.is_none() && missed.is_empty() && self.stalls > STALLS_BEFORE_READING_AROUND {
-                view.read_around(self.stalls - STALLS_BEFORE_READING_AROUND);
+            if is_stalled && self.fetched.bytes() < AROUND_BYTES_MAX {
+                view.read_around(self.stalls - STALLS_MAX);
             }
             let needs = view.take_needs();
             let counts = needs.is_empty() && missed.is_empty();
@@ -169,29 +176,34 @@ impl Draft {
         all.map(|ran| !ran.frees_space && ran.slots.range(slots.clone()).next().is_some())
     }
 
-    /// Fills in what is written in these slots. Returns whether that is anything.
-    pub fn fill(&self, slots: &Range<u16>, prepare: &mut Prepare) -> bool {
-        let written = &self.written;
-        let changes = written
-            .changes
-            .range((slots.start, Bytes::new())..(slots.end, Bytes::new()));
-        prepare.changes = changes
-            .map(|((_, row), value)| (row.clone(), value.clone()))
-            .collect();
-        for Ran { effects, home, .. } in &written.ran {
-            let answers = effects
-                .answers
-                .iter()
-                .filter(|answer| slots.contains(&answer.slot));
-            prepare.answers.extend(answers.cloned());
-            if slots.contains(home) {
-                prepare.publications.extend_from_slice(&effects.publications);
-            }
-        }
-        prepare.flushes = written.flushes;
-        prepare.generation = written.generation;
-        prepare.frees_space = !self.needs_space(slots).any(|needs| needs);
-        prepare.flushes || prepare.changes.len() + prepare.answers.len() + prepare.publications.len() > 0
+    /// What is written in the shard that has these slots, if anything.
+    #[must_use]
+    pub fn prepare(&self, slots: &Range<u16>, batch: BatchId, ticket: HoldTicket) -> Option<Prepare> {
+        let Written { ran, changes, .. } = &self.written;
+        let changes = changes.range((slots.start, Bytes::new())..(slots.end, Bytes::new()));
+        let answers = ran.iter().flat_map(|ran| &ran.effects.answers);
+        let publishers = ran.iter().filter(|ran| slots.contains(&ran.home));
+        let prepare = Prepare {
+            at: Address::from_slot(slots.start),
+            batch,
+            ticket,
+            flushes: self.written.flushes,
+            changes: changes
+                .map(|((_, row), value)| (row.clone(), value.clone()))
+                .collect(),
+            publications: publishers
+                .flat_map(|ran| &ran.effects.publications)
+                .cloned()
+                .collect(),
+            answers: answers
+                .filter(|answer| slots.contains(&answer.slot))
+                .cloned()
+                .collect(),
+            generation: self.written.generation,
+            frees_space: !self.needs_space(slots).any(|needs| needs),
+        };
+        let count = prepare.changes.len() + prepare.answers.len() + prepare.publications.len();
+        (prepare.flushes || count > 0).then_some(prepare)
     }
 }
 

@@ -8,11 +8,12 @@
 //! | `transaction` | one request: what it is known to need, and how it runs |
 //! | `draft` | the passes over a batch, and what it will write |
 //! | `fetched`, `rows` | what the shards have answered, and how their rows are named |
-//! | `view` | the fetched rows as commands read them |
+//! | `view`, `likeness` | the fetched rows as commands read them, and the guesses for others |
 //! | `whole` | what commands can do only here: flush database 0, and move a collection to another slot |
 
 mod draft;
 mod fetched;
+mod likeness;
 mod rows;
 mod transaction;
 mod view;

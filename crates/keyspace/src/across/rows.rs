@@ -25,11 +25,13 @@ pub(super) fn space_of(row: &[u8]) -> Space {
 
 /// The slot of a row without its space, or of the start of a range.
 pub(super) fn slot_of(row: &[u8]) -> u16 {
-    match row {
-        [layout::DATA | layout::ELEMENT | layout::BURIED, high, low, ..] => u16::from_be_bytes([*high, *low]),
-        [layout::EXPIRY, entry @ ..] => layout::slot_of(&entry[size_of::<u64>()..]),
-        _ => DATABASES_SLOT,
-    }
+    crate::batches::slot_of_row(row).unwrap_or(DATABASES_SLOT)
+}
+
+/// The name of the key of database 0 that has this row without its space.
+pub(super) fn key_of(row: &[u8]) -> Option<&[u8]> {
+    row.strip_prefix(&[layout::DATA])?
+        .get(size_of::<u16>() + size_of::<u32>()..)
 }
 
 /// Of an element without its space: what all rows of its collection begin with, and the generation.

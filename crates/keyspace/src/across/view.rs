@@ -14,6 +14,7 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
 use super::fetched::{Fetched, Need};
+use super::likeness::Likeness;
 use super::rows::{FETCHED, FLUSHED, collection_of, space_of, with_space, without_space};
 use crate::{home, layout};
 
@@ -38,6 +39,8 @@ pub(super) struct PartialView<'a> {
     has_missed: &'a AtomicBool,
     /// Whether the transaction that runs looks at no string.
     pub(super) omits_strings: Cell<bool>,
+    /// If it is set, keys are guessed by it and not to be absent.
+    pub(super) likeness: RefCell<Option<Likeness>>,
     needs: RefCell<Vec<Need>>,
     /// The collections of which an element was guessed. Their ranges could contradict that, which no command expects.
     guessed: RefCell<BTreeSet<Vec<u8>>>,
@@ -52,6 +55,7 @@ impl<'a> PartialView<'a> {
             generation: given.max(fetched.generation),
             has_missed,
             omits_strings: Cell::default(),
+            likeness: RefCell::default(),
             needs: RefCell::default(),
             guessed: RefCell::default(),
             guessed_bytes: Cell::default(),
@@ -130,14 +134,15 @@ impl<'a> PartialView<'a> {
 
     fn guess(&self, row: Bytes) -> Result<Option<Bytes>, EngineError> {
         self.guessed_bytes.set(self.guessed_bytes.get() + row.len());
-        let may_guess = match collection_of(&row) {
+        let guess = match (collection_of(&row), self.likeness.borrow_mut().as_mut()) {
             // Its fields and their deadlines must agree.
-            Some((_, generation)) if self.fetched.timed.contains(&generation) => false,
-            Some((prefix, _)) => {
+            (Some((_, generation)), _) if self.fetched.timed.contains(&generation) => None,
+            (Some((prefix, _)), _) => {
                 self.guessed.borrow_mut().insert(prefix.to_vec());
-                true
+                Some(None)
             }
-            None => row[0] != home::TABLE,
+            (None, Some(likeness)) => likeness.guess(&row).map(Some),
+            (None, None) => (row[0] != home::TABLE).then_some(None),
         };
         let is_outline = row[0] == layout::DATA && self.omits_strings.get();
         self.note(if is_outline {
@@ -145,11 +150,9 @@ impl<'a> PartialView<'a> {
         } else {
             Need::Row(row)
         });
-        if may_guess && self.guessed_bytes.get() <= GUESSED_BYTES_MAX {
-            Ok(None)
-        } else {
-            Err(unknown())
-        }
+        guess
+            .filter(|_| self.guessed_bytes.get() <= GUESSED_BYTES_MAX)
+            .ok_or_else(unknown)
     }
 
     fn range(&self, start: &[u8], end: &[u8], is_descending: bool) -> Pairs<'_> {
@@ -217,6 +220,9 @@ impl View for PartialView<'_> {
             return Ok(None);
         }
         if let Some(value) = self.fetched.rows.get(&row) {
+            if let (Some(likeness), Some(value)) = (self.likeness.borrow_mut().as_mut(), value) {
+                likeness.found(&row, value);
+            }
             return Ok(value.clone());
         }
         let is_listed_whole = self.omits_strings.get() || collection_of(&row).is_some();

@@ -36,6 +36,25 @@ use quorate_random::Rng;
 /// Commands of one generator in a default run.
 const COMMANDS: u64 = 20_000;
 
+pub(crate) type Generator = Box<dyn Fn(&mut Rng) -> Vec<Bytes>>;
+
+/// Those of the families that have collections, or commands on several keys.
+pub(crate) fn generators() -> Vec<Generator> {
+    vec![
+        Box::new(bits::generate),
+        Box::new(blocking::generate),
+        Box::new(geo::generate),
+        Box::new(hash::generate),
+        Box::new(key::generate),
+        Box::new(list::generate),
+        Box::new(set::generate),
+        Box::new(sort::generate),
+        Box::new(sorted_set::generate),
+        Box::new(string::generate),
+        Box::new(stream::generator()),
+    ]
+}
+
 /// Keys that all generators use, so that commands meet keys of other types. They share a slot.
 pub(crate) fn key(rng: &mut Rng) -> String {
     format!("{{k}}{}", rng.below(6))

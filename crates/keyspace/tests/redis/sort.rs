@@ -115,7 +115,7 @@ fn options(rng: &mut Rng) -> Vec<String> {
     options
 }
 
-fn generate(rng: &mut Rng) -> Vec<Bytes> {
+pub(super) fn generate(rng: &mut Rng) -> Vec<Bytes> {
     let (one, other) = (number(rng), number(rng));
     let any = key(rng, &["list", "set", "zset"]);
     let mut words = match rng.below(16) {

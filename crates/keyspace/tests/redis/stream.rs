@@ -45,7 +45,7 @@ fn is_alike(ours: &Reply, theirs: &Reply, is_pending: bool) -> bool {
 }
 
 /// Ids rise with the commands, so that streams grow, and most ids that are asked for are recent ones.
-fn generator() -> impl Fn(&mut Rng) -> Vec<Bytes> {
+pub(super) fn generator() -> impl Fn(&mut Rng) -> Vec<Bytes> {
     let now = std::cell::Cell::new(1);
     move |rng| {
         now.update(|now| now + u64::from(rng.below(3) == 0));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use quorate_keyspace::across::{Draft, Need};
-use quorate_proto::{BatchId, ForwardBody, Held, Hold, HoldTicket, Op, Prepare, Query, Release};
+use quorate_proto::{BatchId, ForwardBody, Held, Hold, HoldTicket, Op, Query, Release};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 
@@ -144,18 +144,7 @@ impl Participants {
         }
         let (mut written, mut only_read) = (Vec::new(), Vec::new());
         for (slots, ticket) in self.held.values() {
-            let mut prepare = Prepare {
-                at: Address::from_slot(slots.start),
-                batch,
-                ticket: *ticket,
-                flushes: false,
-                changes: Vec::new(),
-                publications: Vec::new(),
-                answers: Vec::new(),
-                generation: 0,
-                frees_space: false,
-            };
-            if draft.fill(slots, &mut prepare) {
+            if let Some(prepare) = draft.prepare(slots, batch, *ticket) {
                 out.ask(
                     slots.start,
                     ForwardBody::Write(Op::Prepare(Box::new(prepare))),

@@ -1,0 +1,230 @@
+//! Transactions over shards, as their coordinator runs them. None declares a key, so all rows are found by misses.
+
+mod shards;
+
+use bytes::Bytes;
+use quorate_keyspace::scripts::{ScriptCall, ScriptMode};
+use quorate_keyspace::{across, commands};
+use quorate_proto::{Reply, Resp, Run};
+use quorate_random::Rng;
+
+use self::shards::{Part, Shards};
+use crate::redis::{generators, line};
+
+fn run_of(mut commands: Vec<Vec<Bytes>>, seed: u64) -> Run {
+    commands.iter_mut().for_each(|args| commands::correct(args));
+    Run {
+        keys: Vec::new(),
+        commands,
+        is_transaction: false,
+        watched: Vec::new(),
+        seed,
+    }
+}
+
+/// Commands that are divided by `; `.
+fn parse(text: &str) -> Run {
+    run_of(text.split("; ").map(line).collect(), 1)
+}
+
+/// RESP without the lengths of strings.
+fn text_of(reply: &Reply) -> String {
+    let mut bytes = Vec::new();
+    reply.write(Resp::Three, &mut bytes);
+    Vec::from_iter(
+        String::from_utf8_lossy(&bytes)
+            .lines()
+            .filter(|line| !line.starts_with('$')),
+    )
+    .join(" ")
+}
+
+fn ask(shards: &mut Shards, text: &str) -> String {
+    text_of(&shards.run(&[parse(text)])[0])
+}
+
+/// So many words, with their number in place of `#`.
+fn many(count: u64, pattern: &str) -> String {
+    Vec::from_iter((0..count).map(|nth| pattern.replace('#', &nth.to_string()))).join(" ")
+}
+
+fn timed_field(rng: &mut Rng) -> Vec<Bytes> {
+    let (key, field, ms) = (rng.below(3), rng.below(300), rng.range_log(1, 400));
+    line(&match rng.below(8) {
+        0 => format!("hset k{key} {}", many(field + 1, "# v")),
+        1 => format!(
+            "hpexpire k{key} {ms} fields {} {}",
+            field + 1,
+            many(field + 1, "#")
+        ),
+        2 => format!("hpexpire k{key} {ms} fields 1 {field}"),
+        3 => format!("hdel k{key} {field}"),
+        4 => format!("hpersist k{key} fields 1 {field}"),
+        5 => format!("hgetall k{key}"),
+        _ => format!("hpttl k{key} fields 1 {field}"),
+    })
+}
+
+#[test]
+fn batches_over_shards_reply_as_one_shard_does() {
+    let batches = std::env::var("QUORATE_COMMANDS").map_or(300, |count| count.parse::<u64>().unwrap() / 8);
+    let mut all = generators();
+    all.push(Box::new(timed_field));
+    for (seed, generate) in (1..).zip(all) {
+        let (mut rng, mut shards, mut one) = (Rng::new(seed), Shards::new(), Part::new(0..1));
+        let command = |rng: &mut Rng| match rng.below(200) {
+            0 => line(&format!("rename k{} k{}", rng.below(6), rng.below(6))),
+            1 => line("dbsize"),
+            _ => Vec::from_iter(
+                generate(rng)
+                    .into_iter()
+                    .map(|word| match word.strip_prefix(b"{k}") {
+                        Some(rest) => [b"k", rest].concat().into(),
+                        None => word,
+                    }),
+            ),
+        };
+        for batch in 0..batches {
+            let runs = (0..=rng.below(8))
+                .map(|_| run_of((0..=rng.below(3)).map(|_| command(&mut rng)).collect(), batch));
+            let runs = Vec::from_iter(runs);
+            shards.now_ms += 3;
+            for (run, reply) in runs.iter().zip(shards.run(&runs)) {
+                let expected = one.run(run, shards.now_ms);
+                assert!(
+                    reply == expected,
+                    "seed {seed}, {run:?}:\n{}\n{}",
+                    text_of(&reply),
+                    text_of(&expected)
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn large_collections_go_to_other_slots_and_databases() {
+    let mut shards = Shards::new();
+    for (fill, read) in [
+        (format!("rpush a {}", many(300, "#")), "lrange $ 0 -1"),
+        (
+            format!("zadd a {}", many(300, "# m#")),
+            "zrange $ 0 -1 withscores",
+        ),
+        (
+            format!(
+                "hset a {}; hexpire a 9 fields 200 {}",
+                many(300, "# v"),
+                many(200, "#")
+            ),
+            "hgetall $; httl $ fields 1 7",
+        ),
+        (
+            many(300, "xadd a 1-# f v;") + " xgroup create a g 0",
+            "xrange $ - +; xinfo groups $",
+        ),
+    ] {
+        ask(&mut shards, &format!("flushall; {fill}; expire a 100"));
+        let read =
+            |database: u8, key: &str| format!("select {database}; {}; ttl {key}", read.replace('$', key));
+        let before = ask(&mut shards, &read(0, "a"));
+        assert_eq!(
+            ask(&mut shards, "rename a b; copy b c; move c 2; keys *"),
+            "+OK :1 :1 *1 b"
+        );
+        assert_eq!(ask(&mut shards, "select 2; copy c d db 0; dbsize"), "+OK :1 :1");
+        for (database, key) in [(0, "b"), (2, "c"), (0, "d")] {
+            assert_eq!(ask(&mut shards, &read(database, key)), before, "{key}");
+        }
+    }
+}
+
+#[test]
+fn a_flush_removes_what_was_written_before_it_and_nothing_else() {
+    let mut shards = Shards::new();
+    ask(&mut shards, "mset a 1 b 1");
+    let batch = [
+        "set c 1; select 1; set x 1",
+        "set d 1; flushdb; set e 1; flushdb; set f 1; randomkey",
+        "incr a",
+    ];
+    let replies = Vec::from_iter(shards.run(&batch.map(parse)).iter().map(text_of));
+    assert_eq!(replies[1..], ["+OK +OK +OK +OK +OK f", ":1"]);
+    assert_eq!(
+        ask(&mut shards, "scan 0; select 1; keys *"),
+        "*2 0 *2 f a +OK *1 x"
+    );
+    assert_eq!(
+        ask(&mut shards, "select 1; flushall; get x; select 0; randomkey"),
+        "+OK +OK _ +OK _"
+    );
+    assert_eq!(ask(&mut shards, "dbsize; select 1; dbsize"), ":0 +OK :0");
+}
+
+#[test]
+fn many_misses_take_few_passes() {
+    let mut shards = Shards::new();
+    ask(
+        &mut shards,
+        &format!(
+            "rpush l {0}; sadd s {0}; mset {1}",
+            many(2000, "#"),
+            many(2000, "n# 1")
+        ),
+    );
+    let text = &Bytes::from("text");
+    let script = ScriptCall {
+        caller: text,
+        function: None,
+        source: Some(text),
+        mode: ScriptMode::Run,
+        digest: text,
+        keys: &[],
+        args: &[],
+    };
+    for (batch, last, passes_max) in [
+        (vec![parse("rpoplpush l m"); 30], "1970", 3),
+        (vec![parse(&format!("sadd s {}", many(2500, "#")))], ":500", 3),
+        (vec![parse("sort l by n* limit 0 1")], "*1 0", 12),
+        (vec![parse("linsert l before 900 x")], ":1971", 12),
+        (vec![parse("dbsize")], ":2003", 5),
+        (vec![run_of(vec![script.command()], 1)], ":2000", 12),
+    ] {
+        assert_eq!(shards.run(&batch).last().map(text_of).unwrap(), last);
+        assert!(shards.passes <= passes_max, "{} passes for {last}", shards.passes);
+    }
+}
+
+#[test]
+fn strings_that_are_only_replaced_or_removed_are_not_fetched() {
+    let mut shards = Shards::new();
+    ask(
+        &mut shards,
+        "setrange a 100000 x; setrange b 100000 x; set c kept",
+    );
+    let replies = shards.run(&["msetnx a 1 d 1; del a b; exists c", "get c"].map(parse));
+    assert_eq!(Vec::from_iter(replies.iter().map(text_of)), [":0 :2 :1", "kept"]);
+    assert!(shards.fetched_bytes < 1000, "{}", shards.fetched_bytes);
+}
+
+#[test]
+fn only_commands_that_reach_beyond_their_shard_need_the_coordinator() {
+    for (command, in_0, in_1) in [
+        ("time", false, false),
+        ("sort {a} by {a}* get #", false, false),
+        ("sort a get w*", true, false),
+        ("KEYS *", true, false),
+        ("flushdb", true, false),
+        ("move a 2", true, false),
+        ("copy a a db 0", false, true),
+        ("move a 16", false, false),
+        ("select 1", true, true),
+        ("flushall", true, true),
+    ] {
+        assert_eq!(
+            [0, 1].map(|database| across::is_needed(database, &parse(command))),
+            [in_0, in_1],
+            "{command}"
+        );
+    }
+}

@@ -1,0 +1,227 @@
+//! Shards that are nothing but their rows, and a coordinator without faults.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_keyspace::across::{Draft, Need, Signals, Transaction};
+use quorate_keyspace::batches::Fetcher;
+use quorate_keyspace::scripts::{self, Runner, ScriptCall, Setting, Shard};
+use quorate_keyspace::{EntryTime, KeyEvents, Space, Spaces, Txn};
+use quorate_proto::{
+    Across, Answer, BatchId, CLUSTER_VERSION_MAX, Held, Hold, HoldTicket, Library, Outcome, Prepare, Ran,
+    Reply, Run, Token,
+};
+use quorate_request::{Address, Span};
+use quorate_storage::ShardId;
+use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
+
+use crate::redis::line;
+
+/// Small, so that answers are often cut short.
+const ANSWER_BYTES_MAX: usize = 32 << 10;
+
+/// Its scripts read the keys `n0`, `n1` and so on up to the first one that is absent, and reply with their number.
+struct Counter;
+
+impl Runner for Counter {
+    fn compile(&mut self, _digest: &[u8], _source: &[u8]) -> Result<(), Vec<u8>> {
+        Ok(())
+    }
+
+    fn run(
+        &mut self,
+        _call: &ScriptCall<'_>,
+        _source: &[u8],
+        shard: &mut Shard<'_, '_>,
+    ) -> Result<Reply, Vec<u8>> {
+        let mut count = 0;
+        while let Some(Token::Bulk(_)) = shard
+            .call(line(&format!("get n{count}")))
+            .ok_or("cut off")?
+            .tokens()
+            .next()
+        {
+            count += 1;
+        }
+        Ok(Reply::of(|reply| reply.int(count)))
+    }
+
+    fn describe(&mut self, _code: &[u8]) -> Result<Library, Vec<u8>> {
+        unreachable!()
+    }
+
+    fn has_time(&self) -> bool {
+        true
+    }
+}
+
+fn with_setting<T>(spaces: Spaces, now_ms: u64, work: impl FnOnce(Setting<'_>) -> T) -> T {
+    work(Setting {
+        counts: &Default::default(),
+        spaces,
+        time: EntryTime {
+            shard_ms: now_ms,
+            wall_ms: Some(now_ms),
+        },
+        key_events: KeyEvents::default(),
+        cluster_version: CLUSTER_VERSION_MAX,
+        receivers: &|_, _| 0,
+    })
+}
+
+pub(super) struct Part {
+    engine: ModelEngine,
+    spaces: Spaces,
+    slots: Range<u16>,
+    generation: u64,
+}
+
+impl Part {
+    pub(super) fn new(slots: Range<u16>) -> Self {
+        Self {
+            engine: ModelEngine::open(&ModelDisk::new()).unwrap(),
+            spaces: Space(7).into(),
+            slots,
+            generation: 0,
+        }
+    }
+
+    /// Runs commands in database 1, where all keys lie together.
+    pub(super) fn run(&mut self, run: &Run, now_ms: u64) -> Reply {
+        let ran = with_setting(self.spaces, now_ms, |setting| {
+            scripts::run(&Txn::new(&self.engine), setting, (1, 0), run, &mut Counter)
+                .unwrap()
+                .unwrap()
+        });
+        self.write(ran.changes);
+        ran.reply
+    }
+
+    fn write(&mut self, changes: Vec<(Bytes, Option<Bytes>)>) {
+        let mut txn = Txn::new(&self.engine);
+        scripts::apply(
+            &mut txn,
+            self.spaces,
+            &Ran {
+                changes,
+                ..scripts::nothing(0, b"")
+            },
+        )
+        .unwrap();
+        let batch = txn.into_batch();
+        self.engine.write(batch).unwrap();
+    }
+
+    fn names(&self) -> (Address, BatchId, HoldTicket) {
+        let (shard, term) = (ShardId(1), Default::default());
+        let batch = BatchId {
+            coordinator: shard,
+            term,
+            number: 1,
+        };
+        (
+            Address::from_slot(self.slots.start),
+            batch,
+            HoldTicket { shard, term },
+        )
+    }
+
+    fn fetch(&self, needs: &[Need], draft: &mut Draft) {
+        let (at, batch, ticket) = self.names();
+        let mut hold = Hold::new(at, batch, None);
+        for need in needs.iter().filter(|need| self.slots.contains(&need.slot())) {
+            need.add_to(&mut hold);
+        }
+        let mut fetcher = Fetcher::new(&self.engine, self.spaces, self.slots.clone(), ANSWER_BYTES_MAX);
+        let held = Held {
+            ticket,
+            span: Span::from_slots(self.slots.clone()),
+            shard_ms: 0,
+            generation: self.generation,
+            rows: fetcher.rows(&hold.rows).unwrap(),
+            ranges: hold
+                .ranges
+                .iter()
+                .filter_map(|range| fetcher.range(range).unwrap())
+                .collect(),
+            sessions: Vec::new(),
+            watched: Vec::new(),
+            view: None,
+        };
+        if hold.is_whole || !hold.slots.is_empty() {
+            draft.fetched.add((!hold.is_whole).then_some(&hold.slots), held);
+        }
+    }
+
+    fn commit(&mut self, draft: &Draft) {
+        let Some(Prepare {
+            flushes,
+            changes,
+            generation,
+            ..
+        }) = draft.prepare(&self.slots, self.names().1, self.names().2)
+        else {
+            return;
+        };
+        self.spaces.data.0 += u32::from(flushes);
+        self.generation = self.generation.max(generation);
+        self.write(changes);
+    }
+}
+
+pub(super) struct Shards {
+    parts: [Part; 3],
+    pub(super) now_ms: u64,
+    /// Of the last call.
+    pub(super) passes: usize,
+    pub(super) fetched_bytes: usize,
+}
+
+impl Shards {
+    pub(super) fn new() -> Self {
+        Self {
+            parts: [0..5000, 5000..11000, 11000..16384].map(Part::new),
+            now_ms: 1_700_000_000_000,
+            passes: 0,
+            fetched_bytes: 0,
+        }
+    }
+
+    /// Runs transactions that begin in database 0, in as few batches as they allow.
+    pub(super) fn run(&mut self, runs: &[Run]) -> Vec<Reply> {
+        let all = runs
+            .iter()
+            .map(|run| Arc::new(Transaction::new(Across::of(0, 0, run.clone()).work, None)));
+        let (all, mut replies) = (Vec::from_iter(all), Vec::new());
+        (self.passes, self.fetched_bytes) = (0, 0);
+        while replies.len() < all.len() {
+            let draft = self.draft(&all[replies.len()..]);
+            self.parts.iter_mut().for_each(|part| part.commit(&draft));
+            self.fetched_bytes += draft.fetched.bytes();
+            replies.extend(draft.outcomes().map(|outcome| match outcome {
+                Outcome::Done(Answer::Reply(reply)) => reply.clone(),
+                other => panic!("{other:?}"),
+            }));
+        }
+        replies
+    }
+
+    fn draft(&mut self, transactions: &[Arc<Transaction>]) -> Draft {
+        let mut draft = Draft::default();
+        loop {
+            self.passes += 1;
+            let left = &transactions[draft.count()..];
+            assert!(self.passes < 300, "no end: {:?}", left[0]);
+            let pass = |setting: Setting<'_>| draft.pass(left, setting, &Signals::default(), &mut Counter);
+            let mut needs = with_setting(Space(0).into(), self.now_ms, pass).concat();
+            if needs.is_empty() {
+                return draft;
+            }
+            while !needs.is_empty() {
+                self.parts.iter().for_each(|part| part.fetch(&needs, &mut draft));
+                needs.retain_mut(|need| draft.fetched.lacks(need));
+            }
+        }
+    }
+}
