@@ -97,7 +97,7 @@ pub fn address_of_body(body: &ForwardBody) -> Option<Address> {
 pub fn slot_of_query(query: &Query) -> Option<u16> {
     match query {
         Query::Scan { from, .. } => Some(from.slot),
-        Query::ScanIn(scan) if scan.database == 0 => Some(scan.from.slot),
+        Query::ScanIn(scan) | Query::Listing { page: scan, .. } if scan.database == 0 => Some(scan.from.slot),
         Query::RunIn(_) | Query::ScanIn(_) | Query::Listing { .. } => Some(DATABASES_SLOT),
         Query::Rest(rest) => Some(rest.slot),
         Query::Wait(wait) if wait.database > 0 => Some(DATABASES_SLOT),

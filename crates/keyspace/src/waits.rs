@@ -1,8 +1,10 @@
 //! What a leader needs to know for clients that are blocked: which keys a batch has changed, and whether a command would find
 //! something.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use quorate_proto::{Answer, Token, Wait};
+use quorate_proto::{Answer, Run, Token, Wait};
 use quorate_storage::engine::EngineError;
 
 use crate::collections::Generations;
@@ -43,6 +45,62 @@ pub fn sources(wait: &Wait) -> &[Bytes] {
         // A key that is declared by itself behind the first one is a destination.
         (Some([_, _]), [source, _]) => std::slice::from_ref(source),
         (_, keys) => keys,
+    }
+}
+
+/// Divides a wait into one for each slot of its sources. Each finds something if the whole command would find it there.
+#[must_use]
+pub fn by_slot(wait: &Wait) -> Vec<(u16, Wait)> {
+    let mut positions: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
+    for (at, key) in sources(wait).iter().enumerate() {
+        positions.entry(layout::slot_of(key)).or_default().push(at);
+    }
+    let part = |(slot, positions): (u16, Vec<usize>)| {
+        let pick = |words: &[Bytes]| Vec::from_iter(positions.iter().map(|at| words[*at].clone()));
+        let run = Run {
+            keys: pick(&wait.run.keys),
+            commands: vec![narrowed(wait, pick)],
+            watched: Vec::new(),
+            ..wait.run
+        };
+        // The answer lies with the first key.
+        let session = wait.session.filter(|_| positions[0] == 0);
+        (
+            slot,
+            Wait {
+                run,
+                session,
+                ..*wait
+            },
+        )
+    };
+    positions.into_iter().map(part).collect()
+}
+
+/// The command of a wait, with only the keys that `pick` chooses.
+fn narrowed(wait: &Wait, pick: impl Fn(&[Bytes]) -> Vec<Bytes>) -> Vec<Bytes> {
+    let (args, all, keys) = (&wait.run.commands[0], wait.run.keys.len(), pick(&wait.run.keys));
+    if let Some(read) = commands::stream_read(args) {
+        return [
+            &args[..read.first_key],
+            &keys,
+            &pick(&args[read.first_key + read.keys..]),
+        ]
+        .concat();
+    }
+    let is_end = |word: &Bytes| word.eq_ignore_ascii_case(b"left") || word.eq_ignore_ascii_case(b"right");
+    match spec(wait).map_or("", |spec| spec.name) {
+        "blmpop" | "bzmpop" => [
+            &args[..2],
+            &[keys.len().to_string().into()],
+            &keys,
+            &args[3 + all..],
+        ]
+        .concat(),
+        // It is refused, which ends the wait.
+        "blmove" if !args[3..5].iter().all(is_end) => [&args[..2], &keys, &args[3..]].concat(),
+        "blmove" | "brpoplpush" => vec!["blpop".into(), args[1].clone(), "0".into()],
+        _ => [&args[..1], &keys, &args[1 + all..]].concat(),
     }
 }
 

@@ -39,7 +39,7 @@ wire! {
         } = 3,
         /// Has the leader of each shard open a view for a backup. Answers with an array of their replies.
         Moment {
-            /// The id of the views.
+            /// 0 for a backup. Otherwise the views are for the [`Query::Listing`] with this number.
             view: u64,
             /// The databases that have a shard of their own.
             databases: Vec<u8>,

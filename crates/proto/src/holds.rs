@@ -57,6 +57,8 @@ wire! {
         pub watched: Vec<WatchedKey>,
         /// Whether to open a view for a backup, from `at` on. That holds all slots.
         pub opens_view: bool,
+        /// The number under which a view is kept for [`Query::Listing`](crate::Query::Listing). That holds all slots.
+        pub listing: Option<u64>,
     }
 
     /// A key that a transaction watches.
@@ -248,6 +250,7 @@ impl Hold {
             sessions: Vec::new(),
             watched: Vec::new(),
             opens_view: false,
+            listing: None,
         }
     }
 }

@@ -107,7 +107,7 @@ wire! {
         } = 15,
         /// Cuts off the script that holds up the shard. Answers 1 if there is one, else 0.
         KillScript = 16,
-        /// A page of KEYS or DBSIZE in a database from 1 on. All pages are read from the view that the first one took.
+        /// A page of KEYS or DBSIZE. All pages are read from the view that the first one took, or in database 0 a hold.
         /// Answers nil if the leader does not have it.
         Listing {
             /// The same in all pages, and in no other listing.

@@ -134,6 +134,12 @@ pub enum Refusal {
         "an earlier command of the connection was not decided in time, or a script held up the shard, or a transaction over shards its slot"
     )]
     Behind,
+    /// It was not sent, because it builds on an earlier write that is not known to be applied (Q1).
+    #[error("an earlier write of the pipeline has failed")]
+    EarlierFailed,
+    /// Its script needs keys of other slots, or was sent behind one that does. The coordinator can run it (Q3).
+    #[error("the script needs keys of other slots")]
+    LeavesSlot,
     /// Too many requests under way.
     #[error("too many requests under way")]
     Busy,

@@ -77,6 +77,7 @@ counters! {
             reads_by_follower: "Linearizable reads that a follower here has answered.",
             reads_stale: "Reads answered here without asking a leader, because their clients accept stale data.",
             reads_left_to_leader: "Reads that a follower here was asked for, and passed to the leader.",
+            commands_across_shards: "Commands of this node's clients that were sent to the coordinator.",
             forwards: "Requests forwarded to a shard's leader.",
             proposals: "Entries proposed here.",
             scripts: "Commands and transactions with scripts that shards led here have run.",

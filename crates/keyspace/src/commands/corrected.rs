@@ -26,7 +26,8 @@ pub fn correct(args: &mut [Bytes]) {
 }
 
 /// The name as the client has sent it.
-pub(crate) fn unmarked(name: &[u8]) -> &[u8] {
+#[must_use]
+pub fn unmarked(name: &[u8]) -> &[u8] {
     name.strip_suffix(MARK).unwrap_or(name)
 }
 

@@ -45,8 +45,8 @@ use quorate_storage::engine::EngineError;
 
 pub(crate) use args::Args;
 pub use blocking::timeout_ms;
-pub use corrected::correct;
-pub(crate) use corrected::{unmark, unmarked};
+pub(crate) use corrected::unmark;
+pub use corrected::{correct, unmarked};
 pub use failure::Failure;
 pub use parts::{Part, part};
 pub use publish::{CHANNEL_BYTES_MAX, Receivers, count_receivers};

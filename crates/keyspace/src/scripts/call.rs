@@ -114,3 +114,18 @@ pub fn scripted(op: &Op) -> Option<(u8, &Run)> {
     op.commands()
         .filter(|(_, run)| run.commands.iter().any(is_script))
 }
+
+/// The bits of a seed that name its chain.
+const CHAIN: u64 = u64::MAX << 16;
+
+/// Makes scripts part of a chain: those that one connection has under way for one slot. If one of them leaves the slot, the
+/// leader sends back the later ones too (Q3). Two chains with the same number only cost a trip to the coordinator.
+pub fn join_chain(run: &mut Run, chain: u64) {
+    run.seed = chain & CHAIN | run.seed & !CHAIN;
+}
+
+/// The chain of a write with scripts in database 0.
+#[must_use]
+pub fn chain_of(op: &Op) -> Option<u64> {
+    scripted(op).and_then(|(database, run)| (database == 0).then_some(run.seed & CHAIN))
+}

@@ -12,7 +12,7 @@ use quorate_random::mix;
 use quorate_storage::engine::EngineError;
 
 pub(crate) use call::strip;
-pub use call::{ScriptCall, ScriptMode, scripted};
+pub use call::{ScriptCall, ScriptMode, chain_of, join_chain, scripted};
 
 use crate::collections::Generations;
 use crate::commands::{self, Receivers, Stop, functions};

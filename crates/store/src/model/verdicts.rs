@@ -36,6 +36,8 @@ pub(crate) enum Released {
     Urgent(QueuedWrite),
     /// A split has given its address away. It has a session, so it is tried again.
     Moved(QueuedWrite),
+    /// It follows a script that needs the coordinator, and goes back like that one.
+    Left(QueuedWrite),
     /// The driver is to run a round first: `Model::begin_round`.
     Round,
 }

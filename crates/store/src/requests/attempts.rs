@@ -95,7 +95,11 @@ impl Requests {
             }
             // An earlier attempt may have run. If the shard says that it did not, the next one is refused with the reason.
             Outcome::DiskFull => self.lanes.returned_as_question(routed),
-            Outcome::LeavesSlot => self.refuse(host, &routed, Refusal::Busy),
+            // Q3: it will get another session, so an earlier attempt must never run.
+            Outcome::LeavesSlot if routed.unsure.is_some() && routed.own_session.is_some() => {
+                self.lanes.returned_as_question(routed)
+            }
+            Outcome::LeavesSlot => self.refuse(host, &routed, Refusal::LeavesSlot),
             Outcome::Late { silent } => {
                 self.refuse(host, &routed, silent.map_or(Refusal::Behind, Refusal::NoLeader))
             }

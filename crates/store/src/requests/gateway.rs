@@ -10,7 +10,8 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    Feature, ForwardBody, Op, Outcome, PeerMessage, Request, Response, Session, UnknownReason,
+    COORDINATOR_SLOT, Feature, ForwardBody, Op, Outcome, PeerMessage, Request, Response, Session,
+    UnknownReason,
 };
 use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
@@ -19,7 +20,7 @@ use super::follower_choice::follower_for;
 use super::lanes::{Lanes, Verdict};
 use super::own_sessions::OwnSessions;
 use super::spread;
-use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
+use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 use crate::host::Host;
 use crate::model;
 use crate::pending::routed::{Room, Routed, Ticket};
@@ -155,6 +156,9 @@ impl Requests {
             return None;
         }
         self.last_order += 1;
+        if request.target == Target::Slot(COORDINATOR_SLOT) && !request.id.is_own() {
+            host.counters.commands_across_shards += 1;
+        }
         let is_flush = matches!(request.body, ForwardBody::Write(Op::Flush));
         let version = place
             .filter(|_| is_flush)

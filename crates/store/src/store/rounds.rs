@@ -39,6 +39,7 @@ impl<E: Engine> Store<E> {
                     let outcome = self.shards.stale_epoch(at, model::address_of_op(&queued.op));
                     self.host.answer(queued.write.waiter, outcome);
                 }
+                Some(Released::Left(queued)) => self.host.answer(queued.write.waiter, Outcome::LeavesSlot),
                 Some(Released::Round) => return self.begin_round(times, at),
             }
         }

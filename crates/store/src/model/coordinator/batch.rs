@@ -198,7 +198,9 @@ impl Batch {
         let patience_ms = self.patience_ms(around);
         for (shard, mut hold) in self.participants.holds_for(around, needs) {
             if hold.ticket.is_some() || !queue.is_silent(around, shard) {
-                hold.opens_view = matches!(self.members[0].transaction.work(), Work::Moment { .. });
+                if let Work::Moment { view, .. } = *self.members[0].transaction.work() {
+                    (hold.opens_view, hold.listing) = (view == 0, (view > 0).then_some(view));
+                }
                 ahead.add_to(&mut hold);
                 self.participants.hold(hold, patience_ms, out);
             }

@@ -112,6 +112,12 @@ impl Blocked {
         self.slot
     }
 
+    /// Whether it waits to be woken.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.stage == Stage::Waiting
+    }
+
     /// Whether a write is under way that may take an element.
     #[must_use]
     pub fn is_taking(&self) -> bool {
@@ -121,8 +127,14 @@ impl Blocked {
     /// Lets its time be over. Returns the request that makes the leader say so, and give its turn to the next client.
     pub fn leave(&mut self) -> ForwardBody {
         self.until_us = 0;
+        self.leaving(self.slot)
+    }
+
+    /// The request that gives up its wait, or its turn, at a slot.
+    #[must_use]
+    pub fn leaving(&self, slot: u16) -> ForwardBody {
         ForwardBody::Read(Query::Leave {
-            slot: self.slot,
+            slot,
             seed: self.wait.run.seed,
         })
     }

@@ -17,6 +17,7 @@
 mod apply;
 pub(super) mod audience;
 pub(super) mod blocked;
+mod chains;
 mod expiry;
 mod holding;
 pub(super) mod listings;
@@ -44,6 +45,7 @@ use quorate_raft::{Index, Term};
 use quorate_shard::{Space, Txn};
 use quorate_storage::engine::EngineError;
 
+use self::chains::BrokenChains;
 use self::expiry::Expiry;
 use self::participant::holds::Holds;
 use self::participant::looks::Looks;
@@ -56,6 +58,7 @@ pub(crate) struct Redis {
     expiry: Expiry,
     removals: Removals,
     queue: Queue,
+    broken_chains: BrokenChains,
     pub(super) holds: Holds,
     looks: Looks,
     waits: Waits,
@@ -80,6 +83,7 @@ impl Redis {
             generations: Generations::new(descriptor.sessions),
             removals: Removals::default(),
             queue: Queue::default(),
+            broken_chains: BrokenChains::default(),
             holds: Holds::default(),
             looks: Looks::default(),
             waits: Waits::default(),

@@ -41,7 +41,13 @@ impl Redis {
             Query::Listing { .. } => {
                 let (listings, state) = (&mut context.services.listings, (descriptor.spaces(), time));
                 return listings
-                    .page(engine, state, shard.raft.term(), &read.query, now_us)
+                    .page(
+                        engine,
+                        state,
+                        (descriptor.shard, shard.raft.term()),
+                        &read.query,
+                        now_us,
+                    )
                     .map(Served::Done);
             }
             Query::Backup(query) => return serve_backup(context, time, query).map(done),

@@ -39,6 +39,9 @@ impl Redis {
             .writes
             .front()
             .filter(|_| self.queue.running.is_none())?;
+        if self.broken_chains.has(&first.op) {
+            return self.queue.writes.pop_front().map(Released::Left);
+        }
         let is_here = kv::address_of_op(&first.op).is_none_or(|address| shard.descriptor.has(&address));
         let has_script = scripted(&first.op).is_some();
         if is_here && has_script {
@@ -70,6 +73,7 @@ impl Redis {
             fits_round(&queued.op) && address.is_none_or(|address| shard.descriptor.has(&address))
         };
         let fitting = self.queue.writes.iter().take(WRITES_MAX).take_while(fits);
+        let fitting = fitting.take_while(|queued| !self.broken_chains.has(&queued.op));
         // What follows the last script need not be applied in advance.
         let scripts = fitting
             .enumerate()
@@ -133,7 +137,7 @@ impl Redis {
             proposals.writes.push(queued);
         }
         if is_valid && rounded.next_leaves {
-            proposals.left = writes.next();
+            proposals.left = writes.next().inspect(|left| self.broken_chains.add(&left.op));
         }
         writes
             .rev()

@@ -23,7 +23,7 @@ impl Redis {
     #[inline(never)]
     pub(crate) fn serve_hold<E: Engine>(
         &mut self,
-        context: &Context<'_, E>,
+        context: &mut Context<'_, E>,
         time: ReadTime,
         hold: &Hold,
     ) -> Result<Served, EngineError> {
@@ -40,6 +40,20 @@ impl Redis {
         batch.phase = Phase::Held {
             until_us: context.times.mono_us + hold.silence_us_max.min(SILENCE_US_LIMIT),
         };
+        if let Some(number) = hold.listing {
+            let (descriptor, listings) = (shard.descriptor, &mut context.services.listings);
+            let (part, state) = (
+                (number, descriptor.shard, shard.raft.term()),
+                (descriptor.spaces(), time),
+            );
+            listings.open(
+                context.engine,
+                part,
+                state,
+                descriptor.span.slots(),
+                context.times.mono_us,
+            );
+        }
         let held = self.fetch(context, time, hold)?;
         Ok(Served::Done(Outcome::Done(held.to_answer())))
     }

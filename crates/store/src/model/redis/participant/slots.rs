@@ -32,7 +32,10 @@ impl Slots {
             .chain(hold.sessions.iter().map(|(slot, _)| *slot))
             .chain(hold.watched.iter().map(slot_of_watch));
         Self {
-            is_whole: hold.is_whole || hold.opens_view || ranges.clone().any(|slots| slots.len() > 1),
+            is_whole: hold.is_whole
+                || hold.opens_view
+                || hold.listing.is_some()
+                || ranges.clone().any(|slots| slots.len() > 1),
             some: named.filter(|slot| descriptor.has_slot(*slot)).collect(),
         }
     }
