@@ -65,7 +65,7 @@ impl End {
     }
 }
 
-/// See [`Error`] for the errors of all methods. In database 0 the keys of one command must share a slot.
+/// See [`Error`] for the errors of all methods.
 #[allow(clippy::missing_errors_doc, reason = "documented once, above")]
 impl Client {
     /// Adds an element to a list, and returns the new length.

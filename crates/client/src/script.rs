@@ -71,7 +71,7 @@ pub struct ScriptCall {
 }
 
 impl ScriptCall {
-    /// Adds to `KEYS`. In database 0 they must share a slot.
+    /// Adds to `KEYS`.
     pub fn key(mut self, key: impl AsRef<[u8]>) -> Self {
         self.keys.push(key.as_ref().to_vec());
         self

@@ -25,7 +25,7 @@ const NOT_QUEUED: [&str; 9] = [
 
 impl Client {
     /// Runs commands with nothing in between, as MULTI and EXEC do, and once however often they are sent. In database 0
-    /// their keys must share a slot.
+    /// that is faster if their keys share a slot.
     ///
     /// Returns a reply for each command. One that fails gives a [`Reply::Error`] and changes nothing; the others run.
     ///

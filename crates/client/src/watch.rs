@@ -18,8 +18,7 @@ pub struct Watch {
 }
 
 impl Client {
-    /// Begins to watch keys, as WATCH does. Read them afterwards, and write with [`Client::transaction_if`]. In database 0
-    /// they must share a slot with the keys of that transaction.
+    /// Begins to watch keys, as WATCH does. Read them afterwards, and write with [`Client::transaction_if`].
     ///
     /// ```no_run
     /// use quorate_client::{Client, Command};

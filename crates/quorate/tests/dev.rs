@@ -110,7 +110,7 @@ fn set_on_one_node_read_on_the_others_and_find_it_again() {
     let hints = dev.wait_for("Ctrl-C").join("\n");
     assert!(hints.contains(&format!("{} for raw keys", base + 51)), "{hints}");
     assert!(
-        hints.contains(&format!("in /1: redis://127.0.0.1:{base}/1")),
+        hints.contains(&format!("Applications use redis://127.0.0.1:{base}")),
         "{hints}"
     );
     assert_eq!(

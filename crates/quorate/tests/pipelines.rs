@@ -4,8 +4,8 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-use quorate::client::Reply;
 use quorate::client::slots::slot_of;
+use quorate::client::{Client, Reply};
 use rustix::process::Signal;
 
 use crate::support::{Cluster, ask};
@@ -313,7 +313,7 @@ fn commands_that_are_too_large_get_an_error_and_the_connection_goes_on() {
 fn others_are_served_between_the_long_reads_of_one_client() {
     const READS: usize = 4000;
     let cluster = Cluster::alone_with(&["--request-timeout-ms=50000"]);
-    let other = &mut cluster.client(0);
+    let other = &mut Client::connect(&cluster.nodes[0].addr(), Duration::from_secs(60)).unwrap();
     let pairs: Vec<String> = (0..10_000).map(|n| format!("{n} v")).collect();
     ask(other, &format!("MSET {}", pairs.join(" ")));
     for (read, before) in [("DBSIZE", ":10001"), ("BITCOUNT bits", ":1")] {
@@ -334,10 +334,10 @@ fn nothing_of_a_refused_transaction_runs() {
     for mode in ["proxy", "cluster"] {
         let cluster = Cluster::alone_with(&["--redis-mode", mode]);
         let stream = &mut connect(&cluster, 0);
-        let refused = "-ERR FLUSHALL is not allowed in transactions\r\n";
+        let refused = "-ERR SUBSCRIBE is not allowed in transactions\r\n";
         let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
         let want = format!("+OK\r\n+QUEUED\r\n{refused}{aborted}").repeat(3) + "$-1\r\n";
-        let pipeline = b"MULTI\r\nINCR n\r\nFLUSHALL\r\nEXEC\r\n".repeat(3);
+        let pipeline = b"MULTI\r\nINCR n\r\nSUBSCRIBE c\r\nEXEC\r\n".repeat(3);
         talk(stream, &[&pipeline[..], b"GET n\r\n"].concat(), want.as_bytes());
         // DISCARD, RESET and the end of the connection end the transaction.
         let pipeline = b"MULTI\r\nDISCARD\r\nINCR n\r\nMULTI\r\nRESET\r\nINCR n\r\nMULTI\r\n";

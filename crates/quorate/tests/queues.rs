@@ -192,11 +192,6 @@ fn a_script_is_known_everywhere_and_after_restarts_and_runs_once_under_a_session
         cluster.restart();
     }
     let mut line = Line::open(&cluster, 1, 0);
-    assert!(
-        line.send("EVAL \"return redis.call('get', 'b')\" 1 a")
-            .read()
-            .contains("same slot")
-    );
     assert_eq!(line.send("SCRIPT FLUSH").read(), "+OK");
     assert!(
         line.send(&format!("EVALSHA {loaded} 1 a"))

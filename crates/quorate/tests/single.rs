@@ -43,7 +43,7 @@ fn keys_of_any_slot_change_together_in_database_0() {
     // The last one is spread over the cluster.
     assert_eq!(ask(&mut client, "SELECT 15"), ok());
     assert_eq!(ask(&mut client, "SET spread 1"), ok());
-    let refusal = text(ask(&mut client, "MOVE spread 0"));
+    let refusal = text(ask(&mut client, "SWAPDB 15 0"));
     assert!(refusal.contains("spread over the cluster"), "{refusal}");
     assert_eq!(ask(&mut client, "RESET"), Reply::Simple("RESET".into()));
     assert_eq!(ask(&mut client, "EXISTS f spread"), Reply::Int(1));

@@ -57,7 +57,7 @@ fn each_mode_invalidates_what_it_should() {
             ("OPTIN", "EVAL redis.call([[get]],[[a]]) 1 {a}b", "SET a 1", ""),
             ("", "GET a; CLIENT TRACKING OFF", "SET a 1", ""),
             ("", "GET a; RESET; HELLO 3", "SET a 1", ""),
-            ("", "GET a", "FLUSHDB; SET a 1", "_ a"),
+            ("", "GET a", "FLUSHDB; DBSIZE; SET a 1", "_ a"),
             ("", "GET a", "SWAPDB 1 2", "_"),
             ("OPTIN", "CLIENT CACHING YES; GET a; GET b", "MSET a 1 b 1", "a"),
             (

@@ -89,7 +89,6 @@ fn a_refused_transaction_runs_nothing_and_says_why() {
     let client = library(&cluster);
     for (text, why) in [
         ("INCR a, HSET a", "wrong number of arguments for 'hset'"),
-        ("INCR a, INCR b", "CROSSSLOT"),
         ("discard, INCR a", "DISCARD is not allowed"),
     ] {
         let error = transaction(&client, text).unwrap_err();
@@ -98,6 +97,10 @@ fn a_refused_transaction_runs_nothing_and_says_why() {
             "{error}"
         );
     }
+    assert_eq!(
+        transaction(&client, "INCR b, INCR c").unwrap(),
+        [Reply::Int(1), Reply::Int(1)]
+    );
     let replies = transaction(&client, "INCR a, LPOP a, INCR a").unwrap();
     assert!(
         matches!(replies[..], [Reply::Int(1), Reply::Error(_), Reply::Int(2)]),

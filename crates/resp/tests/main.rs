@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
 mod acl;
+mod across;
 mod client_flow;
 mod client_once;
 mod client_session;

@@ -770,6 +770,8 @@ fn fields_are_those_of_redis() {
     let is_own = |name: &str| {
         [
             "quorate_version",
+            "commands_across_shards",
+            "held_slots",
             "cmdstat_",
             "errorstat_",
             "latency_percentiles_usec_",

@@ -28,7 +28,8 @@ mod values;
 pub use security::Security;
 pub use settings::{ConfigLayer, Settings};
 pub use values::{
-    ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Member, Members, RedisMode, RoleList,
+    ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Member, Members, PipelineOrder, RedisMode,
+    RoleList,
 };
 
 /// The first membership, agreed among its members by flags.

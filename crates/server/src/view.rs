@@ -15,7 +15,7 @@ use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 use quorate_store::{RouteMode, SLOTS, ShardRoute, Store};
 
-use crate::config::{HostPort, RedisMode, ServerConfig};
+use crate::config::{HostPort, PipelineOrder, RedisMode, ServerConfig};
 use crate::post::Tally;
 use crate::process::ThisSystem;
 
@@ -105,6 +105,11 @@ impl ViewKeeper {
                     frame_bytes_max: config.frame_bytes_max,
                 },
                 pipeline_depth_max: config.pipeline_depth_max,
+                pipeline_order: match config.pipeline_order {
+                    PipelineOrder::Slot => quorate_resp::client::PipelineOrder::Slot,
+                    PipelineOrder::Work => quorate_resp::client::PipelineOrder::Work,
+                    PipelineOrder::Full => quorate_resp::client::PipelineOrder::Full,
+                },
                 output_bytes_max: OUTPUT_BYTES_MAX,
                 pipeline_bytes_max: config.pipeline_bytes_max,
                 request_timeout_ms: config.request_timeout_ms,

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use quorate_client_core::{AttemptEnd, Route};
+use quorate_client_core::{AttemptEnd, Mode, Route};
 use tokio::io::ReadBuf;
 use tokio::sync::{mpsc, oneshot};
 
@@ -49,6 +49,11 @@ impl Connection {
         if common.database == 0 {
             resp::encode(&mut out, mode_command(route.mode));
             waiting.push_back(None);
+            if route.mode == Mode::Direct {
+                // That lets commands cross slots. An older node refuses it, and stays in cluster mode.
+                resp::encode(&mut out, &[&b"QUORATE"[..], b"MODE", b"direct"]);
+                waiting.push_back(None);
+            }
         }
         let (commands, received) = mpsc::unbounded_channel();
         let connection = Self {
@@ -225,6 +230,8 @@ impl Driver {
             at += bytes;
             match self.waiting.pop_front() {
                 None => return Err(wrong("an answer came that nobody asked for")),
+                // Of an older node, to the mode `direct`. Queued commands get it only when they run.
+                Some(None) if matches!(&reply, Reply::Error(text) if text == "ERR syntax error") => {}
                 Some(None) if matches!(reply, Reply::Error(_)) => _ = self.refusal.get_or_insert(reply),
                 Some(None) => {}
                 Some(Some(waiting)) => {

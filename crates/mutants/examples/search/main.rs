@@ -20,6 +20,9 @@ use quorate_raft::mutants::activate;
 use quorate_sim::Profile;
 
 // The suites of the components, as they are; they expect their modules at the root.
+#[path = "../../../resp/tests/across.rs"]
+#[allow(unused_imports, reason = "its other tests are not compiled here")]
+mod across;
 #[path = "../../../resp/tests/client_support/mod.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod client_support;
@@ -122,6 +125,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
         "sessions" => component(&mut || {
             session_streams::run(seed);
             own_answers::run(seed);
+            across::run(seed);
         }),
         "workers" => component(&mut || match seed % 4 {
             0 => workers::send_late(),

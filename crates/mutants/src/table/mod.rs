@@ -10,6 +10,7 @@ mod key_spaces;
 mod listeners;
 mod ordered;
 mod persistence;
+mod pipelines;
 mod placement;
 mod queues;
 mod recovery;
@@ -29,7 +30,7 @@ mod zones;
 /// - `recovery`: shards that lost their majority for ever, `crates/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/sim/tests/lab/schedulers.rs`
-/// - `sessions`: clients' sessions without sockets, `crates/resp/tests/session_streams.rs` and `own_answers.rs`
+/// - `sessions`: clients' sessions without sockets, `crates/resp/tests/session_streams.rs`, `across.rs` and `own_answers.rs`
 /// - `timing`: a node with other timing than the rest, `crates/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/sim/tests/workers.rs` and `crates/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/sim/tests/lab/zones.rs`
@@ -77,6 +78,7 @@ pub fn mutants() -> Vec<Mutant> {
         consensus::MUTANTS,
         persistence::MUTANTS,
         clients::MUTANTS,
+        pipelines::MUTANTS,
         shards::MUTANTS,
         key_spaces::MUTANTS,
         placement::MUTANTS,

@@ -263,14 +263,8 @@ fn print_hints(nodes: &[Node], mode: RedisMode) {
     println!("  {quorate} shell -p {}", port(2));
     println!("  {quorate} ctl status -p {}", port(0));
     println!("  {quorate} bench -p {}", port(0));
-    match mode {
-        RedisMode::Proxy => println!(
-            "\nApplications that were written for one Redis end their URL in /1: redis://127.0.0.1:{}/1",
-            port(0)
-        ),
-        RedisMode::Single => println!("\nApplications use redis://127.0.0.1:{}", port(0)),
-        // It has no other database than 0.
-        RedisMode::Cluster => {}
+    if mode != RedisMode::Cluster {
+        println!("\nApplications use redis://127.0.0.1:{}", port(0));
     }
     match nodes.iter().find_map(|node| node.ports().grpc) {
         Some([raw, txn]) => {

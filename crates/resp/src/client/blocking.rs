@@ -1,10 +1,14 @@
 //! Commands that block their connection: pops and reads of streams that find nothing, and WAIT.
 
+mod spread;
+
+use std::collections::BTreeSet;
+
 use quorate_api::CUT_OFF;
-use quorate_proto::{Answer, ClientsQuery, ForwardBody, Query, Reply, Run, Wait};
+use quorate_proto::{Answer, ClientsQuery, ForwardBody, Query, Reply, Run, Session, Wait};
 use quorate_random::mix;
 use quorate_storage::ShardId;
-use quorate_store::kv::DATABASES_SLOT;
+use quorate_store::kv::{DATABASES_SLOT, slot_of};
 use quorate_store::{
     Blocked, BlockedStep, ClientOutcome, ReadFrom, Standing, Target, hold_timeout_ms, is_worth_repeating,
 };
@@ -17,6 +21,7 @@ use super::reply::Shape;
 use super::ring::Entry;
 use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands, table};
 use crate::wire::{Args, parse_i64};
+use spread::Spread;
 
 commands! {
     for Handler { group: "connection", acl: "connection" }
@@ -50,6 +55,8 @@ pub(super) struct Blocking {
     /// Its place in the ring. Each of its requests has this number.
     number: u32,
     what: What,
+    /// Set if its keys lie in several slots.
+    spread: Option<Spread>,
     /// As the client has sent it.
     args: Args,
     /// It was woken, and waits until the users are confirmed.
@@ -89,15 +96,22 @@ impl ClientSession {
         self.input.reach(Stage::HungUp);
     }
 
-    /// Begins a command that blocks for `timeout_ms`.
+    /// Begins a command that blocks for `timeout_ms`. It has no `slot` if its keys lie in several.
     pub(super) fn block(
         &mut self,
         ctx: &mut ClientContext<'_>,
         args: &Args,
         mut run: Run,
-        slot: u16,
+        slot: Option<u16>,
         timeout_ms: u64,
-    ) {
+    ) -> Handled {
+        let mut slots = run.keys.iter().map(|key| slot_of(key));
+        if slot.is_none() && BTreeSet::from_iter(slots.clone()).len() > spread::SLOTS_MAX {
+            return Err(Failure::Fixed(
+                "ERR a command can block on keys of at most 1024 slots",
+            ));
+        }
+        let first_slot = slot.or_else(|| slots.next()).unwrap_or_default();
         run.seed = match self.executing.once {
             Some(once) => mix(mix(once.client as u64, (once.client >> 64) as u64), once.seq),
             None => mix(
@@ -111,9 +125,17 @@ impl ClientSession {
             since_ms: ctx.wall_ms,
             session: self.executing.once,
         };
-        let (blocked, step) = Blocked::begin(wait, slot, timeout_ms, self.executing.now_us);
+        let (mut blocked, mut step) = Blocked::begin(wait, first_slot, timeout_ms, self.executing.now_us);
+        // Waits at several slots have no place in the pipeline, and could be over before an earlier push is sent.
+        if slot.is_none() && !self.ring.is_empty() && blocked.is_waiting() {
+            step = blocked.take(ClientOutcome::Done(Answer::Ok), self.executing.now_us);
+        }
         self.begin_blocking(args, What::Keys(blocked));
+        if let Some(blocking) = &mut self.blocking {
+            blocking.spread = slot.is_none().then(Spread::default);
+        }
         self.take_step(step, ctx);
+        Ok(())
     }
 
     fn begin_blocking(&mut self, args: &Args, what: What) {
@@ -122,12 +144,25 @@ impl ClientSession {
             number,
             what,
             args: args.clone(),
+            spread: None,
             held: None,
             is_refused: false,
         }));
         self.order.run_alone();
         // The time for which a client chooses to wait is no latency.
         self.counting.leave_untimed();
+    }
+
+    /// Takes the outcome of a request without a place, which may be one of the waits at several slots.
+    pub(super) fn complete_wait(&mut self, number: u32, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
+        if let Some(others) = self.spread().and_then(|spread| spread.take(number, &outcome)) {
+            self.leave_slots(others, ctx);
+            self.complete_blocked(outcome, ctx);
+        }
+    }
+
+    fn spread(&mut self) -> Option<&mut Spread> {
+        self.blocking.as_mut()?.spread.as_mut()
     }
 
     /// Takes the outcome of a request of the command that blocks.
@@ -138,6 +173,10 @@ impl ClientSession {
         let replicas = match &mut blocking.what {
             What::Keys(blocked) => {
                 let step = blocked.take(outcome, self.executing.now_us);
+                let is_taking = blocked.is_taking() && matches!(step, BlockedStep::Ask { .. });
+                if !is_taking && let Some(slots) = self.spread().map(Spread::slots_to_leave) {
+                    self.leave_slots(slots, ctx);
+                }
                 return self.take_step(step, ctx);
             }
             What::Replicas(replicas) => replicas,
@@ -200,7 +239,7 @@ impl ClientSession {
         else {
             return;
         };
-        let slot = blocked.slot();
+        let (number, slot) = (*number, blocked.slot());
         match step {
             BlockedStep::End { outcome, is_write } => self.end_blocking(outcome, (slot, is_write), ctx),
             // W2
@@ -210,21 +249,45 @@ impl ClientSession {
                 session,
                 timeout_ms,
             } => {
-                self.send(
-                    *number,
+                let (request, stream) = (
                     Part {
                         target: Target::Slot(slot),
                         body,
                     },
-                    session,
-                    ctx,
+                    self.stream(),
                 );
-                if let Some(request) = ctx.requests.last_mut() {
-                    request.timeout_ms = timeout_ms.unwrap_or(request.timeout_ms);
-                    // A follower may lack what the leader has woken it for.
-                    request.read_from = ReadFrom::Leader;
+                let requests = match self
+                    .blocking
+                    .as_mut()
+                    .and_then(|blocking| blocking.spread.as_mut())
+                {
+                    Some(spread) => spread.divide((number, request), stream, || self.ring.number_aside()),
+                    None => vec![(number, request)],
+                };
+                for (number, request) in requests {
+                    self.send_blocked(number, request, session, ctx);
+                    if let Some(request) = ctx.requests.last_mut() {
+                        request.timeout_ms = timeout_ms.unwrap_or(request.timeout_ms);
+                    }
                 }
             }
+        }
+    }
+
+    fn send_blocked(
+        &mut self,
+        number: u32,
+        request: Part,
+        session: Option<Session>,
+        ctx: &mut ClientContext<'_>,
+    ) {
+        self.send(number, request, session, ctx);
+        if self.spread().is_some() {
+            ctx.forward_last();
+        }
+        if let Some(request) = ctx.requests.last_mut() {
+            // A follower may lack what the leader has woken it for.
+            request.read_from = ReadFrom::Leader;
         }
     }
 
@@ -290,18 +353,30 @@ impl ClientSession {
     /// Tells the leader that the client waits no longer. The wait then ends as if its time were over.
     fn leave(&mut self, ctx: &mut ClientContext<'_>) {
         if let Some(Blocking {
-            number,
             what: What::Keys(blocked),
+            spread,
             ..
         }) = self.blocking.as_deref_mut()
         {
-            let request = Part {
-                target: Target::Slot(blocked.slot()),
-                body: blocked.leave(),
+            blocked.leave();
+            let slots = spread
+                .as_mut()
+                .map_or_else(|| vec![blocked.slot()], Spread::slots_to_leave);
+            self.leave_slots(slots, ctx);
+        }
+    }
+
+    fn leave_slots(&mut self, slots: Vec<u16>, ctx: &mut ClientContext<'_>) {
+        for slot in slots {
+            let Some(What::Keys(blocked)) = self.blocking.as_ref().map(|blocking| &blocking.what) else {
+                return;
             };
-            // No place of the ring has this number, so the answer is ignored.
-            let unused = number.wrapping_add(1 << 31);
-            self.send(unused, request, None, ctx);
+            let request = Part {
+                target: Target::Slot(slot),
+                body: blocked.leaving(slot),
+            };
+            let ignored = self.ring.number_aside();
+            self.send_blocked(ignored, request, None, ctx);
         }
     }
 

@@ -1,15 +1,16 @@
 //! Commands on keys, which the keyspace declares: how they reach their shards.
 
 use bytes::Bytes;
-use quorate_proto::{Feature, Op, Run};
+use quorate_proto::{Answer, Feature, Op, Run, Work};
 use quorate_random::mix;
-use quorate_store::Blocked;
 use quorate_store::kv::commands::spec::Route;
 use quorate_store::kv::commands::{Parser, Request, Words};
 use quorate_store::kv::scripts::ScriptCall;
-use quorate_store::kv::{DATABASES_SLOT, commands, slot_of};
+use quorate_store::kv::{DATABASES_SLOT, across, commands, slot_of};
+use quorate_store::{Blocked, Target};
 
 use super::failure::{self, Failure};
+use super::gather::{Gather, Part};
 use super::reply::Shape;
 use super::table::CommandSpec;
 use super::{ClientContext, ClientSession, Handled, Handler, commands, multi, scan};
@@ -23,6 +24,10 @@ commands! {
         arity: 2, flags: "loading stale", since: "6.2.0", complexity: "O(1)",
     }
 }
+
+const TEXT_NEEDED: Failure = Failure::Fixed(
+    "EXECABORT a transaction that reaches beyond this database takes scripts only by EVAL; nothing was run",
+);
 
 /// A command on its way to the shard that has its keys.
 #[derive(Clone, Debug)]
@@ -70,18 +75,20 @@ impl Prepared {
             .map_or(0, Bytes::len)
     }
 
-    /// A request for the mark of each key of a WATCH.
-    pub(super) fn watch(spec: &CommandSpec, args: &Args) -> Result<Vec<Self>, Failure> {
-        let places = spec.key_places(args).ok_or(Failure::Syntax)?;
-        let ask = |at| Self {
-            keys: vec![args.bytes(at)],
-            args: vec![
-                Bytes::from_static(commands::FINGERPRINT.as_bytes()),
-                args.bytes(at),
-            ],
-            writes: false,
-        };
-        Ok(places.into_iter().map(ask).collect())
+    /// A request for the mark of a key.
+    fn watch(key: Bytes) -> Self {
+        Self::own(vec![key.clone()], vec![commands::FINGERPRINT.into(), key], false)
+    }
+
+    /// The command by itself. It must pick nothing at random.
+    pub(super) fn into_run(self) -> Run {
+        Run {
+            keys: self.keys,
+            commands: vec![self.args],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        }
     }
 }
 
@@ -118,10 +125,10 @@ pub(super) fn send(
         Route::Whole => send_whole(session, spec, args, ctx),
         Route::FormerlyShort(_) if is_known(spec, ctx) => send_whole(session, spec, args, ctx),
         Route::Short(parse) | Route::FormerlyShort(parse) => send_short(session, spec, parse, args, ctx),
-        Route::GetEach => multi::mget(session, args, ctx),
-        Route::SetEach => multi::mset(session, args, ctx),
-        Route::DeleteEach => multi::delete(session, args, ctx),
-        Route::CountEach => multi::exists(session, args, ctx),
+        Route::GetEach => multi::mget(session, spec, args, ctx),
+        Route::SetEach => multi::mset(session, spec, args, ctx),
+        Route::DeleteEach => multi::delete(session, spec, args, ctx),
+        Route::CountEach => multi::exists(session, spec, args, ctx),
         Route::FlushShards => scan::flush(session, args, ctx),
         Route::ToDatabases => {
             session.routing.select(1);
@@ -145,9 +152,11 @@ fn send_short(
         Ok(Request::Write(op)) => {
             // The parser knows neither slots nor this node's settings.
             match &op {
-                Op::SetAllIfAbsent { .. } => {
-                    multi::one_slot(session, args, 2)?;
-                }
+                Op::SetAllIfAbsent { .. } => match multi::one_slot(session, args, 2) {
+                    Ok(_) => {}
+                    Err(_) if session.crosses(ctx) => return send_whole(session, spec, args, ctx),
+                    Err(failure) => return Err(failure),
+                },
                 Op::SetRange { offset, value, .. }
                     if offset.saturating_add(value.len() as u64)
                         > ctx.node.config.wire.argument_bytes_max() as u64 =>
@@ -163,7 +172,7 @@ fn send_short(
     }
 }
 
-fn send_whole(
+pub(super) fn send_whole(
     session: &mut ClientSession,
     spec: &CommandSpec,
     args: &Args,
@@ -181,9 +190,11 @@ fn send_whole(
         return session.run(ctx, vec![command], None, Shape::Plain);
     };
     let run = session.run_of(ctx, vec![command], None);
-    let slot = session.slot_of(&run)?;
-    session.block(ctx, args, run, slot, timeout_ms);
-    Ok(())
+    let slot = match session.slot_of(&run) {
+        Err(_) if session.crosses(ctx) => None,
+        slot => Some(slot?),
+    };
+    session.block(ctx, args, run, slot, timeout_ms)
 }
 
 /// Replies to a command that comes with a version to which the cluster has not switched.
@@ -231,7 +242,34 @@ impl ClientSession {
         )
     }
 
-    /// Sends commands whose keys share a slot, or those of a database from 1 on. With `watched` they are a transaction,
+    /// Asks for the mark of each key of a WATCH.
+    pub(super) fn ask_marks(&mut self, ctx: &mut ClientContext<'_>, args: &Args, shape: Shape) -> Handled {
+        let keys = args.len() - 1;
+        if self.routing.database() > 0 || !self.crosses(ctx) || multi::one_slot(self, args, 1).is_ok() {
+            return self.run(
+                ctx,
+                (1..=keys).map(|at| Prepared::watch(args.bytes(at))).collect(),
+                None,
+                shape,
+            );
+        }
+        let ask = |args: &Args, part: usize| {
+            let key = args.bytes(part + 1);
+            Part {
+                target: Target::Slot(slot_of(&key)),
+                body: Prepared::watch(key).into_run().into_body(0, false),
+            }
+        };
+        self.send_group(
+            ctx,
+            args,
+            (0, false, Gather::Marks(vec![Answer::Nil; keys], shape)),
+            (keys, ask),
+        );
+        Ok(())
+    }
+
+    /// Sends commands to the shard that has all their keys, or to the coordinator. With `watched` they are a transaction,
     /// which runs only if these keys have not changed since they got their marks.
     pub(super) fn run(
         &mut self,
@@ -245,14 +283,35 @@ impl ClientSession {
             || watched.as_ref().is_some_and(|watched| !watched.is_empty())
             || all.iter().any(|command| command.writes);
         let mut run = self.run_of(ctx, all, watched);
+        let (database, watched_in) = (self.routing.database(), self.executing.watched_in);
+        if self.crosses(ctx) && (watched_in.is_some() || across::is_needed(database, &run)) {
+            let lacks_text =
+                |command: &Vec<Bytes>| ScriptCall::of(command).is_some_and(|call| call.source.is_none());
+            if database > 0 && run.commands.iter().any(lacks_text) {
+                return Err(TEXT_NEEDED);
+            }
+            let watched_in = watched_in.unwrap_or(database);
+            return self.send_across(
+                ctx,
+                Work::Run {
+                    database,
+                    watched_in,
+                    run,
+                },
+                writes,
+            );
+        }
         // Messages and scripts without keys go through the log of the empty key's shard.
-        let is_anywhere =
-            run.keys.is_empty() && matches!(commands::feature_of(&run), Feature::Queues | Feature::Functions);
+        let is_anywhere = run.keys.is_empty()
+            && matches!(
+                commands::feature_of(&run),
+                Feature::Queues | Feature::Functions | Feature::CrossShard
+            );
         if is_anywhere {
             run.keys.push(Bytes::new());
         }
         let slot = self.slot_of(&run)?;
-        self.send_single(ctx, slot, run.into_body(self.routing.database(), writes), shape)?;
+        self.send_single(ctx, slot, run.into_body(database, writes), shape)?;
         if is_anywhere {
             ctx.forward_last();
         }

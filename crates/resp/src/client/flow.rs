@@ -100,6 +100,7 @@ impl ClientSession {
         if let Some(codes) = &mut self.function_codes {
             codes.is_outdated = true;
         }
+        self.pipeline.input_arrived(&self.ring);
         self.input.push(bytes, self.stopped());
     }
 
@@ -231,6 +232,7 @@ impl ClientSession {
             self.input.free_buffers();
             self.output = Output::default();
             self.ring.shrink();
+            self.pipeline.free_buffers();
             self.flow.deferred.shrink_to_fit();
         }
     }

@@ -1,13 +1,15 @@
 //! Commands of several requests: combines their answers into one reply.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, CommandError, ForwardBody, Session, UnknownReason};
+use quorate_proto::{Answer, CommandError, ForwardBody, Reply, Session, UnknownReason};
 use quorate_store::{ClientOutcome, Target};
 
 use super::add_replicas::AddReplicas;
 use super::failure::{self, Text};
 use super::leaders::MOVING;
+use super::looks::Looks;
 use super::once::Statuses;
+use super::reply::Shape;
 use super::server_info::Keyspace;
 use super::walk::{Next, Walk};
 use super::{ClientContext, redirect};
@@ -30,6 +32,8 @@ pub(super) enum Gather {
     Killed(i64),
     /// An array in the order of the parts (MGET).
     Array(Vec<Answer>),
+    /// One answer with the marks of all keys, which is replied in this shape (WATCH).
+    Marks(Vec<Answer>, Shape),
     /// A state and an answer for each key (ONCE STATUS). `None` if the shard has forgotten the write.
     Statuses(Statuses),
     /// A walk over keys, a request at a time (SCAN, KEYS, DBSIZE).
@@ -90,6 +94,8 @@ pub(super) struct Group {
     pub(super) pending: u32,
     pub(super) gather: Gather,
     pub(super) unsent: Option<Unsent>,
+    /// Set if the parts must be of one moment.
+    pub(super) looks: Option<Box<Looks>>,
     /// The worst failure of a part, why only some keys were written, and the error reply.
     failure: Option<(PartFailure, &'static str, Bytes)>,
     /// How many parts succeeded.
@@ -107,6 +113,7 @@ impl Group {
             pending: 0,
             gather,
             unsent: None,
+            looks: None,
             failure: None,
             done: 0,
         }
@@ -126,6 +133,43 @@ impl Group {
                 .unsent
                 .as_ref()
                 .is_none_or(|unsent| unsent.next >= unsent.parts)
+    }
+
+    /// Whether each of its requests reads one key.
+    pub(super) fn reads_keys(&self) -> bool {
+        matches!(self.gather, Gather::Array(_) | Gather::Sum(_))
+            && self.looks.as_deref().is_none_or(Looks::is_first)
+    }
+
+    fn has_succeeded(&self) -> bool {
+        self.finished() && self.failure.is_none()
+    }
+
+    /// What is still to be asked once all parts are answered.
+    pub(super) fn further_looks(&mut self) -> Vec<Part> {
+        let is_due = self.has_succeeded();
+        self.looks
+            .as_deref_mut()
+            .filter(|_| is_due)
+            .map_or_else(Vec::new, Looks::next)
+    }
+
+    /// The answer, if the group has ended with one such as a single request has.
+    pub(super) fn whole_answer(&mut self) -> Option<(Shape, Answer)> {
+        match &self.gather {
+            _ if !self.has_succeeded() => None,
+            Gather::Marks(answers, shape) => {
+                let marks = Reply::of(|marks| {
+                    for answer in answers {
+                        if let Answer::Reply(mark) = answer {
+                            marks.reply(mark);
+                        }
+                    }
+                });
+                Some((*shape, Answer::Reply(marks)))
+            }
+            _ => Some((Shape::Plain, self.looks.as_mut()?.answer.take()?)),
+        }
     }
 
     /// Takes the outcome of a part. Returns the request that follows from it, with its position.
@@ -179,6 +223,13 @@ impl Group {
             }
             return self.unsent.as_mut().and_then(Unsent::take);
         }
+        let outcome = match (&mut self.looks, outcome) {
+            (Some(looks), ClientOutcome::Done(answer)) => match looks.take(part, answer) {
+                Some(found) => ClientOutcome::Done(found),
+                None => return self.unsent.as_mut().and_then(Unsent::take),
+            },
+            (_, outcome) => outcome,
+        };
         match outcome {
             // MGET has nothing for a key of another type.
             ClientOutcome::Done(Answer::Error(CommandError::WrongType))
@@ -197,7 +248,7 @@ impl Group {
                 self.done += 1;
                 match (&mut self.gather, answer) {
                     (Gather::Sum(sum) | Gather::Killed(sum), Answer::Int(number)) => *sum += number,
-                    (Gather::Array(answers), answer) => answers[part] = answer,
+                    (Gather::Array(answers) | Gather::Marks(answers, _), answer) => answers[part] = answer,
                     _ => {}
                 }
             }
@@ -253,9 +304,10 @@ impl Group {
             Gather::Array(answers) => {
                 writer.array(answers.len());
                 for answer in answers {
-                    super::reply::Shape::Plain.write(answer, writer);
+                    Shape::Plain.write(answer, writer);
                 }
             }
+            Gather::Marks(..) => unreachable!("marks become a whole answer"),
             Gather::Statuses(statuses) => statuses.write(writer),
             Gather::Walk(walk) => walk.write(writer),
             Gather::Info(info) => info.write(writer),

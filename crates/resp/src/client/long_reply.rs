@@ -6,6 +6,7 @@ use quorate_proto::{ForwardBody, Query, Reply, Rest};
 use quorate_store::Target;
 
 use super::gather::Part;
+use super::pipeline::Pipeline;
 use super::ring::{Entry, Ring};
 use super::{ClientContext, ClientSession, encoded};
 use crate::wire::Protocol;
@@ -41,6 +42,7 @@ impl ClientSession {
     /// it that.
     pub(super) fn break_off(&mut self) {
         self.ring = Ring::default();
+        self.pipeline = Pipeline::default();
         self.flow.forget_all_deferred();
         self.order.drop_waiting();
         self.blocking = None;

@@ -9,7 +9,7 @@
 //! and the store keeps the order of a stream (its `lanes`). A command on all keys (FLUSHALL, SCAN, DBSIZE) runs alone
 //! on its connection: it waits for all commands before it, and those after it wait for it.
 //!
-//! A command on several keys makes one request per key. Each key is linearizable, but together they are not atomic.
+//! `pipeline` keeps the order across slots. Commands on keys of several slots go to the coordinator, except those of `multi`.
 //! Commands on all keys are walks (`walk`), which continue in [`ClientSession::complete`].
 //!
 //! Commands on keys are declared in the keyspace, and `data` sends them. Each other family has a file with its declarations
@@ -42,6 +42,7 @@ mod input;
 mod inspect;
 mod leaders;
 mod long_reply;
+mod looks;
 mod manage;
 mod multi;
 mod muting;
@@ -52,6 +53,7 @@ mod order;
 pub mod ordered;
 mod output;
 mod overview;
+mod pipeline;
 mod pubsub;
 mod quorate;
 mod recover;
@@ -103,6 +105,7 @@ pub use leaders::Leaders;
 pub use numbering::Numbering;
 pub use output::Output;
 pub use overview::write_field;
+pub use pipeline::PipelineOrder;
 pub use pubsub::{Message, SUBSCRIBER_BYTES_MAX, describe_audience};
 pub use quorate::SUBCOMMANDS as QUORATE_SUBCOMMANDS;
 pub use quorate_api::{Access, Refusal};
@@ -130,6 +133,8 @@ pub struct ClientSession {
     routing: Routing,
     input: Input,
     order: Order,
+    pipeline: pipeline::Pipeline,
+    looked_at: looks::LookedAt,
     flow: Flow,
     ring: Ring,
     output: Output,
@@ -155,6 +160,8 @@ struct Executing {
     now_us: u64,
     /// Its identity, if it came with ONCE.
     once: Option<Session>,
+    /// The database of the keys that an EXEC watches, unless it is the selected one.
+    watched_in: Option<u8>,
     /// In database 0, the text of its script if there is one, or why that or the code of its functions is not known.
     found_script: Option<Result<Option<Bytes>, Text>>,
 }
@@ -171,6 +178,8 @@ impl ClientSession {
             routing: Routing::new(mode, created_ms),
             input: Input::default(),
             order: Order::default(),
+            pipeline: pipeline::Pipeline::default(),
+            looked_at: looks::LookedAt::default(),
             flow: Flow::default(),
             ring: Ring::default(),
             output: Output::default(),
@@ -298,6 +307,27 @@ impl ClientSession {
     /// Takes the outcome of a request; one of an unknown request is ignored. Continues to parse if that had stopped
     /// because too much was under way.
     pub fn complete(&mut self, id: RequestId, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
+        if self
+            .pipeline
+            .complete(&mut self.ring, id.0 as u32, &outcome, ctx.requests)
+        {
+            self.take_outcome(id, outcome, ctx);
+        }
+        self.take_refusals(ctx);
+        self.advance(ctx);
+    }
+
+    /// Ends the requests that the pipeline does not let go.
+    #[inline]
+    fn take_refusals(&mut self, ctx: &mut ClientContext<'_>) {
+        while let Some((id, refusal)) = self.pipeline.next_refused() {
+            self.take_outcome(id, ClientOutcome::NotApplied(refusal), ctx);
+            self.drain();
+        }
+    }
+
+    #[inline]
+    fn take_outcome(&mut self, id: RequestId, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
         let number = id.0 as u32;
         self.count_transaction(number, &outcome);
         let bytes = self.flow.learn_reply_size(&outcome);
@@ -341,11 +371,9 @@ impl ClientSession {
             Some(Entry::FunctionCodes) => self.complete_function_codes(number, outcome),
             Some(Entry::Fetch(_)) => self.complete_fetch(number, outcome, ctx),
             Some(Entry::Node(_)) => self.complete_confirmation(id, ctx),
-            Some(Entry::Answered { .. } | Entry::Encoded(_) | Entry::Vacant) | None => {
-                return;
-            }
+            None => self.complete_wait(number, outcome, ctx),
+            Some(Entry::Answered { .. } | Entry::Encoded(_) | Entry::Vacant) => {}
         }
-        self.advance(ctx);
     }
 
     /// Takes the node's reply to a [`NodeCommand`]. The driver calls [`ClientSession::process`] afterwards, because
@@ -386,12 +414,15 @@ impl ClientSession {
 
     #[inline]
     fn execute(&mut self, args: Args, ctx: &mut ClientContext<'_>) {
-        let mark = self.mark();
+        let (mark, sent) = (self.mark(), ctx.requests.len());
         self.attempt(&args, ctx);
         self.count(&args, mark, ctx);
         self.mute(mark);
         let frame = self.input.recycle(args);
         self.time(mark.place, frame);
+        self.pipeline.follow(self.pipeline_order(ctx), self.crosses(ctx));
+        self.pipeline.admit(&mut self.ring, ctx.requests, sent);
+        self.take_refusals(ctx);
     }
 
     /// Refuses a command, lets it wait, queues it or dispatches it.
@@ -406,6 +437,7 @@ impl ClientSession {
         }
         if let Ok(spec) = spec
             && (self.only_listens() && self.refuses_listener(spec)
+                || !self.looked_at.is_empty() && self.awaits_looks(spec, args, ctx)
                 || spec.may_be_put_off && self.put_off(spec, args, ctx))
         {
             return;
@@ -546,8 +578,12 @@ impl ClientSession {
     ) {
         let text = match outcome {
             ClientOutcome::Done(answer) => {
-                if shape == Shape::Watched {
-                    self.watched.answered(&answer);
+                match shape {
+                    Shape::Watched => self.watched.answered(&answer),
+                    Shape::Selecting(database) if transaction::has_run(&answer) => {
+                        self.routing.select(database)
+                    }
+                    _ => {}
                 }
                 let answer = shape.resolve_time(answer, ctx.wall_ms);
                 if self.ring.is_head(number) {
@@ -571,30 +607,6 @@ impl ClientSession {
         };
         if let Some(entry) = self.ring.get_mut(number) {
             *entry = Entry::Encoded(encoded(protocol, |writer| writer.error(&text)));
-        }
-    }
-
-    fn complete_part(
-        &mut self,
-        number: u32,
-        part: usize,
-        outcome: ClientOutcome,
-        ctx: &mut ClientContext<'_>,
-    ) {
-        let Some(Entry::Group(group)) = self.ring.get_mut(number) else {
-            debug_assert!(false, "a group stays as long as it has requests under way");
-            return;
-        };
-        let next = group.take(part, outcome, ctx);
-        let sent_all = group
-            .unsent
-            .as_ref()
-            .is_none_or(|unsent| unsent.next >= unsent.parts);
-        if sent_all {
-            self.order.end_sending(number);
-        }
-        if let Some((part, request)) = next {
-            self.send_part(number, part, request, ctx);
         }
     }
 

@@ -51,7 +51,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "List the shards as the controller knows them.",
     ),
     (
-        "MODE [proxy|cluster|single]",
+        "MODE [proxy|cluster|direct|single]",
         "Show or set how this connection is served.",
     ),
     ("MOVES", "List the shards that are not where they are to be."),
@@ -165,11 +165,12 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
     }
 }
 
-/// `QUORATE MODE [proxy | cluster | single]`: sets how the connection's next commands are served.
+/// `QUORATE MODE [proxy | cluster | direct | single]`: sets how the connection's next commands are served.
 fn mode(session: &mut ClientSession, args: &Args) -> Handled {
     match args.len() {
         2 => {
             let mode: &[u8] = match (session.routing.mode(), session.routing.numbering()) {
+                _ if session.routing.is_direct() => b"direct",
                 (RouteMode::Redirect, _) => b"cluster",
                 (RouteMode::Proxy, Numbering::SINGLE) => b"single",
                 (RouteMode::Proxy, _) => b"proxy",
@@ -183,10 +184,13 @@ fn mode(session: &mut ClientSession, args: &Args) -> Handled {
     let (mode, numbering) = match args.get(2).to_ascii_lowercase().as_slice() {
         b"proxy" => (RouteMode::Proxy, Numbering::CLUSTER),
         b"single" => (RouteMode::Proxy, Numbering::SINGLE),
-        b"cluster" => (RouteMode::Redirect, Numbering::CLUSTER),
+        b"cluster" | b"direct" => (RouteMode::Redirect, Numbering::CLUSTER),
         _ => return Err(Failure::Syntax),
     };
     session.routing.choose(mode, numbering);
+    if args.get(2).eq_ignore_ascii_case(b"direct") {
+        session.routing.make_direct();
+    }
     session.reply(|writer| writer.ok());
     Ok(())
 }

@@ -31,6 +31,8 @@ pub(super) enum Shape {
     Watched,
     /// The marks of the keys (WATCHMARK).
     Marks,
+    /// As `Plain`. If the transaction has run, it has selected this database.
+    Selecting(u8),
     /// A page of ordered keys whose rest lies below it (REV).
     Descending,
     /// As `Plain`, but an answer about ordered keys in its wire form (QUORATE BACKUP ORDERED).
@@ -73,6 +75,7 @@ impl Shape {
             | Shape::BulkOrEmpty
             | Shape::Controller(_)
             | Shape::Watched
+            | Shape::Selecting(_)
             | Shape::Descending
             | Shape::Encoded
             | Shape::Marks => deadline_ms,

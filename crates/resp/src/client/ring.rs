@@ -11,6 +11,7 @@ use quorate_proto::Answer;
 use super::gather::Group;
 use super::long_reply::LongReply;
 use super::muting::Muting;
+use super::pipeline::Trace;
 use super::reply::Shape;
 use super::script_texts::Fetch;
 use crate::command_stats::CommandCounters;
@@ -70,6 +71,8 @@ pub(super) struct Ring {
     /// The number of the oldest place. Numbers wrap around.
     head: u32,
     entries: VecDeque<Place>,
+    /// Counts the numbers for requests without a place.
+    aside: u32,
     /// The sum of the places' bytes.
     bytes: usize,
     /// Commands that have left the ring, or never needed it, until the driver takes them.
@@ -85,6 +88,8 @@ struct Place {
     /// Set in the first place of a command.
     call: Option<Call>,
     counters: Option<CommandCounters>,
+    /// Set until its request has an outcome.
+    trace: Option<Trace>,
 }
 
 impl Ring {
@@ -119,6 +124,7 @@ impl Ring {
             bytes: 0,
             call: None,
             counters: None,
+            trace: None,
         });
         number
     }
@@ -152,6 +158,36 @@ impl Ring {
     pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut Entry> {
         let place = self.entries.get_mut(number.wrapping_sub(self.head) as usize)?;
         Some(&mut place.entry)
+    }
+
+    /// Replaces the trace of a place, if that is there.
+    #[inline]
+    pub(super) fn swap_trace(&mut self, number: u32, trace: Option<Trace>) -> Option<Trace> {
+        let place = self.entries.get_mut(number.wrapping_sub(self.head) as usize)?;
+        std::mem::replace(&mut place.trace, trace)
+    }
+
+    /// The traces before a place, the nearest first.
+    pub(super) fn traces_before(&self, number: u32) -> impl Iterator<Item = (u32, Trace)> {
+        let before = self
+            .entries
+            .iter()
+            .take(number.wrapping_sub(self.head) as usize)
+            .enumerate();
+        before
+            .rev()
+            .filter_map(|(at, place)| Some((self.head.wrapping_add(at as u32), place.trace?)))
+    }
+
+    /// Whether a place is there, and not given up.
+    pub(super) fn awaits(&mut self, number: u32) -> bool {
+        !matches!(self.get_mut(number), None | Some(Entry::Vacant))
+    }
+
+    /// A number for a request without a place. It is far from those of the places, and from the last ones of its kind.
+    pub(super) fn number_aside(&mut self) -> u32 {
+        self.aside = (self.aside + 1) % (1 << 30);
+        self.head.wrapping_add(1 << 31).wrapping_add(self.aside)
     }
 
     pub(super) fn has(&self, number: u32) -> bool {

@@ -8,6 +8,7 @@ use super::Numbering;
 pub(super) struct Routing {
     mode: RouteMode,
     has_chosen_mode: bool,
+    is_direct: bool,
     read_from: ReadFrom,
     numbering: Numbering,
     database: u8,
@@ -20,6 +21,7 @@ impl Routing {
         Self {
             mode,
             has_chosen_mode: false,
+            is_direct: false,
             read_from: ReadFrom::Leader,
             numbering: Numbering::default(),
             database: 0,
@@ -34,6 +36,16 @@ impl Routing {
     /// Whether the client has sent QUORATE MODE.
     pub(super) fn has_chosen_mode(&self) -> bool {
         self.has_chosen_mode
+    }
+
+    /// Whether it is redirected only for commands on one slot, and others are served.
+    pub(super) fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
+    /// Holds until the next choice of a mode.
+    pub(super) fn make_direct(&mut self) {
+        self.is_direct = true;
     }
 
     pub(super) fn read_from(&self) -> ReadFrom {
@@ -60,6 +72,7 @@ impl Routing {
     /// Begins anew, in the first database of this numbering.
     pub(super) fn reset(&mut self, mode: RouteMode, numbering: Numbering) {
         (self.mode, self.numbering, self.database) = (mode, numbering, numbering.real(0));
+        self.is_direct = false;
     }
 
     /// Takes the client's own choice.
@@ -68,7 +81,7 @@ impl Routing {
         if mode == RouteMode::Redirect || numbering != self.numbering {
             self.reset(mode, numbering);
         }
-        (self.mode, self.has_chosen_mode) = (mode, true);
+        (self.mode, self.has_chosen_mode, self.is_direct) = (mode, true, false);
     }
 
     /// Whether the client was told of the leaders at this time or later.

@@ -9,9 +9,11 @@ pub(super) use quorate_store::kv::commands::listing::PAGE_KEYS;
 use quorate_store::kv::commands::listing::{SCAN_COUNT, parse_cursor, position, scan_options};
 use quorate_store::{Refusal, RouteMode, Target};
 
+use super::data::Prepared;
 use super::failure::{self, Failure};
 use super::gather::{Gather, Part};
 use super::leaders::BETWEEN_SCANS_MS;
+use super::reply::Shape;
 use super::walk::{Aim, Walk};
 use super::{ClientContext, ClientSession, Handled, Handler, commands};
 use crate::wire::Args;
@@ -112,6 +114,10 @@ pub(super) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         |option: &[u8]| option.eq_ignore_ascii_case(b"async") || option.eq_ignore_ascii_case(b"sync");
     if args.len() > 2 || (args.len() == 2 && !option_known(args.get(1))) {
         return Err(Failure::Syntax);
+    }
+    if ctx.node.is_atomic && session.routing.mode() == RouteMode::Proxy {
+        let command = Prepared::own(Vec::new(), vec![args.bytes(0)], true);
+        return session.run(ctx, vec![command], None, Shape::Plain);
     }
     let part = |shard| Part {
         target: Target::Shard(shard),

@@ -152,7 +152,13 @@ impl ClientSession {
             }
             Ok(self.prepare_for_libraries(name, (1..args.len()).map(|at| args.bytes(at))))
         } else if !spec.keys.is_empty() {
-            self.prepare_eval(spec, args, found.transpose()?.flatten(), self.script_tracker(ctx))
+            self.prepare_eval(
+                spec,
+                args,
+                found.transpose()?.flatten(),
+                ctx,
+                self.script_tracker(ctx),
+            )
         } else {
             prepare_management(spec, args, ctx)
         };
@@ -171,6 +177,7 @@ impl ClientSession {
         spec: &CommandSpec,
         args: &Args,
         found: Option<Bytes>,
+        ctx: &ClientContext<'_>,
         tracker: Option<u64>,
     ) -> Result<Prepared, Failure> {
         let function = spec.name.starts_with("fcall").then(|| args.bytes(1));
@@ -186,8 +193,10 @@ impl ClientSession {
         let keys = keys.map_err(|_| Failure::Fixed("ERR Number of keys can't be negative"))?;
         let too_many = Failure::Fixed("ERR Number of keys can't be greater than number of args");
         let (keys, args) = words.split_at_checked(keys).ok_or(too_many)?;
+        // In the other databases it would make every command wait for the scripts before it.
+        let may_cross = self.routing.database() == 0 && self.crosses(ctx);
         let call = ScriptCall {
-            caller: &Caller::encode(self.routing.numbering(), false, tracker, self.user_name()),
+            caller: &Caller::encode(self.routing.numbering(), may_cross, tracker, self.user_name()),
             source: source.as_ref().or(found.as_ref()),
             mode: if spec.name.ends_with("_ro") {
                 ScriptMode::Read
@@ -262,7 +271,14 @@ pub(super) fn kill(session: &mut ClientSession, args: &Args, ctx: &mut ClientCon
         target: Target::Shard(route.shard),
         body: ForwardBody::Read(Query::KillScript),
     };
-    let parts: Vec<Part> = ctx.node.covered(session.routing.mode()).map(ask).collect();
+    let is_whole = |route: &&ShardRoute| session.crosses(ctx) && route.span.as_whole().is_some();
+    let wholes = ctx.node.regions.iter().filter(is_whole);
+    let parts: Vec<Part> = ctx
+        .node
+        .covered(session.routing.mode())
+        .chain(wholes)
+        .map(ask)
+        .collect();
     if parts.is_empty() {
         return Err(Failure::Fixed(NOT_BUSY));
     }

@@ -1,15 +1,15 @@
 //! How the handlers of commands make requests.
 
-use quorate_proto::{ForwardBody, Op, Query, Session};
+use quorate_proto::{Across, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Session, Work};
 use quorate_store::kv::slot_of;
-use quorate_store::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 
 use super::add_replicas::{self, AddReplicas};
 use super::gather::{Gather, Group, MakePart, Part, Unsent};
 use super::reply::Shape;
 use super::ring::Entry;
 use super::walk::{Next, Walk};
-use super::{ClientContext, ClientSession, Handled, NodeCommand};
+use super::{ClientContext, ClientSession, Handled, NodeCommand, PipelineOrder};
 use crate::wire::Args;
 
 /// Gives the requests of a large command as much time again for each 16 MiB, which a busy disk needs.
@@ -22,6 +22,72 @@ pub(super) fn allow_time(requests: &mut [ClientRequest], bytes: usize) {
 }
 
 impl ClientSession {
+    /// Whether commands may use keys of several slots.
+    #[inline]
+    pub(super) fn crosses(&self, ctx: &ClientContext<'_>) -> bool {
+        ctx.node.knows(Feature::CrossShard)
+            && (self.routing.mode() == RouteMode::Proxy || self.routing.is_direct())
+    }
+
+    /// A client that finds leaders itself divides its pipelines among the nodes, so none of them could keep an order.
+    #[inline]
+    pub(super) fn pipeline_order(&self, ctx: &ClientContext<'_>) -> PipelineOrder {
+        match self.routing.mode() {
+            RouteMode::Proxy => ctx.node.config.pipeline_order,
+            RouteMode::Redirect => PipelineOrder::Slot,
+        }
+    }
+
+    pub(super) fn stream(&self) -> u64 {
+        u64::from(self.identity.id())
+    }
+
+    /// Sends work to the coordinator, whose answer becomes the reply.
+    pub(super) fn send_across(&mut self, ctx: &mut ClientContext<'_>, work: Work, writes: bool) -> Handled {
+        let stream = self.stream();
+        self.send_single(
+            ctx,
+            COORDINATOR_SLOT,
+            Across { stream, work }.into_body(writes),
+            Shape::Plain,
+        )
+    }
+
+    /// Takes the outcome of a group's request, and sends those that follow from it.
+    pub(super) fn complete_part(
+        &mut self,
+        number: u32,
+        part: usize,
+        outcome: ClientOutcome,
+        ctx: &mut ClientContext<'_>,
+    ) {
+        let Some(Entry::Group(group)) = self.ring.get_mut(number) else {
+            debug_assert!(false, "a group stays as long as it has requests under way");
+            return;
+        };
+        let next = group.take(part, outcome, ctx);
+        let sent_all = group
+            .unsent
+            .as_ref()
+            .is_none_or(|unsent| unsent.next >= unsent.parts);
+        if sent_all {
+            self.order.end_sending(number);
+        }
+        if let Some((part, request)) = next {
+            let sent = ctx.requests.len();
+            self.send_part(number, part, request, ctx);
+            self.pipeline.admit(&mut self.ring, ctx.requests, sent);
+        } else if let Some((shape, answer)) = group.whole_answer() {
+            let single = (shape, group.protocol, group.slot, false);
+            self.complete_single(number, single, ClientOutcome::Done(answer), ctx);
+        } else {
+            // They belong before the commands that have come since, so they must not wait for those.
+            for request in group.further_looks() {
+                self.send_part(number, 0, request, ctx);
+            }
+        }
+    }
+
     /// Sends a further request of a group.
     pub(super) fn send_part(
         &mut self,
@@ -39,7 +105,21 @@ impl ClientSession {
             group: group_number,
             part: part as u32,
         });
+        self.send_of_group(number, request, session, ctx);
+    }
+
+    fn send_of_group(
+        &self,
+        number: u32,
+        request: Part,
+        session: Option<Session>,
+        ctx: &mut ClientContext<'_>,
+    ) {
         self.send(number, request, session, ctx);
+        // Its parts may have different leaders.
+        if self.routing.is_direct() {
+            ctx.forward_last();
+        }
     }
 
     pub(super) fn send(
@@ -60,11 +140,13 @@ impl ClientSession {
             ForwardBody::Read(Query::Scan { .. } | Query::ScanIn(_)) => RouteMode::Proxy,
             // A follower has left the long reply to the leader, and the client has its beginning.
             ForwardBody::Read(Query::Rest(_)) => RouteMode::Proxy,
+            // No client knows who coordinates.
+            ForwardBody::Read(Query::Across(_)) | ForwardBody::Write(Op::Across(_)) => RouteMode::Proxy,
             _ => self.routing.mode(),
         };
         ctx.requests.push(ClientRequest {
             id: self.request_id(number),
-            stream: u64::from(self.identity.id()),
+            stream: self.stream(),
             target: request.target,
             body: request.body,
             session,
@@ -214,7 +296,7 @@ impl ClientSession {
             group.pending += 1;
             session = group.identity_of_part(0);
         }
-        self.send(number, request, session, ctx);
+        self.send_of_group(number, request, session, ctx);
     }
 
     /// Leaves a command to the node.

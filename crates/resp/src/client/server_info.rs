@@ -93,6 +93,29 @@ impl Lines {
 
 /// `INFO [section ...]`
 fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    match sections(session, args, ctx) {
+        Some((text, Some(at))) => Keyspace::ask(session, text, at, ctx),
+        Some((text, None)) => session.reply(|writer| writer.verbatim(&text)),
+        None => {}
+    }
+    Ok(())
+}
+
+/// The text of an INFO that is queued. It lacks the keyspace, which only the shards know. `None`: the command waits.
+pub(super) fn for_transaction(
+    session: &mut ClientSession,
+    args: &Args,
+    ctx: &ClientContext<'_>,
+) -> Option<String> {
+    sections(session, args, ctx).map(|(text, _)| text)
+}
+
+/// The text, and where the numbers of keys belong. `None`: the command waits for the other workers' figures.
+fn sections(
+    session: &mut ClientSession,
+    args: &Args,
+    ctx: &ClientContext<'_>,
+) -> Option<(String, Option<usize>)> {
     let names = |name: &str| {
         let mut asked = args.iter().skip(1);
         asked.any(|asked| asked.eq_ignore_ascii_case(name.as_bytes()))
@@ -100,13 +123,13 @@ fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     let all = names("all") || names("everything");
     let default = all || args.len() == 1 || names("default");
     if (default || names("stats")) && session.awaits_totals(args) {
-        return Ok(());
+        return None;
     }
     let mut lines = Lines::default();
     let mut keyspace_at = None;
     for (name, section) in SECTIONS {
         let is_given = names(name) || all || default && !NOT_BY_DEFAULT.contains(&name);
-        if !is_given {
+        if !is_given || name == KEYSPACE && session.transaction.is_some() {
             continue;
         }
         if !lines.0.is_empty() {
@@ -119,11 +142,7 @@ fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
             keyspace_at = Some(lines.0.len());
         }
     }
-    match keyspace_at {
-        Some(at) => Keyspace::ask(session, lines.0, at, ctx),
-        None => session.reply(|writer| writer.verbatim(&lines.0)),
-    }
-    Ok(())
+    Some((lines.0, keyspace_at))
 }
 
 fn server(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {

@@ -1,7 +1,9 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH: transactions.
 //!
 //! The session queues the commands between MULTI and EXEC. EXEC sends them as one request to the shard that has their
-//! keys, so that nothing runs in between. WATCH asks the shard's leader for a mark of each key. EXEC sends these along, and
+//! keys, or to the coordinator, so that nothing runs in between.
+//!
+//! WATCH asks the shard's leader for a mark of each key. EXEC sends these along, and
 //! the leader tells by them whether a key has changed (rules V). With WATCHMARK and IFUNCHANGED the client keeps the marks.
 //!
 //! Transactions are refused as a whole until the cluster has switched to data types. MULTI is accepted even then: after
@@ -10,17 +12,18 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Feature};
-use quorate_store::ReadFrom;
+use quorate_proto::{Answer, Feature, Token};
 use quorate_store::kv::scripts::ScriptCall;
-use quorate_store::kv::watches;
+use quorate_store::kv::{DATABASES, watches};
+use quorate_store::{ReadFrom, RouteMode};
 
 use super::data::{self, Prepared};
 use super::failure::{Failure, Text};
 use super::reply::Shape;
+use super::ring::Entry;
 use super::table::{self, CommandSpec};
-use super::{ClientContext, ClientSession, Handled, Handler, commands};
-use crate::wire::Args;
+use super::{ClientContext, ClientSession, Handled, Handler, commands, server_info};
+use crate::wire::{Args, parse_i64};
 
 commands! {
     for Handler { group: "transactions", acl: "transaction" }
@@ -187,13 +190,26 @@ impl ClientSession {
         let script = spec
             .ok()
             .filter(|spec| spec.group == "scripting" && self.may_queue_script(spec, ctx));
-        let script = script.map(|spec| self.prepare_script(spec, args, ctx));
+        let mut made = script.map(|spec| self.prepare_script(spec, args, ctx));
+        if spec.is_ok_and(|spec| spec.name == "info") && ctx.node.knows(Feature::CrossShard) {
+            let Some(text) = server_info::for_transaction(self, args, ctx) else {
+                return true;
+            };
+            made = Some(Ok(Prepared::own(
+                Vec::new(),
+                vec!["echo".into(), text.into()],
+                false,
+            )));
+        }
+        let crosses = self.crosses(ctx);
         let Some(transaction) = &mut self.transaction else {
             return false;
         };
         let is_refused = |spec: &CommandSpec| {
             // In database 0 these go to every shard.
-            !data::is_known(spec, ctx) || spec.alone && self.routing.database() == 0
+            !data::is_known(spec, ctx)
+                || spec.alone && self.routing.database() == 0 && !crosses
+                || spec.name == "select" && self.routing.mode() == RouteMode::Redirect
         };
         let queued = if !ctx.node.knows(Feature::DataTypes) {
             Err(REFUSED.to_string().into_bytes())
@@ -205,20 +221,20 @@ impl ClientSession {
         } else {
             match spec {
                 Err(text) => Err(text.clone()),
-                Ok(spec) if script.is_none() && is_refused(spec) => Err(format!(
+                Ok(spec) if made.is_none() && is_refused(spec) => Err(format!(
                     "ERR {} is not allowed in transactions",
                     spec.name.to_uppercase()
                 )
                 .into_bytes()),
                 Ok(_) if transaction.is_void => Ok(None),
                 Ok(spec) => {
-                    let sent = script.is_some().then(|| args.clone());
-                    script
-                        .unwrap_or_else(|| Ok(Prepared::new(spec, args)))
+                    let sent = made.is_some().then(|| args.clone());
+                    made.unwrap_or_else(|| Ok(Prepared::new(spec, args)))
                         .and_then(|command| {
-                            transaction
-                                .size
-                                .add(args, command.key_bytes() + command.script_bytes(), ctx)?;
+                            let text = command.words().last().filter(|_| spec.name == "info");
+                            let more =
+                                command.key_bytes() + command.script_bytes() + text.map_or(0, Bytes::len);
+                            transaction.size.add(args, more, ctx)?;
                             Ok(Some((command, sent)))
                         })
                 }
@@ -378,7 +394,8 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
     if has_missed || !asked.is_empty() {
         return Err(Failure::Fixed("EXECABORT a WATCH has failed; nothing was run"));
     }
-    if !watched.is_empty() && database != session.routing.database() {
+    let watched_in = (!watched.is_empty() && database != session.routing.database()).then_some(database);
+    if watched_in.is_some() && !session.crosses(ctx) {
         return Err(Failure::Fixed(
             "EXECABORT the watched keys are in another database; nothing was run",
         ));
@@ -395,8 +412,33 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
             }
         }
     }
-    let commands = transaction.commands.into_iter().map(|(command, _)| command);
-    session.run_with_libraries(ctx, commands.collect(), Some(watched))
+    let commands = Vec::from_iter(transaction.commands.into_iter().map(|(command, _)| command));
+    let (place, selected) = (session.ring.next(), commands.iter().rev().find_map(selected_by));
+    session.executing.watched_in = watched_in;
+    let handled = session.run_with_libraries(ctx, commands, Some(watched));
+    session.executing.watched_in = None;
+    if let Some(shown) = selected
+        && let Some(Entry::Single { shape, .. }) = session.ring.get_mut(place)
+    {
+        *shape = Shape::Selecting(session.routing.numbering().real(shown));
+        session.order.run_alone();
+    }
+    handled
+}
+
+/// The database that a command selects, as the client counts.
+fn selected_by(command: &Prepared) -> Option<u8> {
+    match command.words() {
+        [name, number] if name.eq_ignore_ascii_case(b"select") => u8::try_from(parse_i64(number)?)
+            .ok()
+            .filter(|shown| *shown < DATABASES),
+        _ => None,
+    }
+}
+
+/// Whether an EXEC with this answer has run its commands.
+pub(super) fn has_run(answer: &Answer) -> bool {
+    matches!(answer, Answer::Reply(reply) if matches!(reply.tokens().next(), Some(Token::Array(_))))
 }
 
 /// DISCARD
@@ -420,8 +462,6 @@ fn watch(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
         session.reply(|writer| writer.error(&text));
         return Ok(());
     }
-    let spec = table::resolve(args).map_err(|_| Failure::Syntax)?;
-    let commands = Prepared::watch(spec, args)?;
     let watched = &mut session.watched;
     let failed = std::mem::replace(
         &mut watched.asked,
@@ -436,7 +476,7 @@ fn watch(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
         return Err(Failure::Fixed(OTHER_DATABASE));
     }
     session.watched.database = session.routing.database();
-    session.run(ctx, commands, None, Shape::Watched)
+    session.ask_marks(ctx, args, Shape::Watched)
 }
 
 /// `WATCHMARK key [key ...]`
@@ -456,8 +496,7 @@ fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<
         session.reply(|writer| writer.error(&text));
         return Ok(());
     }
-    let spec = table::resolve(args).map_err(|_| Failure::Syntax)?;
-    session.run(ctx, Prepared::watch(spec, args)?, None, Shape::Marks)
+    session.ask_marks(ctx, args, Shape::Marks)
 }
 
 /// `IFUNCHANGED key mark [key mark ...]`. It stands behind MULTI, so that nothing runs unguarded if it is refused.

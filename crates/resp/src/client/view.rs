@@ -9,7 +9,7 @@ use quorate_storage::{ClusterId, StoreId};
 use quorate_store::kv::KeyEvents;
 use quorate_store::{ClientRequest, RequestId, RouteMode, ShardRoute};
 
-use super::{Access, Diagnosis, Leaders, Numbering, ScriptTexts, Sentinel};
+use super::{Access, Diagnosis, Leaders, Numbering, PipelineOrder, ScriptTexts, Sentinel};
 use crate::system::System;
 use crate::wire::Limits;
 
@@ -152,6 +152,8 @@ pub struct ClientLimits {
     pub wire: Limits,
     /// Most requests under way on one connection.
     pub pipeline_depth_max: usize,
+    /// How far they keep their order across slots.
+    pub pipeline_order: PipelineOrder,
     /// No further command of a connection runs while more bytes of its replies wait to be sent.
     pub output_bytes_max: usize,
     /// Bytes that a connection may hold if its client sends without reading replies.
@@ -167,6 +169,7 @@ impl Default for ClientLimits {
         ClientLimits {
             wire: Limits::default(),
             pipeline_depth_max: 1024,
+            pipeline_order: PipelineOrder::default(),
             output_bytes_max: 1 << 20,
             pipeline_bytes_max: 512 << 20,
             request_timeout_ms: 5_000,

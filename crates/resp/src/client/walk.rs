@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Feature, ForwardBody, Query, ScanIn, ScanPosition};
+use quorate_proto::{
+    Across, Answer, COORDINATOR_SLOT, Feature, ForwardBody, Query, ScanIn, ScanPosition, Work,
+};
 use quorate_store::kv::DATABASES_SLOT;
 use quorate_store::kv::commands::listing::{cursor, position};
 use quorate_store::{ClientOutcome, Refusal, RouteMode, SLOTS, Target};
@@ -54,6 +56,8 @@ pub(super) struct Walk {
     stamp: Option<u64>,
     /// If it reads one view: the number of that listing, and those for further attempts.
     listings: Option<Range<u64>>,
+    /// In database 0: whether the coordinator has yet to make all shards take their views.
+    awaits_views: bool,
     /// The end of the slots that the request under way covers.
     pub(super) page_end_slot: u16,
 }
@@ -86,14 +90,16 @@ impl Walk {
             mode: session.routing.mode(),
             stamp: None,
             listings: None,
+            awaits_views: false,
             page_end_slot: 0,
         }
     }
 
-    /// Lets it see one moment, if the database lies in one shard.
+    /// Lets it see one moment, if the cluster can do that.
     pub(super) fn at_one_moment(mut self, session: &mut ClientSession, ctx: &ClientContext<'_>) -> Self {
-        if self.database > 0 && ctx.node.knows(Feature::Corrections) {
-            let first = session.identity.draw(ctx.node.secret) as u64 / 2;
+        self.awaits_views = self.database == 0 && self.mode == RouteMode::Proxy && ctx.node.is_atomic;
+        if self.awaits_views || self.database > 0 && ctx.node.knows(Feature::Corrections) {
+            let first = session.identity.draw(ctx.node.secret) as u64 / 2 + 1;
             self.listings = Some(first..first + ATTEMPTS);
         }
         self
@@ -106,9 +112,12 @@ impl Walk {
             .as_mut()
             .filter(|numbers| numbers.start + 1 < numbers.end)
         else {
-            return Next::Failed(failure::unavailable("the shard keeps changing its leader"));
+            return Next::Failed(failure::unavailable(
+                "shards keep changing their leaders or borders",
+            ));
         };
         numbers.start += 1;
+        self.awaits_views = self.database == 0;
         self.from = ScanPosition::default();
         match &mut self.aim {
             Aim::Keys(keys) => keys.clear(),
@@ -152,6 +161,22 @@ impl Walk {
 
     /// The request for the next page.
     pub(super) fn next(&mut self, ctx: &ClientContext<'_>) -> Next {
+        if let Some(numbers) = self.listings.as_ref().filter(|_| self.awaits_views) {
+            let work = Work::Moment {
+                view: numbers.start,
+                databases: Vec::new(),
+            };
+            // It runs alone on its connection, so any stream will do.
+            let body = Across {
+                stream: numbers.start,
+                work,
+            }
+            .into_body(false);
+            return Next::Request(Part {
+                target: Target::Slot(COORDINATOR_SLOT),
+                body,
+            });
+        }
         let route = ctx
             .node
             .covered(self.mode)
@@ -190,7 +215,7 @@ impl Walk {
         let (from, end_slot, limit) = (self.from, self.page_end_slot, self.limit);
         let pattern = self.pattern.clone();
         let count_only = matches!(self.aim, Aim::Count(_));
-        let query = if self.database == 0 && self.kind.is_none() {
+        let query = if self.database == 0 && self.kind.is_none() && self.listings.is_none() {
             Query::Scan {
                 from,
                 end_slot,
@@ -246,6 +271,7 @@ impl Walk {
                 }
             }
             ClientOutcome::Done(Answer::Error(error)) => return Next::Failed(error.to_string().into_bytes()),
+            ClientOutcome::Done(_) if self.awaits_views => self.awaits_views = false,
             ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => return self.begin_anew(ctx),
             ClientOutcome::Done(_) => {
                 return Next::Failed(failure::unavailable("the shard gave no page"));

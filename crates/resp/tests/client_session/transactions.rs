@@ -130,6 +130,7 @@ fn nothing_runs_unguarded_after_a_watch_has_failed() {
 #[test]
 fn keys_of_two_slots_are_refused_with_the_way_out() {
     let (mut client, _) = connect();
+    client.view.cluster_version = 9;
     client.line("MULTI\r\nSET a 1\r\nSET b 2");
     exec_runs_nothing(&mut client, "{tag}");
 }

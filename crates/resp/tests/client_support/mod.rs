@@ -10,7 +10,8 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use quorate_access::{Digest, SlowHash};
-use quorate_proto::{Answer, ForwardBody, Op};
+use quorate_proto::{Answer, ForwardBody, LookMark, Looked, Op, Query, Work};
+use quorate_raft::{Index, Term};
 use quorate_request::Span;
 use quorate_resp::client::{
     ClientContext, ClientLimits, ClientSession, Errand, NodeCommand, NodeStats, NodeView, Numbering,
@@ -50,8 +51,40 @@ impl FakeStore {
     }
 
     pub fn answer(&mut self, request: &ClientRequest, wall_ms: u64) -> Answer {
+        let with = |body| ClientRequest {
+            body,
+            ..request.clone()
+        };
         match &request.body {
             ForwardBody::Manage(_) => Answer::Ok,
+            // One engine needs no coordinator.
+            ForwardBody::Read(Query::Across(across)) | ForwardBody::Write(Op::Across(across)) => {
+                let Work::Run { database, run, .. } = across.work.clone() else {
+                    panic!("{across:?} needs a real store")
+                };
+                self.answer(&with(run.into_body(database, true)), wall_ms)
+            }
+            ForwardBody::Read(Query::Look(look)) => {
+                let key = look.keys[0].clone();
+                let route = self
+                    .routes
+                    .iter()
+                    .find(|route| route.span.slots().contains(&kv::slot_of(&key)));
+                let mark = LookMark {
+                    shard: route.unwrap().shard,
+                    term: Term(1),
+                    index: Index(self.writes),
+                };
+                let query = if look.wants_values {
+                    Query::Get { key }
+                } else {
+                    Query::Exists { key }
+                };
+                let answers = vec![Some(self.answer(&with(ForwardBody::Read(query)), wall_ms))];
+                Looked { mark, answers }.to_answer()
+            }
+            ForwardBody::Read(Query::SecondLook(look)) if look.mark.index.0 == self.writes => Answer::Ok,
+            ForwardBody::Read(Query::SecondLook(_)) => Answer::Nil,
             ForwardBody::Read(query) => {
                 let time = ReadTime {
                     shard_ms: wall_ms,

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::client_support::encode;
-use crate::client_support::redis::{Pair, Redis};
-use crate::client_support::reply::{Reply, Rule, is_alike, rule_of};
+use super::reply::{Reply, Rule, is_alike, rule_of};
+use super::{Pair, encode};
 
 pub(crate) struct Beside {
     pair: Pair,
@@ -21,12 +20,18 @@ pub(crate) fn words(words: &[&str]) -> Vec<String> {
 }
 
 impl Beside {
-    pub(crate) fn new(redis: &Redis) -> Self {
+    pub(crate) fn new(pair: Pair) -> Self {
         Self {
-            pair: Pair::new(redis),
+            pair,
             compared: 0,
             refused: 0,
         }
+    }
+
+    /// The replies differ in the version and the client's id.
+    pub(crate) fn choose_protocol(&mut self, protocol: &str) {
+        let [ours, theirs] = [OURS, REDIS].map(|side| self.ask(side, &words(&["hello", protocol])).kind());
+        assert_eq!(ours, theirs);
     }
 
     pub(crate) fn run(&mut self, command: &[String]) {

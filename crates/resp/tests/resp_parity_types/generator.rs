@@ -39,10 +39,15 @@ const SHAPES: &str = "
 ";
 
 /// A list that no command changes.
-pub(crate) const OTHER_TYPE: &str = "{k}other";
+const OTHER_TYPE: &str = "{k}other";
+
+/// They take another argument in later versions of Redis.
+const EXTENDED: [&str; 2] = ["zrank", "zrevrank"];
 
 pub(crate) struct Generator {
     pub(crate) rng: Rng,
+    /// Whether all keys have one slot.
+    pub(crate) has_tags: bool,
     shapes: Vec<&'static str>,
 }
 
@@ -54,6 +59,7 @@ impl Generator {
             .filter(|shape| !shape.is_empty());
         Self {
             rng: Rng::new(seed),
+            has_tags: true,
             shapes: shapes.collect(),
         }
     }
@@ -66,7 +72,17 @@ impl Generator {
     }
 
     pub(crate) fn key(&mut self) -> String {
-        word(&mut self.rng, "K")
+        let key = word(&mut self.rng, "K");
+        self.placed(&key)
+    }
+
+    pub(crate) fn other_type(&self) -> String {
+        self.placed(OTHER_TYPE)
+    }
+
+    /// Empty braces are no tag, and still tell keys from other words.
+    fn placed(&self, word: &str) -> String {
+        word.replace("{k}", if self.has_tags { "{k}" } else { "{}" })
     }
 
     pub(crate) fn command(&mut self) -> Vec<String> {
@@ -88,12 +104,12 @@ impl Generator {
         // Sometimes there is an argument too many, too few or of the wrong kind.
         let at = rng.below(words.len() as u64) as usize;
         match rng.below(40) {
-            0 if !crate::resp_parity::LATER.contains(&words[0].as_str()) => words.push("{k}x".to_owned()),
+            0 if !EXTENDED.contains(&words[0].as_str()) => words.push("{k}x".to_owned()),
             1 => words.truncate(at.max(1)),
             2 | 3 if at > 1 && !words[at].starts_with('{') => words[at] = "x".to_owned(),
             _ => {}
         }
-        words
+        words.iter().map(|word| self.placed(word)).collect()
     }
 }
 

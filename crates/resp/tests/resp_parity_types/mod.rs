@@ -5,28 +5,14 @@
 
 mod beside;
 mod generator;
+mod mix;
 
-use beside::{Beside, words};
-use generator::{Generator, OTHER_TYPE};
+use beside::Beside;
+use generator::Generator;
 
-use crate::client_support::redis::{Redis, setting};
-use crate::client_support::reply::{Reply, Rule, rule_of};
-
-/// A command that this database takes.
-fn command(generator: &mut Generator, database: &str, is_queued: bool) -> Vec<String> {
-    loop {
-        let command = generator.command();
-        let fits = match command[0].as_str() {
-            "move" | "swapdb" => database != "0",
-            "keys" | "dbsize" => !is_queued,
-            // Their replies are checked by further commands, for which it is too late after EXEC.
-            name => !is_queued || !matches!(rule_of(name), Some(Rule::Membership | Rule::FullScan)),
-        };
-        if fits {
-            return command;
-        }
-    }
-}
+use crate::client_support::encode;
+use crate::client_support::redis::{Pair, Redis, setting};
+use crate::client_support::reply::{self, Reply};
 
 #[test]
 #[ignore = "needs redis-server"]
@@ -34,44 +20,8 @@ fn types_and_transactions_answer_alike() {
     let redis = Redis::start();
     let mut generator = Generator::new(setting("QUORATE_PARITY_SEED", 1));
     let commands = setting("QUORATE_PARITY_COMMANDS", 40_000) / 4;
-    for (protocol, database) in [("2", "0"), ("3", "0"), ("2", "1"), ("3", "1")] {
-        let mut beside = Beside::new(&redis);
-        beside.run(&words(&["hello", protocol]));
-        for database in ["2", database] {
-            beside.run(&words(&["select", database]));
-            beside.run(&words(&["rpush", OTHER_TYPE, "a"]));
-        }
-        while beside.compared < commands {
-            match generator.rng.below(40) {
-                0..3 => {
-                    let key = generator.key();
-                    if generator.rng.one_in(3) {
-                        beside.run(&words(&["watch", &key]));
-                        beside.run(&words(&[*generator.rng.pick(&["del", "type", "persist"]), &key]));
-                    }
-                    let count = generator.rng.below(8);
-                    let queued = (0..count)
-                        .map(|_| command(&mut generator, database, true))
-                        .collect();
-                    beside.transaction(
-                        queued,
-                        if generator.rng.one_in(10) {
-                            "discard"
-                        } else {
-                            "exec"
-                        },
-                    );
-                }
-                3 | 5..10 => beside.watch(&command(&mut generator, database, true)),
-                // Otherwise most keys would end up with another type than their commands want.
-                4 => beside.run(&words(&["del", &generator.key(), &generator.key()])),
-                _ => beside.run(&command(&mut generator, database, false)),
-            }
-        }
-        println!(
-            "RESP{protocol}, database {database}: {} commands, {} of them refused",
-            beside.compared, beside.refused
-        );
+    for place in [("2", "0"), ("3", "0"), ("2", "1"), ("3", "1")] {
+        mix::compare(Beside::new(Pair::new(&redis)), &mut generator, place, commands);
     }
 }
 

@@ -11,7 +11,8 @@ use toml::Value;
 
 use super::security::{Nodes, Secret};
 use super::values::{
-    ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Members, RedisMode, RoleList, Switch,
+    ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Members, PipelineOrder, RedisMode,
+    RoleList, Switch,
 };
 
 impl<'de> Deserialize<'de> for HostPort {
@@ -53,7 +54,7 @@ macro_rules! choices {
     )+};
 }
 
-choices!(LogFormat, LogSync, RedisMode);
+choices!(LogFormat, LogSync, PipelineOrder, RedisMode);
 
 /// Reads what a flag separates by commas: the same text, a list of its parts, or a table if they are `NAME=VALUE`. Only
 /// `T` quotes the value, which may have a password.
@@ -132,7 +133,7 @@ macro_rules! shown_as_displayed {
 }
 
 shown_as_displayed!(u32, u64, f64, String, ByteSize, HostPort, Members, RoleList);
-shown_as_displayed!(LogFormat, LogSync, RedisMode, Switch);
+shown_as_displayed!(LogFormat, LogSync, PipelineOrder, RedisMode, Switch);
 
 impl Shown for PathBuf {
     fn shown(&self) -> String {

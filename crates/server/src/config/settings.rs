@@ -9,7 +9,7 @@ use quorate_store::WORKERS_MAX;
 use super::declare::settings;
 use super::security::{Nodes, Secret};
 use super::values::{
-    ByteSize, HostPort, LabelList, LogFormat, LogSync, Members, RedisMode, RoleList, Switch,
+    ByteSize, HostPort, LabelList, LogFormat, LogSync, Members, PipelineOrder, RedisMode, RoleList, Switch,
 };
 use crate::memory;
 
@@ -195,6 +195,10 @@ settings! {
         connections_max: Count as usize = 10_000, in 1..=1_000_000;
         /// Maximum number of commands that one connection has in progress; further ones wait.
         pipeline_depth_max: Count as usize = 1024, in 1..=65_536;
+        /// How far the commands of a pipeline keep their order across slots.
+        ///
+        /// See [guarantees.md](guarantees.md#order-in-a-pipeline).
+        pipeline_order: Choice<PipelineOrder> as PipelineOrder = PipelineOrder::Work;
         /// Memory limit for one connection whose client sends commands and does not read the replies.
         ///
         /// The memory holds commands that have not run yet, and the replies to the others. Most clients send a whole

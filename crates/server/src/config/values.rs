@@ -16,9 +16,20 @@ pub enum RedisMode {
     Proxy,
     /// A node answers MOVED for keys that it does not lead, as in Redis Cluster.
     Cluster,
-    /// As `proxy`, for applications of a single Redis: databases 0 to 14 are kept together, each in one shard, so that
-    /// transactions, RENAME and the like take any of their keys. See [commands.md](commands.md#modes).
+    /// As `proxy`, but databases 0 to 14 are kept together, each in one shard, so that their transactions need no
+    /// coordinator. See [commands.md](commands.md#modes).
     Single,
+}
+
+/// How far the commands of a pipeline keep their order across slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum PipelineOrder {
+    /// Only commands that share a slot keep their order.
+    Slot,
+    /// Also, pushes, messages, scripts and transactions wait for the writes before them.
+    Work,
+    /// All commands keep their order, at a round trip for each change of slot.
+    Full,
 }
 
 /// Who syncs the Raft log.
@@ -68,7 +79,7 @@ macro_rules! display_by_name {
     )+};
 }
 
-display_by_name!(RedisMode, LogSync, LogFormat, Switch);
+display_by_name!(RedisMode, PipelineOrder, LogSync, LogFormat, Switch);
 
 /// `host:port`. The host is a name or an address and is resolved when it is used, not when it is read, because
 /// what a name means may change while the node runs.

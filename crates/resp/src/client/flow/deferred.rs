@@ -7,7 +7,6 @@ use quorate_store::{Deferred, RequestId};
 
 use super::{REPLY_BYTES_EXPECTED_MAX, UNDER_WAY_BYTES_MAX};
 use crate::client::ClientSession;
-use crate::client::gather::Gather;
 use crate::client::ring::Entry;
 
 /// A deferred read, until it has its answer.
@@ -33,8 +32,7 @@ impl ClientSession {
             _ => id.0 as u32,
         };
         let entry = self.ring.get_mut(number)?;
-        matches!(entry, Entry::Group(group) if matches!(group.gather, Gather::Array(_) | Gather::Sum(_)))
-            .then_some(room)
+        matches!(entry, Entry::Group(group) if group.reads_keys()).then_some(room)
     }
 
     fn ahead_of(&self, id: RequestId) -> u32 {

@@ -1,0 +1,171 @@
+//! MGET and EXISTS of one moment, mostly without the coordinator (Q4).
+//!
+//! The node reads every key, and then asks each shard whether those slots have changed since. If none has, all values were
+//! there together between the two looks. Otherwise the command runs as a transaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_proto::{
+    Across, Answer, COORDINATOR_SLOT, ForwardBody, Look, LookMark, Looked, Query, SecondLook,
+};
+use quorate_storage::ShardId;
+use quorate_store::Target;
+use quorate_store::kv::{self, slot_of};
+
+use super::data::Prepared;
+use super::gather::Part;
+use super::table::CommandSpec;
+use super::{ClientContext, ClientSession, PipelineOrder};
+use crate::wire::Args;
+
+/// What a command has seen so far.
+#[derive(Debug)]
+pub(super) struct Looks {
+    args: Args,
+    stream: u64,
+    stage: Stage,
+    /// For each shard and term, the earliest state that was read, and the slots.
+    seen: BTreeMap<(ShardId, u64), (LookMark, BTreeSet<u16>)>,
+    /// Whether a shard was read in more than one state.
+    has_moved_on: bool,
+    has_changed: bool,
+    /// The answer of the transaction.
+    pub(super) answer: Option<Answer>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    First,
+    Second,
+    Transaction,
+}
+
+/// The first look at a key.
+pub(super) fn first(args: &Args, part: usize) -> Part {
+    let look = Look {
+        keys: vec![args.bytes(part + 1)],
+        wants_values: args.get(0).eq_ignore_ascii_case(b"mget"),
+    };
+    read(slot_of(args.get(part + 1)), Query::Look(Box::new(look)))
+}
+
+fn read(slot: u16, query: Query) -> Part {
+    Part {
+        target: Target::Slot(slot),
+        body: ForwardBody::Read(query),
+    }
+}
+
+impl Looks {
+    pub(super) fn new(args: &Args, stream: u64) -> Self {
+        Self {
+            args: args.clone(),
+            stream,
+            stage: Stage::First,
+            seen: BTreeMap::new(),
+            has_moved_on: false,
+            has_changed: false,
+            answer: None,
+        }
+    }
+
+    pub(super) fn is_first(&self) -> bool {
+        self.stage == Stage::First
+    }
+
+    /// Takes an answer. Of a first look it returns what GET or EXISTS would have answered.
+    pub(super) fn take(&mut self, part: usize, answer: Answer) -> Option<Answer> {
+        match self.stage {
+            Stage::First => {
+                let found = self.take_first(part, &answer);
+                self.has_changed |= found.is_none();
+                return found;
+            }
+            Stage::Second => self.has_changed |= answer != Answer::Ok,
+            Stage::Transaction => self.answer = Some(answer),
+        }
+        None
+    }
+
+    fn take_first(&mut self, part: usize, answer: &Answer) -> Option<Answer> {
+        let Looked { mark, mut answers } = Looked::of(answer)?;
+        let seen = self.seen.entry((mark.shard, mark.term.0));
+        let (earliest, slots) = seen.or_insert((mark, BTreeSet::new()));
+        self.has_moved_on |= *earliest != mark;
+        earliest.index = earliest.index.min(mark.index);
+        slots.insert(slot_of(self.args.get(part + 1)));
+        answers.pop()?
+    }
+
+    /// The requests that follow when all so far are answered. None if the reply stands.
+    pub(super) fn next(&mut self) -> Vec<Part> {
+        if std::mem::take(&mut self.has_changed) {
+            self.stage = Stage::Transaction;
+            return vec![self.transaction()];
+        }
+        let is_one_state = self.seen.len() == 1 && !self.has_moved_on;
+        if !self.is_first() || is_one_state {
+            return Vec::new();
+        }
+        self.stage = Stage::Second;
+        let second = |(mark, slots): (LookMark, BTreeSet<u16>)| {
+            let slots = Vec::from_iter(slots);
+            read(slots[0], Query::SecondLook(Box::new(SecondLook { slots, mark })))
+        };
+        std::mem::take(&mut self.seen).into_values().map(second).collect()
+    }
+
+    fn transaction(&self) -> Part {
+        let words: Vec<Bytes> = (0..self.args.len()).map(|at| self.args.bytes(at)).collect();
+        let run = Prepared::own(words[1..].to_vec(), words, false).into_run();
+        if !kv::across::is_needed(0, &run) {
+            return read(slot_of(self.args.get(1)), Query::Run(run));
+        }
+        Part {
+            target: Target::Slot(COORDINATOR_SLOT),
+            body: Across::of(self.stream, 0, run).into_body(false),
+        }
+    }
+}
+
+/// The slots that commands under way may read once more.
+#[derive(Debug, Default)]
+pub(super) struct LookedAt {
+    slots: BTreeSet<u16>,
+    /// The place of the last of these commands.
+    last: u32,
+}
+
+impl LookedAt {
+    pub(super) fn add(&mut self, place: u32, args: &Args) {
+        self.slots.extend(args.iter().skip(1).map(slot_of));
+        self.last = place;
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+}
+
+impl ClientSession {
+    /// Lets a command wait that may use a slot of an earlier MGET, which has no moment until it ends. Returns whether it
+    /// waits.
+    pub(super) fn awaits_looks(&mut self, spec: &CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
+        if !self.ring.has(self.looked_at.last) {
+            self.looked_at.slots.clear();
+            return false;
+        }
+        let names_its_keys =
+            spec.handler.is_none() && !spec.keys.is_empty() && !spec.name.starts_with("sort");
+        let mut waits = !names_its_keys || self.pipeline_order(ctx) == PipelineOrder::Full;
+        spec.each_key(args, |at, _| {
+            waits |= self.looked_at.slots.contains(&slot_of(args.get(at)))
+        });
+        if waits {
+            self.order.put_off(args);
+        }
+        waits
+    }
+}

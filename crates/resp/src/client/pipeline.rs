@@ -1,0 +1,361 @@
+//! Keeps a connection's requests in order across slots (rules Q). Within a slot the store does that.
+//!
+//! Each request leaves a [`Trace`] in its place of the ring until it has its outcome. One that must follow an earlier one
+//! is held here. Held requests go on in their order, and plain ones for other slots may pass them. So a pipeline of pairs
+//! of HSET and LPUSH takes two commits, not two for each pair.
+//!
+//! A script that leaves its slot comes back from its shard, and so do the scripts that were sent behind it. They are held
+//! again, now for the coordinator.
+
+mod trace;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quorate_proto::{Across, COORDINATOR_SLOT, ForwardBody, Op};
+use quorate_random::mix;
+use quorate_store::kv::scripts::{self, ScriptCall};
+use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
+
+use super::ring::Ring;
+pub use trace::PipelineOrder;
+pub(super) use trace::Trace;
+
+/// The most scripts of which a connection remembers that they leave their slot.
+const LEAVING_MAX: usize = 64;
+
+/// Invariants: `held` is sorted by place, and `held_slots` counts its traces' slots.
+#[derive(Debug, Default)]
+pub(super) struct Pipeline {
+    order: PipelineOrder,
+    /// Whether scripts may leave their slot.
+    crosses: bool,
+    /// How many traces are [barriers](Trace::is_barrier).
+    barriers: usize,
+    held: VecDeque<Held>,
+    held_slots: BTreeMap<u16, usize>,
+    /// The place for which the first of the held ones waits, if that is known.
+    awaited: Option<u32>,
+    failed: Option<Failed>,
+    refused: VecDeque<(RequestId, Refusal)>,
+    /// Copies of the requests under way that may come back, by place.
+    scripts: BTreeMap<u32, ClientRequest>,
+    /// What their chains are derived from.
+    chain: u64,
+    leaving: BTreeSet<ScriptName>,
+}
+
+/// A digest, and a function of that library.
+type ScriptName = (Bytes, Option<Bytes>);
+
+#[derive(Debug)]
+struct Held {
+    request: ClientRequest,
+    trace: Trace,
+    /// The slot from which it has come back.
+    left: Option<u16>,
+}
+
+/// Writes that have failed. What the client has sent behind them, it has sent without knowing that.
+#[derive(Clone, Copy, Debug)]
+struct Failed {
+    trace: Trace,
+    place: u32,
+    /// The next place at the time when more input came.
+    until: Option<u32>,
+}
+
+fn place_of(request: &ClientRequest) -> u32 {
+    request.id.0 as u32
+}
+
+/// Places wrap around.
+fn is_before(one: u32, other: u32) -> bool {
+    one.wrapping_sub(other).cast_signed() < 0
+}
+
+impl Pipeline {
+    #[inline]
+    pub(super) fn follow(&mut self, order: PipelineOrder, crosses: bool) {
+        (self.order, self.crosses) = (order, crosses);
+    }
+
+    /// The client has sent more, and may have seen all errors so far.
+    #[inline]
+    pub(super) fn input_arrived(&mut self, ring: &Ring) {
+        if let Some(failed) = &mut self.failed
+            && !is_before(ring.first(), *failed.until.get_or_insert(ring.next()))
+        {
+            self.failed = None;
+        }
+    }
+
+    /// Takes out those of the requests from `first` on that cannot go yet.
+    #[inline]
+    pub(super) fn admit(&mut self, ring: &mut Ring, requests: &mut Vec<ClientRequest>, first: usize) {
+        for at in first..requests.len() {
+            let trace = Trace::of(&requests[at], self.crosses);
+            if !self.is_free(trace) {
+                return self.admit_in_order(ring, requests, at);
+            }
+            ring.swap_trace(place_of(&requests[at]), Some(trace));
+        }
+    }
+
+    /// Whether it can go whatever is under way.
+    #[inline]
+    fn is_free(&self, trace: Trace) -> bool {
+        trace.is_plain()
+            && self.barriers == 0
+            && self.order != PipelineOrder::Full
+            && (self.held.is_empty() || !self.held_slots.contains_key(&trace.slot))
+    }
+
+    fn admit_in_order(&mut self, ring: &mut Ring, requests: &mut Vec<ClientRequest>, first: usize) {
+        if first + 1 == requests.len()
+            && let Some(request) = requests.pop()
+        {
+            return self.admit_one(ring, request, requests);
+        }
+        for request in requests.split_off(first) {
+            self.admit_one(ring, request, requests);
+        }
+    }
+
+    fn admit_one(&mut self, ring: &mut Ring, mut request: ClientRequest, out: &mut Vec<ClientRequest>) {
+        let place = place_of(&request);
+        if !ring.has(place) {
+            return out.push(request);
+        }
+        let mut trace = Trace::of(&request, self.crosses);
+        if trace.may_leave && scripts_of(&request).any(|name| self.leaving.contains(&name)) {
+            request = for_coordinator(request);
+            trace = Trace::of(&request, self.crosses);
+        }
+        let goes = self.is_free(trace) || self.held.is_empty() && self.obstacle(ring, place, trace).is_none();
+        self.begin(ring, place, trace);
+        if goes {
+            self.send(ring, request, trace, out);
+        } else {
+            self.hold(request, trace, None);
+        }
+    }
+
+    fn begin(&mut self, ring: &mut Ring, place: u32, trace: Trace) {
+        ring.swap_trace(place, Some(trace));
+        self.barriers += usize::from(trace.is_barrier());
+    }
+
+    #[inline]
+    fn end(&mut self, ring: &mut Ring, place: u32) -> Option<Trace> {
+        let trace = ring.swap_trace(place, None)?;
+        self.barriers -= usize::from(trace.is_barrier());
+        Some(trace)
+    }
+
+    fn hold(&mut self, request: ClientRequest, trace: Trace, left: Option<u16>) {
+        let is_earlier = |held: &Held| is_before(place_of(&held.request), place_of(&request));
+        let at = self.held.partition_point(is_earlier);
+        self.awaited.take_if(|_| at == 0);
+        *self.held_slots.entry(trace.slot).or_default() += 1;
+        self.held.insert(at, Held { request, trace, left });
+    }
+
+    fn take_held(&mut self, at: usize) -> Option<Held> {
+        let held = self.held.remove(at)?;
+        self.awaited = None;
+        let count = self.held_slots.get_mut(&held.trace.slot)?;
+        *count -= 1;
+        if *count == 0 {
+            self.held_slots.remove(&held.trace.slot);
+        }
+        Some(held)
+    }
+
+    /// The last place before this one whose request must end first. None of those is held.
+    fn obstacle(&self, ring: &Ring, place: u32, trace: Trace) -> Option<u32> {
+        let mut alike_at = None;
+        for (at, earlier) in ring.traces_before(place) {
+            if trace.follows(earlier, self.order) {
+                return Some(at);
+            }
+            // One of its like has waited for the same, except on its own slot. That keeps long pipelines linear.
+            if trace.is_like(earlier)
+                && (earlier.slot == trace.slot || *alike_at.get_or_insert(earlier.slot) != earlier.slot)
+            {
+                break;
+            }
+        }
+        None
+    }
+
+    fn send(
+        &mut self,
+        ring: &mut Ring,
+        mut request: ClientRequest,
+        trace: Trace,
+        out: &mut Vec<ClientRequest>,
+    ) {
+        let place = place_of(&request);
+        let is_doomed = |failed: Failed| {
+            is_before(failed.place, place)
+                && failed.until.is_none_or(|until| is_before(place, until))
+                && trace.builds_on(failed.trace, self.order)
+        };
+        if self.failed.is_some_and(is_doomed) {
+            return self.refuse(ring, &request, Refusal::EarlierFailed);
+        }
+        if trace.may_leave
+            && let ForwardBody::Write(Op::Run(run)) = &mut request.body
+        {
+            if self.scripts.is_empty() {
+                self.chain = run.seed;
+            }
+            scripts::join_chain(run, mix(self.chain, trace.slot.into()));
+            self.scripts.insert(place, request.clone());
+        }
+        out.push(request);
+    }
+
+    /// It does not count as a failure itself, or a connection that is never idle would be refused for ever.
+    fn refuse(&mut self, ring: &mut Ring, request: &ClientRequest, refusal: Refusal) {
+        self.end(ring, place_of(request));
+        self.refused.push_back((request.id, refusal));
+    }
+
+    /// A request that will not be sent.
+    #[inline]
+    pub(super) fn next_refused(&mut self) -> Option<(RequestId, Refusal)> {
+        self.refused.pop_front()
+    }
+
+    /// Takes note of an outcome, and sends what has waited for it. Returns false if the request is made again.
+    #[inline]
+    pub(super) fn complete(
+        &mut self,
+        ring: &mut Ring,
+        place: u32,
+        outcome: &ClientOutcome,
+        out: &mut Vec<ClientRequest>,
+    ) -> bool {
+        let Some(trace) = self.end(ring, place) else {
+            return true;
+        };
+        let is_final = !trace.may_leave || self.script_ended(ring, place, trace.slot, outcome);
+        if !matches!(outcome, ClientOutcome::Done(_)) && trace.writes && is_final {
+            self.note_failure(place, trace, outcome);
+        }
+        if !self.held.is_empty() && self.awaited.is_none_or(|awaited| awaited == place) {
+            self.release(ring, out);
+        }
+        is_final
+    }
+
+    fn note_failure(&mut self, mut place: u32, mut trace: Trace, outcome: &ClientOutcome) {
+        use Refusal::{KeyTooLong, OtherCommand, SessionFromFuture};
+        // As in Redis, a pipeline goes on after a mistake of its client.
+        if let ClientOutcome::NotApplied(KeyTooLong | OtherCommand | SessionFromFuture) = outcome {
+            return;
+        }
+        if let Some(other) = self.failed {
+            place = if is_before(place, other.place) {
+                place
+            } else {
+                other.place
+            };
+            trace = if trace == other.trace {
+                trace
+            } else {
+                Trace::ANY_WRITE
+            };
+        }
+        self.failed = Some(Failed {
+            trace,
+            place,
+            until: None,
+        });
+    }
+
+    /// Returns false if the script has left its slot, and is held for the coordinator.
+    fn script_ended(&mut self, ring: &mut Ring, place: u32, slot: u16, outcome: &ClientOutcome) -> bool {
+        let was_ahead = |held: &Held| held.left == Some(slot) && is_before(place_of(&held.request), place);
+        match (self.scripts.remove(&place), outcome) {
+            (Some(request), ClientOutcome::NotApplied(Refusal::LeavesSlot)) => {
+                // Those behind the first one have not even begun.
+                if !self.held.iter().any(was_ahead) {
+                    let room = LEAVING_MAX - self.leaving.len();
+                    let copy = |name: Bytes| Bytes::copy_from_slice(&name);
+                    let names = scripts_of(&request).take(room);
+                    self.leaving
+                        .extend(names.map(|(digest, function)| (copy(digest), function.map(copy))));
+                }
+                let request = for_coordinator(request);
+                let trace = Trace::of(&request, self.crosses);
+                self.begin(ring, place, trace);
+                self.hold(request, trace, Some(slot));
+                return false;
+            }
+            // A new leader does not know that the chain is broken.
+            (_, ClientOutcome::Done(_) | ClientOutcome::Unknown(_)) => {
+                while let Some(held) = self.find_left(was_ahead).and_then(|at| self.take_held(at)) {
+                    self.refuse(ring, &held.request, Refusal::Overtaken);
+                    self.note_failure(place_of(&held.request), held.trace, outcome);
+                }
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// Those that have come back are the first, since scripts are sent in order.
+    fn find_left(&self, which: impl Fn(&Held) -> bool) -> Option<usize> {
+        self.held
+            .iter()
+            .take_while(|held| held.left.is_some())
+            .position(which)
+    }
+
+    fn release(&mut self, ring: &mut Ring, out: &mut Vec<ClientRequest>) {
+        while let Some(first) = self.held.front() {
+            let place = place_of(&first.request);
+            // Q3: the scripts behind one that has come back must be back too.
+            let script = self.scripts.keys().next().filter(|_| first.left.is_some());
+            self.awaited = script
+                .copied()
+                .or_else(|| self.obstacle(ring, place, first.trace));
+            if self.awaited.is_some() {
+                return;
+            }
+            // A blocked command gives up its place when its client hangs up.
+            if let Some(held) = self.take_held(0).filter(|_| ring.awaits(place)) {
+                self.send(ring, held.request, held.trace, out);
+            }
+        }
+    }
+
+    pub(super) fn free_buffers(&mut self) {
+        self.held.shrink_to_fit();
+        self.refused.shrink_to_fit();
+    }
+}
+
+fn scripts_of(request: &ClientRequest) -> impl Iterator<Item = ScriptName> {
+    let commands = match &request.body {
+        ForwardBody::Write(Op::Run(run)) => &run.commands[..],
+        _ => &[],
+    };
+    let calls = commands.iter().filter_map(|command| ScriptCall::of(command));
+    calls.map(|call| (call.digest.clone(), call.function.cloned()))
+}
+
+fn for_coordinator(request: ClientRequest) -> ClientRequest {
+    let ForwardBody::Write(Op::Run(run)) = request.body else {
+        unreachable!("only scripts of database 0 leave their slot")
+    };
+    ClientRequest {
+        target: Target::Slot(COORDINATOR_SLOT),
+        body: Across::of(request.stream, 0, *run).into_body(true),
+        mode: RouteMode::Proxy,
+        ..request
+    }
+}

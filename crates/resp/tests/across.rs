@@ -1,0 +1,251 @@
+//! What a session sends, and when, for commands and pipelines over several slots (rules Q).
+
+use quorate_proto::{
+    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, ForwardBody, Query, Reply, UnknownReason,
+};
+use quorate_resp::client::PipelineOrder;
+use quorate_store::kv::slot_of;
+use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode, Target};
+
+use crate::client_support::{FakeStore, Harness, view};
+
+const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
+const LEFT: ClientOutcome = ClientOutcome::NotApplied(Refusal::LeavesSlot);
+
+/// A session that expects short replies, and has the scripts `x` and `y`.
+fn session(order: PipelineOrder) -> Harness {
+    let mut node = Harness::new(view(&[0, 8192]), 1);
+    (node.view.cluster_version, node.view.config.pipeline_order) = (CLUSTER_VERSION_MAX, order);
+    for text in ["x", "y"].repeat(8) {
+        node.line(&format!("EVAL {text} 0"));
+        while let Some(request) = node.take().pop() {
+            let found = Reply::of(|reply| reply.bulk(text.as_bytes()));
+            node.complete(&request, ClientOutcome::Done(Answer::Reply(found)));
+        }
+    }
+    node.output();
+    node
+}
+
+/// One of the cases, for the search for mutants.
+#[allow(dead_code, reason = "only that search calls it")]
+pub(crate) fn run(seed: u64) {
+    let cases = [
+        a_pipeline_waits_where_its_order_asks_for_it,
+        work_is_not_announced_behind_a_write_that_failed,
+        a_script_that_leaves_its_slot_is_sent_on_with_those_behind_it,
+        a_script_is_not_sent_on_once_a_later_one_has_run,
+        mget_is_a_transaction_if_a_key_changes_between_its_looks,
+    ];
+    cases[seed as usize % cases.len()]();
+}
+
+#[track_caller]
+fn expect_sent(sent: &str, expected: &str) {
+    assert!(
+        sent == expected,
+        "requests are sent in their order: {sent:?}, not {expected:?}"
+    );
+}
+
+fn send(node: &mut Harness, pipeline: &str) {
+    node.line(&pipeline.replace("; ", "\r\n"));
+}
+
+/// For each request the key that has its slot, or `*` for the coordinator.
+fn shown(requests: &[ClientRequest]) -> String {
+    let name = |request: &ClientRequest| {
+        let mut keys = (b'a'..=b'z')
+            .map(|key| (slot_of(&[key]), key))
+            .chain([(COORDINATOR_SLOT, b'*')]);
+        keys.find(|(slot, _)| request.target == Target::Slot(*slot))
+            .map_or('?', |(_, key)| key.into())
+    };
+    requests.iter().map(name).collect()
+}
+
+/// Answers all that is under way, again and again. Returns what was under way together.
+fn waves(node: &mut Harness, mut outcome: impl FnMut(&ClientRequest) -> ClientOutcome) -> String {
+    let mut waves = Vec::new();
+    while let requests @ [_, ..] = &node.take()[..] {
+        waves.push(shown(requests));
+        requests
+            .iter()
+            .for_each(|request| node.complete(request, outcome(request)));
+    }
+    waves.join(" ")
+}
+
+#[cfg_attr(test, test)]
+fn a_pipeline_waits_where_its_order_asks_for_it() {
+    for (pipeline, expected) in [
+        ("SET a 1; SET b 1; GET c", ["abc", "abc", "a b c"]),
+        (
+            "HSET a f 1; LPUSH q a; HSET b f 1; LPUSH q b",
+            ["aqbq", "ab qq", "a q b q"],
+        ),
+        ("SET a 1; ZADD q 1 a; ZCARD q; GET b", ["aqqb", "ab qq", "a qq b"]),
+        (
+            "GET a; LPUSH b 1; LPUSH c 1; SADD d 1",
+            ["abcd", "abc d", "a b c d"],
+        ),
+        ("SET a 1; LPUSH a 1; LPUSH b 1", ["aab", "aa b", "aa b"]),
+        ("SET a 1; MULTI; SET b 1; EXEC", ["ab", "a b", "a b"]),
+        (
+            "EVAL x 1 a; EVAL x 1 a; EVAL x 1 b; GET c",
+            ["aabc", "aa b c", "aa b c"],
+        ),
+        ("SET a 1; EVAL x 1 a; GET a", ["aa a"; 3]),
+        ("GET a; RENAME a b; RENAME b c; GET c", ["a ** c"; 3]),
+    ] {
+        let orders = [PipelineOrder::Slot, PipelineOrder::Work, PipelineOrder::Full];
+        for (order, expected) in orders.into_iter().zip(expected) {
+            let mut node = session(order);
+            send(&mut node, pipeline);
+            expect_sent(&waves(&mut node, |_| OK), expected);
+            assert!(node.session.has_answered());
+        }
+    }
+}
+
+#[cfg_attr(test, test)]
+fn work_is_not_announced_behind_a_write_that_failed() {
+    for failure in [
+        ClientOutcome::NotApplied(Refusal::Busy),
+        ClientOutcome::Unknown(UnknownReason::Timeout),
+    ] {
+        let mut node = session(PipelineOrder::Work);
+        send(&mut node, "HSET a f 1; LPUSH q a; LLEN q; PUBLISH news a");
+        let mut first = Some(failure);
+        expect_sent(&waves(&mut node, |_| first.take().unwrap_or(OK)), "a q");
+        assert_eq!(node.output().matches("-NOTAPPLIED an earlier write").count(), 2);
+        // Now the client knows.
+        send(&mut node, "LPUSH q a");
+        assert_eq!(waves(&mut node, |_| OK), "q");
+    }
+}
+
+#[cfg_attr(test, test)]
+fn a_script_that_leaves_its_slot_is_sent_on_with_those_behind_it() {
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "EVAL x 1 a; EVAL y 1 a; GET a");
+    for request in node.take() {
+        expect_sent(&shown(&node.requests), "");
+        node.complete(&request, LEFT);
+    }
+    assert!(node.requests.is_sorted_by_key(|request| request.id));
+    expect_sent(&waves(&mut node, |_| OK), "** a");
+    assert_eq!(node.output(), "+OK\r\n".repeat(3));
+    send(&mut node, "EVAL x 1 b; EVAL y 1 b");
+    assert_eq!(
+        waves(&mut node, |_| OK),
+        "* b",
+        "only the first is known to leave"
+    );
+}
+
+#[cfg_attr(test, test)]
+fn a_script_is_not_sent_on_once_a_later_one_has_run() {
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "EVAL x 1 a; EVAL y 1 a");
+    let mut first = Some(LEFT);
+    expect_sent(&waves(&mut node, |_| first.take().unwrap_or(OK)), "aa");
+    assert!(node.output().starts_with("-NOTAPPLIED a later command"));
+}
+
+#[cfg_attr(test, test)]
+fn mget_is_a_transaction_if_a_key_changes_between_its_looks() {
+    let (mut node, mut other) = (session(PipelineOrder::Work), session(PipelineOrder::Work));
+    let mut store = FakeStore::new(node.view.routes.clone());
+    other.ask(&mut store, "MSET a 1 b 1");
+    for (value, expected) in [(1, "ba a"), (2, "ba * a")] {
+        send(&mut node, "MGET a b; GET c; INCRBY a 0");
+        let looks = node.take();
+        expect_sent(&shown(&looks), "abc");
+        for request in looks {
+            node.complete(&request, ClientOutcome::Done(store.answer(&request, 0)));
+            if value == 2 {
+                other.ask(&mut store, "MSET a 2 b 2");
+            }
+        }
+        let waves = waves(&mut node, |request| ClientOutcome::Done(store.answer(request, 0)));
+        let replies = format!("*2\r\n$1\r\n{value}\r\n$1\r\n{value}\r\n$-1\r\n:{value}\r\n");
+        expect_sent(&waves, expected);
+        assert_eq!(node.output(), replies);
+    }
+}
+
+#[test]
+fn a_pop_waits_at_each_slot_and_leaves_them_all() {
+    let is_leave = |request: &ClientRequest| matches!(request.body, ForwardBody::Read(Query::Leave { .. }));
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "BLPOP a b {a}2 0");
+    let waits = node.take();
+    assert_eq!(shown(&waits), "ba");
+    node.complete(&waits[0], OK);
+    // Too late: it has been left.
+    node.complete(&waits[1], OK);
+    let next = node.take();
+    assert!(shown(&next) == "a*" && is_leave(&next[0]), "{next:?}");
+    node.complete(&next[1], OK);
+    assert!(shown(&node.requests) == "b" && node.take().iter().all(is_leave));
+    assert_eq!(node.output(), "+OK\r\n");
+
+    let keys = String::from_iter((0..2000).map(|key| format!("{key} ")));
+    send(&mut node, &format!("BLPOP {keys}0; BLPOP a b 0"));
+    assert!(node.output().contains("at most 1024 slots"));
+    node.take();
+    node.session.hang_up();
+    node.send(b"");
+    assert!(shown(&node.requests) == "ba" && node.requests.iter().all(is_leave));
+}
+
+#[test]
+fn slots_are_crossed_from_version_10_on_and_never_in_cluster_mode() {
+    for command in [
+        "RENAME a b",
+        "MSETNX a 1 b 1",
+        "WATCH a b",
+        "BLPOP a b 0",
+        "EVAL x 2 a b",
+        "MULTI; GET a; GET b; EXEC",
+    ] {
+        for (version, mode, crosses) in [
+            (9, "proxy", false),
+            (10, "cluster", false),
+            (10, "proxy", true),
+            (10, "direct", true),
+        ] {
+            let mut node = session(PipelineOrder::Work);
+            node.view.cluster_version = version;
+            send(&mut node, &format!("QUORATE MODE {mode}; {command}"));
+            assert_eq!(
+                node.output().contains("-CROSSSLOT"),
+                !crosses,
+                "{command}, {mode}"
+            );
+            assert_eq!(node.requests.is_empty(), !crosses);
+            assert!(
+                node.requests
+                    .iter()
+                    .all(|request| request.mode == RouteMode::Proxy)
+            );
+        }
+    }
+}
+
+#[test]
+fn the_setting_makes_writes_over_slots_one_request() {
+    for (command, apart, atomic) in [
+        ("MSET a 1 b 1", "ab", "*"),
+        ("UNLINK a {a}2", "aa", "a"),
+        ("FLUSHDB", "??", "*"),
+    ] {
+        for (is_atomic, expected) in [(false, apart), (true, atomic)] {
+            let mut node = session(PipelineOrder::Work);
+            node.view.is_atomic = is_atomic;
+            send(&mut node, command);
+            assert_eq!(waves(&mut node, |_| OK), expected, "{command}");
+        }
+    }
+}
