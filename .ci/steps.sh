@@ -54,7 +54,7 @@ python_libraries() {
   if ! cmp -s .ci/requirements.txt "$tools/python/requirements.txt"; then
     python3 -c 'import ensurepip' 2>/dev/null || debian python3-venv
     python3 -m venv --clear "$tools/python"
-    "$tools/python/bin/pip" install --quiet --disable-pip-version-check --requirement .ci/requirements.txt
+    "$tools/python/bin/pip" install --quiet --disable-pip-version-check --no-deps --requirement .ci/requirements.txt
     cp .ci/requirements.txt "$tools/python/"
   fi
   export PATH=$tools/python/bin:$PATH

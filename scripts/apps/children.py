@@ -5,12 +5,13 @@ A producer reads lines "URL JOB", enqueues that job, and answers "ok" or why not
 """
 import collections, contextlib, os, pathlib, select, signal, subprocess, sys, time
 
+DATABASE = 0
 HERE = pathlib.Path(__file__).resolve().parent
 Line = collections.namedtuple("Line", "at worker words")
 
 
 def url(port):
-    return f"redis://127.0.0.1:{port}/1"
+    return f"redis://127.0.0.1:{port}/{DATABASE}"
 
 
 def processor_seconds(pid):

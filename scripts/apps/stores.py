@@ -1,6 +1,7 @@
 """What the applications run on. Each has three `ports` for the three workers, and a process to kill."""
-import contextlib, time
+import contextlib, itertools, time
 
+from apps import children
 from nodes import Nodes, until
 from reference import Redis, Wire, ask
 
@@ -17,6 +18,7 @@ class Cluster:
     def __init__(self, stack, base, binary):
         self.binary, self.nodes = binary, stack.enter_context(Nodes(base))
         self.ports = [self.nodes.port(number) for number in self.nodes.numbers]
+        self.turns = itertools.cycle(self.ports)
         self.nodes.start(binary)
         self.nodes.wait_ready()
         until("the cluster has databases", lambda: all(ask(port, "SELECT", 1) == b"+OK\r\n" for port in self.ports), 60)
@@ -30,6 +32,8 @@ class Cluster:
                     return port
 
     def victim(self):
+        if children.DATABASE == 0:
+            return next(self.turns)
         return until("the shard of the databases has a leader", self.leader, 60)
 
     def kill(self, port):

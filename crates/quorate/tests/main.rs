@@ -39,6 +39,7 @@ mod modules;
 mod moves;
 mod node_life;
 mod once;
+mod one_redis;
 mod outage;
 mod output;
 mod pipelines;
