@@ -50,7 +50,7 @@ fn account(number: u64) -> String {
     format!("{{bank}}{}", number % ACCOUNTS)
 }
 
-fn balance(reply: &Reply) -> Option<i64> {
+pub(crate) fn balance(reply: &Reply) -> Option<i64> {
     match reply {
         Reply::Nil => Some(0),
         Reply::Bulk(digits) => Some(std::str::from_utf8(digits).unwrap().parse().unwrap()),
@@ -76,7 +76,7 @@ fn audit(client: &blocking::Client) {
 }
 
 /// Whether the transfer has run; `None` if the node has failed.
-fn transfer_at(addr: &str, database: u8, from: &str, to: &str) -> Option<bool> {
+pub(crate) fn transfer_at(addr: &str, database: u8, from: &str, to: &str) -> Option<bool> {
     let mut client = Client::connect(addr, Duration::from_secs(2)).ok()?;
     let mut ask = |line: &str| {
         let reply = client.command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
@@ -132,7 +132,7 @@ impl Teller {
 }
 
 /// Sends the tellers home, also if the test fails.
-struct Closing<'a>(&'a AtomicBool);
+pub(crate) struct Closing<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for Closing<'_> {
     fn drop(&mut self) {

@@ -8,6 +8,7 @@ mod audit;
 mod away;
 mod backup;
 mod bank;
+mod bank_across;
 mod check;
 mod cli;
 mod client;
