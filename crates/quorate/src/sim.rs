@@ -9,8 +9,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::Args;
 use quorate_linearizability::{History, ModelKind, write_history};
 use quorate_sim::{
-    Batch, Counts, Fault, Options, PlacementCounts, Profile, Report, Sink, Size, Summary, run_recorded,
-    shrink,
+    Batch, Counts, Fault, Options, PlacementCounts, Profile, Report, Sink, Size, Summary, TransactionCounts,
+    run_recorded, shrink,
 };
 
 use rustix::time::{ClockId, clock_gettime};
@@ -24,17 +24,18 @@ const SHRINK_ATTEMPTS: u64 = 200;
 /// `sim`
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Profiles:
-  calm        no faults; clocks drift, and messages and syncs take time
-  lossy       lost, late and repeated messages, partitions, paused processes
-  crashy      crashes and loss of power
-  disk        slow, full, failing and damaged disks
-  clock       clocks that drift and jump
-  moves       crashes and partitions while shards move
-  splits      the same while shards are split
-  placement   the same while groups and stores join and leave
-  everything  all of these
-  queues      all faults, splits and moves, with more scripts, waits, streams and messages
-  ordered     all faults, splits and moves, with ordered keys and clients that die in transactions
+  calm          no faults; clocks drift, and messages and syncs take time
+  lossy         lost, late and repeated messages, partitions, paused processes
+  crashy        crashes and loss of power
+  disk          slow, full, failing and damaged disks
+  clock         clocks that drift and jump
+  moves         crashes and partitions while shards move
+  splits        the same while shards are split
+  placement     the same while groups and stores join and leave
+  everything    all of these
+  queues        all faults, splits and moves, with more scripts, waits, streams and messages
+  ordered       all faults, splits and moves, with ordered keys and clients that die in transactions
+  transactions  all faults, also aimed at the steps of transactions over shards
 
 The seed decides everything that happens in a run. If a run fails, the command prints how to repeat it with a trace of all \
                   events. See docs/internals/testing.md.")]
@@ -217,6 +218,7 @@ fn print_run(report: &Report) {
             recovery.convergence_us / 1000
         );
     }
+    print_transactions(&counts.transactions);
     print_placement(&counts.placement);
     println!("  digest {:016x}", report.digest);
 }
@@ -326,6 +328,7 @@ fn print(summary: &Summary, threads: usize, cpu_s: f64) {
         ms(summary.settled_us_max),
         ms(summary.convergence_us_max)
     );
+    print_transactions(&counts.transactions);
     print_placement(&counts.placement);
     println!(
         "  {cpu_s:.1} s of processor time; for each of them {:.0} virtual seconds, {:.0} operations, {:.0} events",
@@ -336,6 +339,21 @@ fn print(summary: &Summary, threads: usize, cpu_s: f64) {
     println!("  digest {:016x}", summary.digest);
     for failure in &summary.failures {
         println!("  failed: seed {}: {}", failure.seed, failure.violation.property);
+    }
+}
+
+/// Prints nothing if there were no transactions over shards.
+fn print_transactions(of: &TransactionCounts) {
+    if of.histories > 0 {
+        println!(
+            "  {} of {} histories judged: {} writes, {} reads, {} backups; {} faults in the middle of a batch",
+            of.histories - of.unjudged,
+            of.histories,
+            of.writes,
+            of.reads,
+            of.backups,
+            of.strikes
+        );
     }
 }
 

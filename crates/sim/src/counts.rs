@@ -50,6 +50,8 @@ counts! {
         queues: QueueCounts,
         /// What was judged of ordered keys.
         ordered: OrderedCounts,
+        /// What was judged of transactions over shards.
+        transactions: TransactionCounts,
         /// Times that a disk was found to be nearly full.
         filled: u64,
         /// What became of the placement.
@@ -114,6 +116,42 @@ counts! {
         splits: u64,
         /// Reads and writes of raw keys.
         raw: u64,
+    }
+}
+
+counts! {
+    /// What was judged of transactions over shards, in numbers.
+    TransactionCounts {
+        /// Writes that were done.
+        writes: u64,
+        /// Reads that were done.
+        reads: u64,
+        /// Writes whose outcome stayed unknown.
+        unknown: u64,
+        /// Attempts that ended with an error of the cluster.
+        errors: u64,
+        /// Scripts that wrote.
+        scripts: u64,
+        /// Blocking pops that found something.
+        pops: u64,
+        /// Flushes.
+        flushes: u64,
+        /// Backups.
+        backups: u64,
+        /// Transactions that wrote after WATCH.
+        watches_held: u64,
+        /// Transactions that WATCH kept from running.
+        watches_broken: u64,
+        /// Writes that got their reply by a repeat.
+        repeats: u64,
+        /// Writes whose status was told.
+        statuses: u64,
+        /// Faults that were aimed at a step of a batch.
+        strikes: u64,
+        /// Sets of keys, each with a history of its own.
+        histories: u64,
+        /// Those for which the search gave up.
+        unjudged: u64,
     }
 }
 

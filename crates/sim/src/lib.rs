@@ -20,6 +20,7 @@
 //! | `judge` | what clients may see |
 //! | `queues` | clients with scripts, waits, streams and messages, and what they may see |
 //! | `ordered` | clients of ordered keys, and what they may see |
+//! | `transactions` | clients with transactions over shards, and what they may see |
 //! | `operators` | requests that are no client's |
 //! | `oracle` | what must hold after every step |
 //! | `faults` | the first phase: what strikes |
@@ -46,6 +47,7 @@ mod run;
 pub mod script;
 mod shrink;
 mod trace;
+mod transactions;
 mod violation;
 mod workload;
 mod world;
@@ -55,11 +57,11 @@ use quorate_random as rng;
 
 pub use batch::{Batch, Summary};
 pub use cluster::Traffic;
-pub use counts::{Counts, GroupCounts, OrderedCounts, PlacementCounts, QueueCounts};
+pub use counts::{Counts, GroupCounts, OrderedCounts, PlacementCounts, QueueCounts, TransactionCounts};
 pub use heal::Recovery;
 pub use plan::{
     BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
-    QueuePlan, Size,
+    QueuePlan, Size, TransactionPlan,
 };
 pub use run::{Failure, Report, run, run_recorded};
 pub use script::{Call, Ended, Retry, SECOND, Setup};

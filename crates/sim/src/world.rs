@@ -17,6 +17,7 @@ use crate::queues::{self, Queues};
 use crate::rng::Rng;
 use crate::script::{self, Callers};
 use crate::trace::{Sink, Trace};
+use crate::transactions::{self, Transactions};
 use crate::violation::Violation;
 use crate::workload::{Outcomes, Workload};
 
@@ -30,6 +31,7 @@ pub struct World {
     pub(crate) callers: Callers,
     pub(crate) queues: Queues,
     pub(crate) ordered: Ordered,
+    pub(crate) transactions: Transactions,
     pub(crate) operators: Operators,
     pub(crate) faults: Faults,
     /// Where virtual time ends.
@@ -65,6 +67,7 @@ impl World {
         Self {
             queues: Queues::new(seed, &mut cluster),
             ordered: Ordered::new(seed, &mut cluster),
+            transactions: Transactions::new(seed, &mut cluster),
             cluster,
             oracles,
             load,
@@ -84,7 +87,10 @@ impl World {
     /// What happened so far, in numbers.
     #[must_use]
     pub fn counts(&self) -> Counts {
+        let mut transactions = self.transactions.counts();
+        transactions += self.cluster.sim.counts.transactions;
         Counts {
+            transactions,
             elections: self.oracles.elections(),
             ordered: self.ordered.counts(),
             ..self.cluster.sim.counts
@@ -94,7 +100,12 @@ impl World {
     /// How requests ended so far.
     #[must_use]
     pub fn outcomes(&self) -> Outcomes {
-        self.load.workload.outcomes()
+        let (mut outcomes, more) = (self.load.workload.outcomes(), self.transactions.counts());
+        outcomes.writes_done += more.writes;
+        outcomes.reads_done += more.reads;
+        outcomes.unknown += more.unknown;
+        outcomes.unjudged += more.unjudged.min(1);
+        outcomes
     }
 
     /// A hash over everything that happened.
@@ -144,6 +155,7 @@ impl World {
             self.operators.lost(node);
             self.queues.lost(node);
             self.ordered.lost(&mut self.cluster, node)?;
+            self.transactions.lost(&mut self.cluster, node)?;
             self.load.lost(&mut self.cluster, node)?;
         }
         self.queues.hand_on(&mut self.cluster)
@@ -198,6 +210,7 @@ impl World {
             Event::Call(step) => self.callers.go_on(cluster, step),
             Event::Queues(step) => self.queues.go_on(cluster, step),
             Event::Ordered(step) => return self.ordered.go_on(cluster, step),
+            Event::Transactions => return self.transactions.go_on(cluster),
             Event::TakeIds => operators.ids.take(cluster),
             Event::ChangeUsers => operators.users.change(cluster),
             Event::Placement(step) => operators.placement.go_on(cluster, step),
@@ -229,13 +242,14 @@ impl World {
                 script::FIRST.. => self.callers.taken(*id, turn.mono_us),
                 queues::FIRST.. => self.queues.connections.taken(*id, turn.mono_us),
                 ordered::FIRST.. => {}
+                transactions::FIRST.. => self.transactions.connections.taken(*id, turn.mono_us),
                 _ => self.load.workload.taken(*id, turn.mono_us),
             }
         }
         self.oracles
             .turned(cluster, &mut self.load.workload, node, &turn)?;
         self.faults
-            .turned(cluster, node, &turn.log, self.oracles.configs.newest().num);
+            .turned(cluster, node, &turn, self.oracles.configs.newest().num);
         self.queues.turned(cluster, node, &mut turn)?;
         for (to, message) in turn.sends.drain(..) {
             cluster.network.send(&mut cluster.sim, node, node_of(to), message);
@@ -254,6 +268,9 @@ impl World {
             self.load.workload.ticked(node, turn.mono_us, tick_us)?;
             self.callers.ticked(node, turn.mono_us, tick_us)?;
             self.queues.connections.ticked(node, turn.mono_us, tick_us)?;
+            self.transactions
+                .connections
+                .ticked(node, turn.mono_us, tick_us)?;
             self.oracles.ticked(cluster, node)?;
         }
         cluster.end_shutdown(node);
@@ -276,6 +293,7 @@ impl World {
             script::FIRST.. => self.callers.answered(sim, node, id, outcome),
             queues::FIRST.. => self.queues.answered(&mut self.cluster, node, id, outcome),
             ordered::FIRST.. => self.ordered.answered(&mut self.cluster, id, outcome),
+            transactions::FIRST.. => self.transactions.answered(&mut self.cluster, id, outcome),
             _ => self.load.answered(&mut self.cluster, node, id, outcome),
         }
     }

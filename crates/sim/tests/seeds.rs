@@ -13,7 +13,9 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
     if let Some(failure) = summary.failures.first() {
         panic!("{failure}");
     }
-    if summary.runs > 1 {
+    if summary.runs > 1 && profile == Profile::Transactions {
+        assert_transactions_are_judged(&summary);
+    } else if summary.runs > 1 {
         assert_groups_are_judged(&summary);
         let served = summary.counts.follower_reads;
         assert!(
@@ -83,6 +85,29 @@ fn assert_ordered_keys_are_judged(summary: &Summary) {
     assert!(kinds.iter().all(|count| *count > summary.runs / 4), "{seen:?}");
 }
 
+/// Nor that all transactions over shards are refused.
+fn assert_transactions_are_judged(summary: &Summary) {
+    let seen = summary.counts.transactions;
+    println!("{seen:?}");
+    let kinds = [
+        seen.writes / 50,
+        seen.reads / 50,
+        seen.unknown,
+        seen.scripts,
+        seen.pops,
+        seen.flushes,
+        seen.backups,
+        seen.watches_held,
+        seen.watches_broken,
+        seen.repeats,
+        seen.statuses,
+        seen.strikes,
+    ];
+    assert!(kinds.iter().all(|count| *count >= summary.runs / 4), "{seen:?}");
+    assert!(seen.writes > 0, "{seen:?}");
+    assert!(seen.unjudged * 100 <= seen.histories, "{seen:?}");
+}
+
 /// Short enough for every test run.
 fn short() -> Options {
     Options {
@@ -139,6 +164,11 @@ fn everything_seeds() {
 #[test]
 fn ordered_seeds() {
     simulate(Profile::Ordered, 0..12, &Options::short());
+}
+
+#[test]
+fn transactions_seeds() {
+    simulate(Profile::Transactions, 0..2, &Options::short());
 }
 
 #[test]
@@ -234,4 +264,5 @@ whole_seeds! {
     queues_whole_seeds Queues
     followers_whole_seeds Followers
     ordered_whole_seeds Ordered
+    transactions_whole_seeds Transactions
 }

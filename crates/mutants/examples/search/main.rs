@@ -23,6 +23,8 @@ use quorate_sim::Profile;
 #[path = "../../../resp/tests/across.rs"]
 #[allow(unused_imports, reason = "its other tests are not compiled here")]
 mod across;
+#[path = "../../../sim/tests/batches/mod.rs"]
+mod batches;
 #[path = "../../../resp/tests/client_support/mod.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod client_support;
@@ -133,10 +135,11 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             2 => workers::hear_of_a_child_early(),
             _ => log_set::crash_at_each_step(),
         }),
-        "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing" | "zones" => {
+        "batches" | "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
+                    _ if suite == "batches" => batches::run(seed),
                     _ if suite == "scenes" => scenes::run(seed),
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
@@ -193,6 +196,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "timing" => 3,
         "workers" => 4,
         "zones" => 20,
+        "batches" => 64,
         "holds" => 40,
         "key-spaces" => 64,
         _ => 400,

@@ -323,4 +323,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`look.slots.iter().any(|slot| self.has(*slot))`",
         replacement: "false",
     },
+    Mutant {
+        area: "transactions over shards",
+        name: "prepared-shard-never-asks",
+        breaks: "C8: a prepared shard stays locked if its coordinator dies before the decision",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/store/src/store/prepared.rs",
+        original: "&& `!self.host.is_stopping()`",
+        replacement: "false",
+    },
 ];

@@ -23,6 +23,7 @@ mod zones;
 
 /// The suites that are no profile of the simulator:
 ///
+/// - `batches`: races of transactions over shards, `crates/sim/tests/batches`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
 /// - `holds`: a shard's part in transactions over shards, `crates/store/tests/store/holds`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/sim/tests/lab/key_spaces.rs`
@@ -34,7 +35,8 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/sim/tests/workers.rs` and `crates/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 11] = [
+pub const COMPONENT_SUITES: [&str; 12] = [
+    "batches",
     "core",
     "holds",
     "key-spaces",

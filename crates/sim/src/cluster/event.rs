@@ -52,6 +52,8 @@ pub(crate) enum Event {
     Queues(QueueStep),
     /// A client of ordered keys goes on.
     Ordered(OrderedStep),
+    /// A client with transactions over shards may have waited long enough.
+    Transactions,
     /// A node asks the controller for ids.
     TakeIds,
     /// An operator changes the users.
@@ -114,6 +116,8 @@ pub(crate) enum FaultStep {
     Steady { node: usize },
     /// A wall clock that was set wrong by so much is right again.
     WallBack { node: usize, by_ms: i64 },
+    /// A node is struck that has taken a step of a batch on this shard.
+    MidBatch { node: usize, shard: u64, rng: Rng },
     /// A fault of several steps goes on, with draws of its own.
     Next { step: Step, rng: Rng },
 }

@@ -4,9 +4,10 @@
 //! | --- | --- |
 //! | `sim`, `event`, `queue` | what all parts share: the plan, virtual time, chance, the trace |
 //! | `node`, `disks`, `clock`, `process`, `worker`, `turn`, `scripts` | a machine and the process on it |
-//! | `network`, `message`, `filter` | connections and messages |
+//! | `network`, `message`, `filter`, `batch_step` | connections and messages |
 //! | `views`, `controller` | who leads, who holds a shard, what the controller knows |
 
+mod batch_step;
 mod clock;
 mod controller;
 mod disks;
@@ -28,6 +29,7 @@ use quorate_store::{Bootstrap, Input};
 
 use crate::violation::Violation;
 
+pub use batch_step::BatchStep;
 pub(crate) use clock::{Clock, WALL_START_MS};
 pub(crate) use disks::Death;
 pub use event::Ticket;

@@ -298,8 +298,9 @@ impl Node {
             self.later(sim, takes_us, Due::Durable { worker, up_to });
         }
         for &(worker, number) in &turn.rounds {
-            // A long one outlasts an election.
-            let is_long = !sim.is_healing && self.script_rng.one_in(40);
+            // A long one outlasts an election. Each batch has several, and all others wait for it.
+            let rarity = if sim.plan.transactions.is_some() { 300 } else { 40 };
+            let is_long = !sim.is_healing && self.script_rng.one_in(rarity);
             let (least_us, most_us) = if is_long {
                 (20_000, 2_000_000)
             } else {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use quorate_proto::Reply;
+use quorate_resp::client::{Access, Caller};
 use quorate_script::{Interpreter, Script};
-use quorate_store::kv::scripts::{Runner, ScriptCall, Shard};
+use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{Round, Rounded};
 
 /// How the reply of a script that was cut off begins.
@@ -84,7 +85,13 @@ impl Runner for Worker {
             args: call.args,
             seed: shard.seed,
         };
-        let ran = self.interpreter.run(&script, &mut |args| shard.call(args));
+        // Only a script that has come through a session has a caller.
+        let caller = (!call.caller.is_empty())
+            .then(|| Caller::decode(call, &Access::default().users, call.mode == ScriptMode::Read));
+        let ran = self.interpreter.run(&script, &mut |args| match &caller {
+            Some(caller) => caller.call(args, shard),
+            None => shard.call(args),
+        });
         ran.map_err(|why| format!("{CUT_OFF} {why:?}").into_bytes())
     }
 

@@ -3,10 +3,12 @@
 //! | file | subject |
 //! | --- | --- |
 //! | `triggers` | faults that wait until the cluster stands in a certain way |
+//! | `batches` | faults that wait for a step of a transaction over shards |
 //! | `steps` | faults of several steps |
 //! | `rot` | bits of synced log records flip |
 //! | `shards`, `placement` | no faults: shards change their stores and are split, groups and stores come and go |
 
+mod batches;
 mod placement;
 mod rot;
 mod shards;
@@ -15,15 +17,15 @@ mod triggers;
 
 use quorate_storage::disk;
 use quorate_storage::engine::FailedWrite;
-use quorate_storage::log::LogOp;
 
-use crate::cluster::{Asker, Cluster, Death, Event, FaultStep};
+use crate::cluster::{Asker, Cluster, Death, Event, FaultStep, Turn};
 use crate::operators::Operators;
 use crate::oracle::Oracles;
 use crate::plan::{Fault, Schedule, Strike};
 use crate::rng::Rng;
 use crate::workload::Workload;
 
+use batches::Ambush;
 use triggers::Triggers;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -33,6 +35,7 @@ pub(crate) struct Faults {
     pub(crate) rng: Rng,
     schedule: Schedule,
     triggers: Triggers,
+    ambushes: Vec<Ambush>,
     /// The numbers of the faults that struck.
     struck: Vec<u64>,
     clients: usize,
@@ -49,6 +52,7 @@ impl Faults {
             rng,
             schedule,
             triggers: Triggers::default(),
+            ambushes: Vec::new(),
             struck: Vec::new(),
             clients: workload.clients(),
             keys: workload.keys(),
@@ -58,9 +62,11 @@ impl Faults {
     }
 
     /// A node had a turn, and no other has heard of it; `num`: the newest config.
-    pub(crate) fn turned(&mut self, cluster: &mut Cluster, node: usize, log: &[LogOp], num: u64) {
+    pub(crate) fn turned(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn, num: u64) {
         if !cluster.sim.is_healing {
-            let due = self.triggers.turned(cluster, node, log, num);
+            self.ambushes
+                .retain_mut(|ambush| !ambush.springs(cluster, node, turn));
+            let due = self.triggers.turned(cluster, node, &turn.log, num);
             self.take_steps(cluster, due);
         }
     }
@@ -121,6 +127,10 @@ impl Faults {
     ) {
         match step {
             FaultStep::Strike(strike) => self.strike(cluster, operators, oracles, strike),
+            FaultStep::MidBatch { node, shard, rng } => {
+                self.rng = rng;
+                self.strike_mid_batch(cluster, operators, node, shard);
+            }
             FaultStep::Next { step, rng } => self.take_step(cluster, step, rng),
             FaultStep::Flap {
                 pairs,
@@ -258,6 +268,7 @@ impl Faults {
                 let due = self.triggers.await_leaders(cluster, &mut self.rng);
                 self.take_steps(cluster, due);
             }
+            Fault::MidBatch => self.ambushes.push(Ambush::new(&mut self.rng)),
             Fault::Bridge => self.begin_bridge(cluster),
             Fault::DieInSnapshot if self.rng.one_in(2) => self.triggers.await_new_log(&mut self.rng),
             Fault::DieInSnapshot => self.triggers.await_snapshot(&mut self.rng),

@@ -1,8 +1,12 @@
 //! Faults of several steps.
 
+use quorate_proto::{Hold, Manage};
+use quorate_storage::StoreId;
+
 use super::triggers::Due;
 use super::{Faults, others};
 use crate::cluster::{Cluster, Event, FaultStep, Step};
+use crate::operators::Operators;
 use crate::plan::Fault;
 use crate::rng::Rng;
 
@@ -81,6 +85,47 @@ impl Faults {
                 plan(cluster, mute_us, Step::Mute { node, lasts_us }, self.rng.fork());
             }
             _ => self.cut_off(cluster, node),
+        }
+    }
+
+    pub(super) fn strike_mid_batch(
+        &mut self,
+        cluster: &mut Cluster,
+        operators: &mut Operators,
+        node: usize,
+        shard: u64,
+    ) {
+        cluster.sim.counts.transactions.strikes += 1;
+        cluster.sim.record(&[83, node as u64, shard], || {
+            format!("n{} is struck in a batch on s{shard}", node + 1)
+        });
+        match self.rng.below(10) {
+            0 => cluster.kill(node),
+            1 => self.power_loss(cluster, node),
+            2 => self.inflict(cluster, Fault::BreakLink, node),
+            3 => {
+                let for_us = self.rng.range(Hold::SILENCE_US_MAX / 2, Hold::SILENCE_US_MAX * 2);
+                cluster.nodes[node].pause(&mut cluster.sim, for_us);
+            }
+            4 if cluster.sim.plan.uses(Fault::FullDisk) => self.fill_disk(cluster, node),
+            5 if cluster.sim.plan.uses(Fault::Split) => {
+                operators.shards.ask(
+                    cluster,
+                    node,
+                    shard,
+                    Manage::Split {
+                        slot: None,
+                        ids: None,
+                    },
+                );
+            }
+            6 | 7 => self.depose(cluster, node),
+            _ => {
+                let to = StoreId(self.rng.range(1, cluster.sim.plan.nodes));
+                operators
+                    .shards
+                    .ask(cluster, node, shard, Manage::Transfer { to });
+            }
         }
     }
 

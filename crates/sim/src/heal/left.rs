@@ -14,8 +14,8 @@ use crate::cluster::{Cluster, Node, Process};
 use crate::violation::Violation;
 
 /// First bytes of what shards keep: rows of the controller, data, expiry index, sessions, answers, elements, marks of
-/// what is gone, the count of generations, and the rows of the databases from 1 on.
-const KINDS: &[u8] = b"cdxswegnBDEGX";
+/// what is gone, the count of generations, a prepared batch, and the rows of the databases from 1 on.
+const KINDS: &[u8] = b"cdxswegnpBDEGX";
 
 /// The first key on a node that belongs to no replica there.
 pub(super) fn left_behind(cluster: &Cluster) -> Result<Option<String>, Violation> {

@@ -3,14 +3,17 @@
 //!
 //! | what is awaited | file |
 //! | --- | --- |
+//! | transactions over shards end, and their keys can be read | `transactions` |
 //! | every shard accepts a write through every node, and every request is answered | |
 //! | shards are where the config wants them | `placed` |
 //! | waits are served, and messages reach every node | `queues/last` |
 //! | transactions end, all ordered keys can be read, and the safe point rises | `ordered` |
 //! | all replicas are equal | `equal` |
+//! | no slot is held, and no decision is kept | `batches` |
 //! | the controller knows the cluster as it is | `map` |
 //! | what has moved or was deleted has left nothing behind | `left` |
 
+mod batches;
 mod equal;
 mod left;
 mod map;
@@ -32,8 +35,8 @@ const EQUAL_TICKS: u64 = 600;
 const IDS_US: u64 = 10_000_000;
 /// Virtual microseconds within which the placement has come about: what failed before may rest and be avoided for so long.
 const PLACED_US: u64 = END_US + 6 * REST_US;
-/// Virtual microseconds within which the clients of ordered keys have ended: they pause for seconds.
-const ORDERED_US: u64 = 60_000_000;
+/// Virtual microseconds within which the clients with transactions have ended: they pause for seconds.
+const TRANSACTIONS_US: u64 = 60_000_000;
 /// Heartbeats within which the map is right: one that was lost takes two, and a store that was told of another leader begins
 /// again.
 const MAP_HEARTBEATS: u64 = 10;
@@ -66,6 +69,8 @@ impl World {
         let erased_us = ERASED_TICKS * tick_us + 4 * plan.disk.durable_us_max;
         let is_scheduled = plan.store.schedule.is_some();
 
+        // First, since they may flush what the others write.
+        self.finish_transactions()?;
         let began_us = self.now_us();
         let cluster = &self.cluster;
         let writes = self
@@ -100,6 +105,15 @@ impl World {
         let property = "all replicas become equal once faults have ended";
         self.wait(property, placed_us + EQUAL_TICKS * tick_us, 2_000, |world| {
             equal::lacks(&mut world.cluster, &mut world.oracles)
+        })?;
+        let until_us = self.now_us() + requests_us + IDS_US;
+        let property = "no slot stays held once faults have ended";
+        self.wait(property, until_us, 20_000, |world| {
+            Ok(batches::held(&world.cluster))
+        })?;
+        let property = "no decision is kept once faults have ended";
+        self.wait(property, until_us, 20_000, |world| {
+            Ok(batches::decided(&world.cluster))
         })?;
         let property = "the shard map is right once faults have ended";
         let until_us = self.now_us() + MAP_HEARTBEATS * HEARTBEAT_EVERY_TICKS * tick_us;
@@ -149,16 +163,33 @@ impl World {
         Ok(())
     }
 
+    fn finish_transactions(&mut self) -> Result<(), Violation> {
+        if self
+            .cluster
+            .sim
+            .plan
+            .transactions
+            .is_none_or(|plan| plan.writers == 0)
+        {
+            return Ok(());
+        }
+        let lacks = |world: &mut Self| Ok(world.transactions.lacks());
+        let property = "transactions end once faults have ended";
+        self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)?;
+        self.transactions.begin_last(&mut self.cluster);
+        self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)
+    }
+
     fn finish_ordered(&mut self) -> Result<(), Violation> {
         if self.cluster.sim.plan.ordered.is_none() {
             return Ok(());
         }
         let lacks = |world: &mut Self| Ok(world.ordered.lacks());
         let property = "transactions end once faults have ended";
-        self.wait(property, self.now_us() + ORDERED_US, 20_000, lacks)?;
+        self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)?;
         self.ordered.begin_last(&mut self.cluster);
         let property = "ordered keys can be read, and the safe point rises, once faults have ended";
-        self.wait(property, self.now_us() + ORDERED_US, 20_000, lacks)
+        self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)
     }
 
     fn do_all(

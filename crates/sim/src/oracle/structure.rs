@@ -2,7 +2,7 @@
 //!
 //! - A collection that is spread has as many rows as its key says.
 //! - Every element, and every key of a database from 1 on, lies under a generation that lives or is marked as gone.
-//! - No generation has two uses, and none is above the shard's count.
+//! - No generation has two uses in a slot, and none is above the shard's count.
 //! - The earliest deadline of each key and its fields is in the expiry index.
 //!
 //! Rows are read as docs/internals/formats-engine.md draws them, not by the code that writes them.
@@ -38,7 +38,7 @@ struct Survey<'a> {
     spaces: Spaces,
     /// The last generation that was given out.
     last: u64,
-    uses: BTreeMap<u64, (Place, Use)>,
+    uses: BTreeMap<(Place, u64), Use>,
 }
 
 /// Checks a replica's rows. Returns how many collections are spread.
@@ -64,7 +64,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
     survey.each(elements, Survey::element)?;
     survey.each(database_ranges::elements(space), Survey::element)?;
     let mut spread = 0;
-    for (generation, (_, used)) in survey.uses {
+    for ((_, generation), used) in survey.uses {
         if let Use::Collection(counted, found) = used {
             if counted != found {
                 let detail = format!("generation {generation} has {found} rows, not {counted}");
@@ -101,8 +101,8 @@ impl Survey<'_> {
     }
 
     fn claim(&mut self, generation: u64, place: Place, used: Use) -> Result<(), Violation> {
-        let detail = match self.uses.get(&generation) {
-            Some((_, other)) => format!("generation {generation} is {other:?} and {used:?}"),
+        let detail = match self.uses.get(&(place, generation)) {
+            Some(other) => format!("generation {generation} is {other:?} and {used:?}"),
             None if self.last < generation && generation < SCRIPTS => {
                 format!(
                     "generation {generation} is in use, and the count is at {}",
@@ -110,7 +110,7 @@ impl Survey<'_> {
                 )
             }
             None => {
-                self.uses.insert(generation, (place, used));
+                self.uses.insert((place, generation), used);
                 return Ok(());
             }
         };
@@ -125,8 +125,8 @@ impl Survey<'_> {
         let place = place_of(row)?;
         if place.is_none()
             && !matches!(
-                self.uses.get(&generation_of(row)?),
-                Some((None, Use::Database | Use::Gone))
+                self.uses.get(&(None, generation_of(row)?)),
+                Some(Use::Database | Use::Gone)
             )
         {
             return Err(orphan(row));
@@ -173,14 +173,10 @@ impl Survey<'_> {
 
     fn element(&mut self, (row, _): &Pair) -> Result<(), Violation> {
         let place = place_of(row)?;
-        match self
-            .uses
-            .get_mut(&generation_of(row)?)
-            .filter(|(of, _)| *of == place)
-        {
-            Some((_, Use::Collection(_, found))) => *found += 1,
-            Some((_, Use::Gone)) => {}
-            Some((_, Use::Database)) | None => return Err(orphan(row)),
+        match self.uses.get_mut(&(place, generation_of(row)?)) {
+            Some(Use::Collection(_, found)) => *found += 1,
+            Some(Use::Gone) => {}
+            Some(Use::Database) | None => return Err(orphan(row)),
         }
         Ok(())
     }

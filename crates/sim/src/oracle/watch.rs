@@ -135,8 +135,9 @@ impl Oracles {
                     (applied.index >= entry.index).then_some(applied.stamp_ms)
                 })?;
             }
-            // What shard 0 holds is not the clients', and it is emptied now and then.
-            if is_first && *shard != CONTROLLER {
+            // What shard 0 holds is not the clients', and it is emptied now and then. Transactions over shards are
+            // judged without the logs.
+            if is_first && *shard != CONTROLLER && cluster.sim.plan.transactions.is_none() {
                 workload.applied(cluster.sim.now_us, *shard, entry);
             }
             if (is_first || self.configs.missed == Some(entry.index)) && decides(*shard, entry) {

@@ -1,5 +1,6 @@
 //! How a plan is drawn from its seed. What came later has randomness of its own, so that it moved nothing else.
 
+use quorate_resp::client::{ClientLimits, PipelineOrder};
 use quorate_storage::log::LogOptions;
 use quorate_store::StoreOptions;
 use quorate_store::rsm::{Limits, Policy};
@@ -7,7 +8,7 @@ use quorate_store::rsm::{Limits, Policy};
 use super::fault::is_used;
 use super::{
     BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
-    QueuePlan, Size,
+    QueuePlan, Size, TransactionPlan,
 };
 use crate::rng::Rng;
 
@@ -33,6 +34,7 @@ impl Plan {
             Profile::Followers => 1,
             // Its subject has shards of its own.
             Profile::Ordered => 1,
+            Profile::Transactions => shards.max(2),
             _ => shards,
         };
         let mut store = store_options(seed, profile, rng);
@@ -85,7 +87,7 @@ impl Plan {
             store.leases &= !uses(Fault::BadClock) && !uses(Fault::PausedMachine);
         }
         let is_whole = is_full && options.is_whole();
-        Self {
+        let mut plan = Self {
             nodes,
             first: first_stores(seed, nodes, is_placed),
             spares,
@@ -121,8 +123,50 @@ impl Plan {
             load,
             queues,
             ordered,
+            transactions: None,
             round_us: None,
+        };
+        if profile == Profile::Transactions {
+            plan.load_with_transactions(options, apart);
         }
+        plan
+    }
+
+    /// Such runs are short and dense: the steps of a batch take milliseconds, and faults and other clients are to meet them.
+    fn load_with_transactions(&mut self, options: &Options, rng: &mut Rng) {
+        let commit_us = 2 * self.net.delay_us_max + self.disk.sync_us_max;
+        self.transactions = Some(TransactionPlan {
+            writers: rng.range(3, 6).min(options.clients.unwrap_or(u64::MAX)),
+            think_us_max: rng
+                .range(40_000, 80_000)
+                .saturating_sub(4 * commit_us)
+                .max(10_000),
+            limits: ClientLimits {
+                request_timeout_ms: rng.range_log(400, 3_000) as u32,
+                pipeline_order: *rng.pick(&[
+                    PipelineOrder::Slot,
+                    PipelineOrder::Work,
+                    PipelineOrder::Work,
+                    PipelineOrder::Work,
+                    PipelineOrder::Full,
+                ]),
+                ..ClientLimits::default()
+            },
+        });
+        self.load.clients = 0;
+        // Otherwise heartbeats are most of the work.
+        self.store.tick_us = self.store.tick_us.max(20_000);
+        self.fault_us = 1000
+            * options
+                .fault_ms
+                .unwrap_or(if options.size == Size::Full { 8_000 } else { 4_000 });
+        self.fault_gap_us = rng.range(2, 5) * self.store.election_timeout_us().clamp(100_000, 300_000);
+        (self.operations_min, self.faults_min) = (self.operations_min / 5, self.faults_min.min(1));
+        let others: u64 = self.faults.iter().map(|(_, weight)| weight).sum();
+        self.faults.push((Fault::MidBatch, others / 2));
+        self.store.requests_max = self.store.requests_max.max(1_000);
+        // Reads under a lease are only promised while clocks keep to their bound.
+        self.store.leases &= !self.leases_may_lie();
     }
 }
 
@@ -145,7 +189,7 @@ fn workers(seed: u64, profile: Profile) -> Vec<usize> {
 /// How many stores a cluster may have.
 fn sizes(profile: Profile, is_full: bool) -> &'static [u64] {
     match profile {
-        Profile::Followers => &[3, 3, 3, 4, 5],
+        Profile::Followers | Profile::Transactions => &[3, 3, 3, 4, 5],
         _ if !is_full => &[1, 2, 3, 3, 3, 3, 3, 3, 4, 5],
         Profile::Everything | Profile::Moves | Profile::Splits | Profile::Queues => {
             &[3, 3, 3, 3, 4, 5, 5, 5, 6, 7]
@@ -236,7 +280,7 @@ fn placing(seed: u64, profile: Profile) -> (u64, Vec<(Fault, u64)>) {
     let is_placed = match profile {
         Profile::Placement => true,
         Profile::Everything => rng.one_in(2),
-        Profile::Queues | Profile::Ordered => rng.one_in(4),
+        Profile::Queues | Profile::Ordered | Profile::Transactions => rng.one_in(4),
         _ => false,
     };
     if is_placed {
@@ -309,7 +353,9 @@ fn operations_of(profile: Profile, placing: Vec<(Fault, u64)>, apart: &mut Rng) 
                 used.push((Fault::Split, apart.range(2, 8)));
             }
         }
-        Profile::Queues | Profile::Ordered => used.extend([
+        // In these seeds disks may rot.
+        Profile::Transactions if apart.one_in(4) => {}
+        Profile::Queues | Profile::Ordered | Profile::Transactions => used.extend([
             (Fault::Split, apart.range(2, 8)),
             (Fault::Members, apart.range(2, 8)),
         ]),

@@ -111,6 +111,8 @@ faults! {
     LargeValues = "large-values",
     /// All through: disks are so small that the nodes' own writes fill them.
     SmallDisk = "small-disk",
+    /// A node is struck at a step of a transaction over shards.
+    MidBatch = "mid-batch",
 }
 
 impl Fault {

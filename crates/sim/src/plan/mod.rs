@@ -11,6 +11,7 @@ mod schedule;
 
 use bytes::Bytes;
 use quorate_proto::{Labels, ZONE};
+use quorate_resp::client::ClientLimits;
 use quorate_storage::log::LogOptions;
 use quorate_store::{LeaseTiming, StoreOptions};
 
@@ -136,6 +137,17 @@ pub struct OrderedPlan {
     pub mishap_one_in: u64,
 }
 
+/// The clients that speak RESP, with transactions over shards.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TransactionPlan {
+    /// Those that write. If there are any, others read and take backups.
+    pub writers: u64,
+    /// Virtual time between two of a client's pipelines, at most, in microseconds.
+    pub think_us_max: u64,
+    /// The settings of their sessions.
+    pub limits: ClientLimits,
+}
+
 /// Everything that a seed decides before the start.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -173,6 +185,8 @@ pub struct Plan {
     pub queues: Option<QueuePlan>,
     /// Load on ordered keys, in their profile.
     pub ordered: Option<OrderedPlan>,
+    /// Transactions over shards. They flush, so they take the place of all other load.
+    pub transactions: Option<TransactionPlan>,
     /// Virtual microseconds that every round of scripts takes; none: it is left to chance.
     pub round_us: Option<u64>,
     /// Virtual microseconds of the phase with faults.

@@ -7,7 +7,7 @@ use crate::trace::Sink;
 /// How much of a seed is simulated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Size {
-    /// At least a minute of virtual time, 2,000 operations and 5 faults.
+    /// At least a minute of virtual time, 2,000 operations and 5 faults. Profile transactions has dense runs of eight seconds.
     #[default]
     Full,
     /// A few seconds, for tests that run all the time.

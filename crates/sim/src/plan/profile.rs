@@ -35,6 +35,8 @@ pub enum Profile {
     Followers,
     /// Ordered keys under all faults, while clients die in transactions and old versions are collected.
     Ordered,
+    /// Transactions over shards under all faults, and under faults that are aimed at their steps.
+    Transactions,
 }
 
 const NETWORK: &[Fault] = &[
@@ -169,7 +171,7 @@ const PLACEMENT: &[Fault] = &[
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 13] = [
+    pub const ALL: [Profile; 14] = [
         Profile::Calm,
         Profile::Lossy,
         Profile::Crashy,
@@ -183,6 +185,7 @@ impl Profile {
         Profile::Queues,
         Profile::Followers,
         Profile::Ordered,
+        Profile::Transactions,
     ];
 
     /// Its name on the command line.
@@ -202,6 +205,7 @@ impl Profile {
             Profile::Queues => "queues",
             Profile::Followers => "followers",
             Profile::Ordered => "ordered",
+            Profile::Transactions => "transactions",
         }
     }
 
@@ -217,6 +221,7 @@ impl Profile {
             Profile::Moves => MOVES.to_vec(),
             Profile::Splits => SPLITS.to_vec(),
             Profile::Placement => PLACEMENT.to_vec(),
+            Profile::Transactions => [Profile::Everything.faults(), vec![Fault::MidBatch]].concat(),
             Profile::Users => {
                 let mut all = [NETWORK, DEATH, &[Fault::Members, Fault::Drift, Fault::StallDisk]].concat();
                 all.sort_unstable();

@@ -25,6 +25,7 @@
 //! | `judge` | whether what the clients saw is linearizable |
 //! | `operate` | what an operator asks, and what the controller told |
 //! | `queues` | Lua scripts, commands that block, and subscribers |
+//! | `transactions` | connections that speak RESP |
 //! | `look` | the state of the cluster, and waiting for one |
 //!
 //! Nodes are counted from 0. All that the oracles check is checked here as well; every method that lets time
@@ -41,9 +42,11 @@ mod recovery;
 mod session;
 mod setup;
 mod steer;
+mod transactions;
 
-pub use crate::cluster::{FilterId, MessageKind, Passing, Ticket, Verdict};
+pub use crate::cluster::{BatchStep, FilterId, MessageKind, Passing, Ticket, Verdict};
 pub use crate::queues::Commands;
+pub use crate::transactions::Connection;
 pub use call::{Call, CallId, ClientId, Ended, Next, Operation, Program, Retry};
 pub(crate) use clients::{Callers, FIRST};
 pub use session::Opened;

@@ -1,0 +1,26 @@
+//! Transactions over shards have left nothing behind.
+
+use quorate_storage::engine::ModelEngine;
+use quorate_store::Store;
+
+use crate::cluster::Cluster;
+
+/// The first node that holds slots, or has a replica with a prepared batch.
+pub(super) fn held(cluster: &Cluster) -> Option<String> {
+    first(cluster, "holds slots", |store| store.held_slots() > 0).or_else(|| {
+        first(cluster, "has a prepared batch", |store| {
+            store.prepared_batches() > 0
+        })
+    })
+}
+
+/// The first node that has a replica with a decision.
+pub(super) fn decided(cluster: &Cluster) -> Option<String> {
+    first(cluster, "keeps a decision", |store| store.kept_decisions() > 0)
+}
+
+fn first(cluster: &Cluster, what: &str, is_so: fn(&Store<ModelEngine>) -> bool) -> Option<String> {
+    let mut processes = cluster.nodes.iter().map(|node| node.process.as_ref());
+    let node = processes.position(|process| process.is_some_and(|process| process.stores().any(is_so)))?;
+    Some(format!("node {} {what}", node + 1))
+}

@@ -1,0 +1,301 @@
+//! A client of Redis: how it sends commands, and what it concludes from the replies.
+
+use quorate_client_core::resp::Reply;
+use quorate_resp::client::PipelineOrder;
+
+use super::commands::{Command, Key, KeySet, LISTS, TAGS, Words, text, words};
+use super::desk::{Desk, Wish};
+use super::model::NO_SUCH_KEY;
+use super::serial::{Outcome, SERIALIZABLE};
+use crate::violation::Violation;
+
+const STATED_REASON: &str = "a transaction fails only for a stated reason";
+const FROM_FUTURE: &str = "ERR the session was opened in the future";
+/// Attempts to learn the outcome of a write under ONCE.
+const ATTEMPTS_MAX: usize = 12;
+
+pub(super) struct Client {
+    pub(super) desk: Desk,
+    is_connected: bool,
+    /// Of ONCE, with the last number.
+    session: Option<(String, u64)>,
+}
+
+impl Client {
+    pub(super) fn new(desk: &Desk) -> Self {
+        Self {
+            desk: desk.clone(),
+            is_connected: false,
+            session: None,
+        }
+    }
+
+    async fn ask_within(&mut self, lines: Vec<Words>, patience_us: Option<u64>) -> Vec<(u64, Reply)> {
+        while !self.is_connected {
+            self.desk.wait(Wish::Connect).await;
+            let lines = vec![words(if self.desk.one_in(3) {
+                "readonly"
+            } else {
+                "readwrite"
+            })];
+            self.is_connected = !self
+                .desk
+                .wait(Wish::Ask {
+                    lines,
+                    patience_us: None,
+                })
+                .await
+                .is_empty();
+            if !self.is_connected {
+                self.desk.think(40_000).await;
+            }
+        }
+        let count = lines.len();
+        let replies = self.desk.wait(Wish::Ask { lines, patience_us }).await;
+        let has_failed = replies.iter().any(|(_, reply)| matches!(reply, Reply::Error(_)));
+        self.is_connected = replies.len() == count && !has_failed;
+        if !self.is_connected && patience_us.is_none() {
+            self.desk.think(60_000).await;
+        }
+        replies
+    }
+
+    /// The reply, unless it is an error.
+    pub(super) async fn ask(&mut self, line: Words) -> Option<Reply> {
+        let (_, reply) = self.ask_within(vec![line], None).await.pop()?;
+        (!matches!(reply, Reply::Error(_))).then_some(reply)
+    }
+
+    /// What a reply, or the lack of one, says about an attempt.
+    fn outcome(&self, reply: Option<&(u64, Reply)>) -> Result<Outcome, Violation> {
+        let error = match reply {
+            None => return Ok(Outcome::Unknown),
+            Some((_, Reply::Error(error))) if error != NO_SUCH_KEY => error,
+            Some((at_us, reply)) => return Ok(Outcome::Done(*at_us, Some(text(reply)))),
+        };
+        self.desk.shared().counts.errors += 1;
+        match error.split(' ').next() {
+            Some("UNKNOWN") => Ok(Outcome::Unknown),
+            Some("NOTAPPLIED" | "CLUSTERDOWN") => Ok(Outcome::NotApplied),
+            _ if error.starts_with(FROM_FUTURE) => Ok(Outcome::NotApplied),
+            _ => Err(Violation::new(STATED_REASON, error.clone())),
+        }
+    }
+
+    fn end(&self, number: usize, command: &Command, mut outcome: Outcome) -> Result<(), Violation> {
+        if matches!(&outcome, Outcome::Done(_, Some(reply)) if reply == "nil") {
+            let mut shared = self.desk.shared();
+            match command {
+                Command::Multi(_) if shared.records[number].watched.is_empty() => {
+                    return Err(Violation::new(
+                        STATED_REASON,
+                        format!("{command:?} watches nothing, and gets the null reply"),
+                    ));
+                }
+                // A shard that cannot know whether a key has changed says so too.
+                Command::Multi(_) => {
+                    shared.counts.watches_broken += 1;
+                    outcome = Outcome::NotApplied;
+                }
+                Command::Pop(_) => outcome = Outcome::NotApplied,
+                _ => {}
+            }
+        }
+        self.desk.end(number, outcome);
+        Ok(())
+    }
+
+    /// Sends commands without waiting in between. Returns whether all are done.
+    pub(super) async fn pipeline(&mut self, set: KeySet, commands: &[Command]) -> Result<bool, Violation> {
+        let (mut lines, mut sent) = (Vec::new(), Vec::<(usize, &Command, usize)>::new());
+        let order = self.desk.plan.limits.pipeline_order;
+        for command in commands {
+            let number = self.desk.begin(set, command);
+            let earlier = sent
+                .iter()
+                .filter(|(_, earlier, _)| keeps_order(order, earlier, command));
+            self.desk.shared().records[number].follows = earlier.map(|(number, ..)| *number).collect();
+            lines.extend(command.lines(set));
+            sent.push((number, command, lines.len() - 1));
+        }
+        let (replies, mut failed) = (self.ask_within(lines, None).await, Vec::new());
+        let mut are_done = true;
+        for (number, command, line) in sent {
+            let outcome = self.outcome(replies.get(line))?;
+            if !matches!(outcome, Outcome::Done(..)) {
+                are_done = false;
+                // A pop whose wait fails has tried no write, and ends like a read.
+                if !replies
+                    .get(line)
+                    .is_some_and(|(_, reply)| text(reply).starts_with("CLUSTERDOWN"))
+                {
+                    failed.push(command);
+                }
+            } else if let Some(lost) = failed
+                .iter()
+                .find(|lost| announces(command, lost) && !share_a_slot(command, lost))
+                && order != PipelineOrder::Slot
+            {
+                let detail = format!("{command:?} on {set:?} has run behind {lost:?}");
+                return Err(Violation::new(
+                    "no work is announced after a write that has failed",
+                    detail,
+                ));
+            }
+            self.end(number, command, outcome)?;
+        }
+        Ok(are_done)
+    }
+
+    /// Watches keys, and soon runs a transaction.
+    pub(super) async fn watch(
+        &mut self,
+        set: KeySet,
+        keys: &[Key],
+        command: &Command,
+    ) -> Result<(), Violation> {
+        self.open_session().await;
+        let (began_us, name) = (
+            self.desk.now_us(),
+            if self.desk.one_in(2) { "watch" } else { "watchmark" },
+        );
+        let Some(reply) = self.ask(set.words(name, keys, "")).await else {
+            return Ok(());
+        };
+        let time = began_us..self.desk.now_us();
+        self.desk.think(self.desk.plan.think_us_max / 8).await;
+        let (number, mut lines) = (self.desk.begin(set, command), command.lines(set));
+        self.desk.shared().records[number].watched = keys.iter().map(|key| (*key, time.clone())).collect();
+        if let Reply::Array(marks) = &reply {
+            let pairs = keys
+                .iter()
+                .zip(marks)
+                .flat_map(|(key, mark)| [set.name(*key), text(mark)]);
+            lines.insert(1, words("ifunchanged").into_iter().chain(pairs).collect());
+        }
+        // A plain WATCH ends with its connection.
+        let outcome = self.settle(set, command, lines, name == "watchmark").await?;
+        self.end(number, command, outcome)
+    }
+
+    /// Sends a command under ONCE, if that takes it.
+    pub(super) async fn once(&mut self, set: KeySet, command: &Command) -> Result<(), Violation> {
+        self.open_session().await;
+        let number = self.desk.begin(set, command);
+        let outcome = self.settle(set, command, command.lines(set), true).await?;
+        self.end(number, command, outcome)
+    }
+
+    async fn open_session(&mut self) {
+        if self.session.is_none() {
+            self.session = self.ask(words("once open")).await.map(|id| (text(&id), 0));
+        }
+    }
+
+    async fn attempt(&mut self, lines: &[Words], patience_us: Option<u64>) -> Result<Outcome, Violation> {
+        let replies = self.ask_within(lines.to_vec(), patience_us).await;
+        self.outcome(replies.get(lines.len() - 1))
+    }
+
+    /// Repeats a write or asks for its status, often while the first attempt is still on its way.
+    async fn settle(
+        &mut self,
+        set: KeySet,
+        command: &Command,
+        mut lines: Vec<Words>,
+        may_repeat: bool,
+    ) -> Result<Outcome, Violation> {
+        let mut keys = command.keys();
+        let Some((id, last)) = self.session.take_if(|_| command.writes() && !keys.is_empty()) else {
+            return self.attempt(&lines, None).await;
+        };
+        if !matches!(command, Command::MSet(..) | Command::Del(_)) {
+            keys.truncate(1);
+        }
+        let (seq, at) = (last + 1, lines.len() - 1);
+        lines[at].splice(..0, words(&format!("once {id} {seq} ack {seq}")));
+        let patience_us = self
+            .desk
+            .draw(|draw| draw.rng.one_in(3).then(|| draw.rng.range_log(100, 50_000)));
+        let mut outcome = self.attempt(&lines, patience_us).await?;
+        let repeats = match command {
+            // The manual has it repeated: STATUS knows only what it did when it was first woken.
+            Command::Pop(_) => ATTEMPTS_MAX,
+            _ if may_repeat && self.desk.one_in(2) => 2,
+            _ => 0,
+        };
+        for attempt in 0..ATTEMPTS_MAX {
+            if outcome != Outcome::Unknown {
+                break;
+            } else if attempt >= repeats {
+                let status = self
+                    .ask(set.words(&format!("once status {id} {seq}"), &keys, ""))
+                    .await;
+                if let Some(Reply::Array(status)) = status {
+                    outcome = self.read_status(&status)?;
+                    break;
+                }
+            } else if let done @ Outcome::Done(..) = self.attempt(&lines, None).await? {
+                self.desk.shared().counts.repeats += 1;
+                outcome = done;
+            }
+        }
+        if let Outcome::Done(_, first) = &outcome {
+            if may_repeat
+                && first.is_some()
+                && self.desk.one_in(8)
+                && let Outcome::Done(_, again) = self.attempt(&lines, None).await?
+                && again != *first
+            {
+                let detail = format!("{command:?} on {set:?} has got {first:?}, and then {again:?}");
+                return Err(Violation::new("a repeat gets the first reply", detail));
+            }
+            self.session = Some((id, seq));
+        }
+        Ok(outcome)
+    }
+
+    fn read_status(&self, status: &[Reply]) -> Result<Outcome, Violation> {
+        self.desk.shared().counts.statuses += 1;
+        let says = |word| status.iter().step_by(2).any(|state| text(state) == word);
+        match (says("ran"), says("never")) {
+            (true, true) => Err(Violation::new(
+                SERIALIZABLE,
+                format!("a part of a write has run: {status:?}"),
+            )),
+            (true, false) => Ok(Outcome::Done(
+                self.desk.now_us(),
+                (status.len() == 2).then(|| text(&status[1])),
+            )),
+            (false, true) => Ok(Outcome::NotApplied),
+            (false, false) => Ok(Outcome::Unknown),
+        }
+    }
+}
+
+/// Whether two commands of a pipeline are promised to take effect in their order.
+fn keeps_order(order: PipelineOrder, earlier: &Command, later: &Command) -> bool {
+    share_a_slot(earlier, later)
+        || match order {
+            PipelineOrder::Slot => false,
+            PipelineOrder::Work => announces(later, earlier),
+            PipelineOrder::Full => true,
+        }
+}
+
+fn share_a_slot(one: &Command, other: &Command) -> bool {
+    one.keys()
+        .iter()
+        .any(|a| other.keys().iter().any(|b| a % TAGS == b % TAGS))
+}
+
+/// Whether a command may tell a worker of what an earlier one has written.
+fn announces(later: &Command, earlier: &Command) -> bool {
+    let name = |command: &Command| command.words(KeySet::default()).swap_remove(0);
+    earlier.writes()
+        && match later {
+            Command::Add(key, _) => *key >= LISTS.start && name(later) != name(earlier),
+            Command::Follow(..) | Command::Script(..) | Command::Multi(_) => later.writes(),
+            _ => false,
+        }
+}

@@ -1,0 +1,168 @@
+//! What the clients' programs share with each other and with the simulator.
+
+use std::cell::{RefCell, RefMut};
+use std::rc::Rc;
+use std::task::Poll;
+
+use quorate_client_core::resp::Reply;
+
+use super::commands::{Command, KeySet, Words};
+use super::draw::Draw;
+use super::serial::{Outcome, Record};
+use crate::counts::TransactionCounts;
+use crate::plan::TransactionPlan;
+use crate::rng::Rng;
+
+/// Each write of unknown outcome multiplies the orders that the check must try. So clients go on with other keys after so
+/// many, or after so many commands.
+const UNKNOWN_MAX: usize = 3;
+const COMMANDS_MAX: usize = 120;
+
+/// What a program waits for.
+pub(super) enum Wish {
+    Sleep {
+        us: u64,
+    },
+    /// A connection to any node, in place of the one that it has.
+    Connect,
+    /// The replies to these commands. It gets fewer if the connection breaks or its patience ends.
+    Ask {
+        lines: Vec<Words>,
+        patience_us: Option<u64>,
+    },
+}
+
+pub(super) struct Shared {
+    pub(super) now_us: u64,
+    pub(super) is_healing: bool,
+    pub(super) wish: Option<Wish>,
+    /// For the program that is being resumed, with the times of arrival.
+    pub(super) replies: Option<Vec<(u64, Reply)>>,
+    pub(super) draw: Draw,
+    pub(super) records: Vec<Record>,
+    pub(super) counts: TransactionCounts,
+    pub(super) set: KeySet,
+    /// The commands on this set, and those that have ended as unknown.
+    used: (usize, usize),
+}
+
+#[derive(Clone)]
+pub(super) struct Desk {
+    shared: Rc<RefCell<Shared>>,
+    pub(super) plan: TransactionPlan,
+}
+
+impl Desk {
+    pub(super) fn new(seed: u64, plan: TransactionPlan) -> Self {
+        let mut rng = Rng::new(seed ^ 0xAC20_5500);
+        let shared = Shared {
+            now_us: 0,
+            is_healing: false,
+            wish: None,
+            replies: None,
+            set: KeySet {
+                first_tag: rng.below(1_000) as usize,
+                number: 0,
+            },
+            draw: Draw::new(rng),
+            records: Vec::new(),
+            counts: TransactionCounts::default(),
+            used: (0, 0),
+        };
+        Self {
+            shared: Rc::new(RefCell::new(shared)),
+            plan,
+        }
+    }
+
+    pub(super) fn shared(&self) -> RefMut<'_, Shared> {
+        self.shared.borrow_mut()
+    }
+
+    pub(super) fn now_us(&self) -> u64 {
+        self.shared().now_us
+    }
+
+    pub(super) fn set(&self) -> KeySet {
+        self.shared().set
+    }
+
+    pub(super) fn draw<T>(&self, draw: impl FnOnce(&mut Draw) -> T) -> T {
+        draw(&mut self.shared().draw)
+    }
+
+    pub(super) fn below(&self, end: u64) -> u64 {
+        self.draw(|draw| draw.rng.below(end))
+    }
+
+    pub(super) fn one_in(&self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    pub(super) async fn wait(&self, wish: Wish) -> Vec<(u64, Reply)> {
+        self.shared().replies = None;
+        self.shared().wish = Some(wish);
+        std::future::poll_fn(|_| self.shared().replies.take().map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    /// Pauses for up to so long. Returns whether the phase with faults goes on.
+    pub(super) async fn think(&self, us_max: u64) -> bool {
+        self.wait(Wish::Sleep {
+            us: 1 + self.below(us_max),
+        })
+        .await;
+        !self.shared().is_healing
+    }
+
+    /// Goes on to other keys if it is time, and returns the old ones.
+    pub(super) fn change_keys(&self) -> Option<KeySet> {
+        let mut shared = self.shared();
+        let (old, (commands, unknown)) = (shared.set, shared.used);
+        (commands >= COMMANDS_MAX || unknown >= UNKNOWN_MAX).then(|| {
+            (shared.set.number, shared.used) = (old.number + 1, (0, 0));
+            old
+        })
+    }
+
+    /// Records a command that is about to be sent, and returns its number.
+    pub(super) fn begin(&self, set: KeySet, command: &Command) -> usize {
+        let shared = &mut *self.shared();
+        shared.used.0 += 1;
+        shared.records.push(Record {
+            set,
+            command: command.clone(),
+            sent_us: shared.now_us,
+            outcome: Outcome::Unknown,
+            watched: Vec::new(),
+            follows: Vec::new(),
+        });
+        shared.records.len() - 1
+    }
+
+    pub(super) fn end(&self, number: usize, outcome: Outcome) {
+        let Shared {
+            records,
+            counts,
+            set,
+            used,
+            ..
+        } = &mut *self.shared();
+        let record = &mut records[number];
+        match outcome {
+            Outcome::Done(..) if record.command.writes() => {
+                counts.writes += 1;
+                counts.watches_held += u64::from(!record.watched.is_empty());
+                counts.scripts += u64::from(matches!(record.command, Command::Script(..)));
+                counts.pops += u64::from(matches!(record.command, Command::Pop(_)));
+                counts.flushes += u64::from(record.command == Command::Flush);
+            }
+            Outcome::Done(..) => counts.reads += 1,
+            Outcome::Unknown if record.command.writes() => {
+                counts.unknown += 1;
+                used.1 += usize::from(record.set == *set);
+            }
+            Outcome::Unknown | Outcome::NotApplied => {}
+        }
+        record.outcome = outcome;
+    }
+}

@@ -1,0 +1,137 @@
+//! One Redis, which runs one command at a time. It shares no code with the store.
+
+use super::commands::{
+    Command, KEYS, Key, KeySet, LISTS, MORTAL, SORTED_SETS, STRINGS, TOKEN_BYTES, Token, array, token_text,
+};
+
+pub(super) const NO_SUCH_KEY: &str = "ERR no such key";
+
+#[derive(Clone, Hash, Debug, Default)]
+pub(super) struct Redis {
+    /// Empty if the key does not exist.
+    values: [Vec<Token>; KEYS],
+    /// Whether [`MORTAL`] has a deadline.
+    has_deadline: bool,
+    /// The keys that have not changed since a transaction began to watch them, sorted.
+    watches: Vec<(usize, Key)>,
+}
+
+impl Redis {
+    pub(super) fn watch(&mut self, transaction: usize, key: Key) {
+        self.watches.push((transaction, key));
+        self.watches.sort_unstable();
+    }
+
+    /// Returns how many keys have not changed.
+    pub(super) fn unwatch(&mut self, transaction: usize) -> usize {
+        self.watches.extract_if(.., |(of, _)| *of == transaction).count()
+    }
+
+    /// What it is once its deadline has passed. Clocks jump, so that may be at any moment.
+    pub(super) fn expired(&self) -> Option<Self> {
+        let mut later = self.has_deadline.then(|| self.clone())?;
+        later.replace(MORTAL, Vec::new());
+        Some(later)
+    }
+
+    fn has(&self, key: Key) -> bool {
+        !self.values[key].is_empty()
+    }
+
+    fn change(&mut self, key: Key) -> &mut Vec<Token> {
+        self.watches.retain(|(_, watched)| *watched != key);
+        &mut self.values[key]
+    }
+
+    fn replace(&mut self, key: Key, value: Vec<Token>) {
+        if self.has(key) || !value.is_empty() {
+            *self.change(key) = value;
+        }
+        self.has_deadline &= key != MORTAL;
+    }
+
+    fn read(&self, key: Key) -> String {
+        let tokens = self.values[key].iter().copied().map(token_text);
+        match key {
+            _ if key >= LISTS.start => array(tokens),
+            _ if self.has(key) => tokens.collect(),
+            _ => "nil".into(),
+        }
+    }
+
+    fn add(&mut self, key: Key, token: Token) -> usize {
+        let value = self.change(key);
+        value.push(token);
+        if SORTED_SETS.contains(&key) {
+            value.sort_unstable();
+            return 1;
+        }
+        value.len() * if LISTS.contains(&key) { 1 } else { TOKEN_BYTES }
+    }
+
+    fn fill(&mut self, keys: impl IntoIterator<Item = Key>, value: &[Token]) -> String {
+        keys.into_iter().for_each(|key| self.replace(key, value.to_vec()));
+        "OK".into()
+    }
+
+    fn count(&self, keys: &[Key]) -> String {
+        keys.iter().filter(|key| self.has(**key)).count().to_string()
+    }
+
+    /// Returns the reply.
+    pub(super) fn run(&mut self, command: &Command, set: KeySet) -> String {
+        match *command {
+            Command::Read(key) => self.read(key),
+            Command::Add(key, token) => self.add(key, token).to_string(),
+            Command::Set(key, token) => self.fill([key], &[token]),
+            Command::Lend(token, _) => {
+                self.replace(MORTAL, vec![token]);
+                self.has_deadline = true;
+                "OK".into()
+            }
+            Command::MGet(ref keys) => array(keys.iter().map(|key| self.read(*key))),
+            Command::MSet(ref keys, token) => self.fill(keys.iter().copied(), &[token]),
+            Command::Exists(ref keys) => self.count(keys),
+            Command::Del(ref keys) => {
+                let count = self.count(keys);
+                self.fill(keys.iter().copied(), &[]);
+                count
+            }
+            Command::Copy(from, _) if !self.has(from) => "0".into(),
+            Command::Copy(from, to) => {
+                self.replace(to, self.values[from].clone());
+                "1".into()
+            }
+            Command::Rename(from, _) if !self.has(from) => NO_SUCH_KEY.into(),
+            Command::Rename(from, to) => {
+                self.replace(to, self.values[from].clone());
+                self.fill([from], &[])
+            }
+            Command::Move(from, _) if !self.has(from) => "nil".into(),
+            Command::Move(from, to) => {
+                let token = self.change(from).remove(0);
+                self.add(to, token);
+                token_text(token)
+            }
+            Command::Pop(ref keys) => match keys.iter().find(|key| self.has(**key)) {
+                Some(&key) => array([set.name(key), token_text(self.change(key).remove(0))]),
+                None => "nil".into(),
+            },
+            Command::Unite(into, other) => {
+                let mut union = [&self.values[into][..], &self.values[other]].concat();
+                union.sort_unstable();
+                union.dedup();
+                self.replace(into, union);
+                self.values[into].len().to_string()
+            }
+            Command::Find(key) => array(self.has(key).then(|| set.name(key))),
+            Command::Flush => self.fill(0..KEYS, &[]),
+            Command::Follow(key, token) => self
+                .add(self.values[key].len() % STRINGS.len(), token)
+                .to_string(),
+            Command::Script(_, ref commands) | Command::Multi(ref commands) => {
+                array(commands.iter().map(|command| self.run(command, set)))
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! What the clients do.
+
+use std::collections::BTreeMap;
+
+use quorate_client_core::resp::Reply;
+use quorate_proto::{Content, Record, decode_moment};
+
+use super::client::Client;
+use super::commands::{Command, KEYS, KeySet, LISTS, text, words};
+use super::desk::Desk;
+use super::draw::Draw;
+use super::serial::{self, Outcome};
+use crate::violation::Violation;
+
+pub(super) async fn writer(desk: Desk) -> Result<(), Violation> {
+    let mut client = Client::new(&desk);
+    while desk.think(desk.plan.think_us_max).await {
+        if let Some(old) = desk.change_keys() {
+            // Long elements would make snapshots ever larger.
+            let mut commands = Command::reads();
+            commands.push(Command::Del((LISTS.start..KEYS).collect()));
+            client.once(old, &Command::Multi(commands)).await?;
+        }
+        let set = desk.set();
+        match desk.below(12) {
+            0..4 => client.once(set, &desk.draw(Draw::any)).await?,
+            4 | 5 => {
+                let keys = desk.draw(|draw| draw.keys(0..KEYS));
+                client
+                    .watch(
+                        set,
+                        &keys[..1 + desk.below(2) as usize],
+                        &Command::Multi(desk.draw(Draw::body)),
+                    )
+                    .await?;
+            }
+            6 => {
+                _ = client
+                    .pipeline(set, &[Draw::any; 3].map(|command| desk.draw(command)))
+                    .await?
+            }
+            7 => {
+                _ = client
+                    .pipeline(set, &[Draw::single, Draw::any].map(|command| desk.draw(command)))
+                    .await?
+            }
+            _ => _ = client.pipeline(set, &[desk.draw(Draw::any)]).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Reads in quick succession, to come between the steps of a batch.
+pub(super) async fn reader(desk: Desk) -> Result<(), Violation> {
+    let mut client = Client::new(&desk);
+    while desk
+        .think(if desk.one_in(3) {
+            2 * desk.plan.think_us_max
+        } else {
+            100
+        })
+        .await
+    {
+        client.pipeline(desk.set(), &[desk.draw(Draw::read)]).await?;
+    }
+    Ok(())
+}
+
+/// Takes backups, and flushes.
+pub(super) async fn operator(desk: Desk) -> Result<(), Violation> {
+    let (mut client, mut may_flush) = (Client::new(&desk), true);
+    while desk.think(1_000_000).await {
+        let set = desk.set();
+        if may_flush && desk.one_in(4) {
+            // One of unknown outcome is part of every later history.
+            may_flush = client.pipeline(set, &[Command::Flush]).await?;
+            continue;
+        }
+        let reads = Command::Multi(Command::reads());
+        let number = desk.begin(set, &reads);
+        if let Some(mut values) = backup(&mut client).await {
+            let absent = |key| {
+                if key < LISTS.start {
+                    Reply::Nil
+                } else {
+                    Reply::Array(Vec::new())
+                }
+            };
+            let value = |key| values.remove(set.name(key).as_bytes()).unwrap_or(absent(key));
+            let reply = Reply::Array(reads.keys().into_iter().map(value).collect());
+            desk.end(number, Outcome::Done(desk.now_us(), Some(text(&reply))));
+            desk.shared().counts.backups += 1;
+        }
+    }
+    Ok(())
+}
+
+/// What a read of each key would reply after a restore.
+async fn backup(client: &mut Client) -> Option<BTreeMap<Vec<u8>, Reply>> {
+    let mut values = BTreeMap::new();
+    for record in records(client).await? {
+        let elements = match record.content {
+            Content::String(value) => {
+                values.insert(record.key.to_vec(), Reply::Bulk(value.to_vec()));
+                continue;
+            }
+            Content::List(elements) => elements,
+            Content::SortedSet(mut members) => {
+                members.sort_by(|one, other| one.0.cmp(&other.0));
+                members.into_iter().map(|(member, _)| member).collect()
+            }
+            other => unreachable!("no client writes {other:?}"),
+        };
+        if let Reply::Array(all) = values
+            .entry(record.key.to_vec())
+            .or_insert(Reply::Array(Vec::new()))
+        {
+            all.extend(elements.iter().map(|element| Reply::Bulk(element.to_vec())));
+        }
+    }
+    Some(values)
+}
+
+async fn records(client: &mut Client) -> Option<Vec<Record>> {
+    let Reply::Array(views) = client.ask(words("quorate backup moment 0")).await? else {
+        return None;
+    };
+    let mut records = Vec::new();
+    for view in views {
+        let Reply::Array(view) = view else { return None };
+        let [Reply::Int(view), Reply::Bulk(moment), ..] = &view[..] else {
+            return None;
+        };
+        let slot = decode_moment(&moment.clone().into()).ok()?.span.first_slot();
+        for page in 0.. {
+            match client
+                .ask(words(&format!("quorate backup page {slot} {view} {page}")))
+                .await?
+            {
+                Reply::Bulk(page) => records.extend(Record::decode_all(page.into()).flatten()),
+                Reply::Simple(_) => break,
+                _ => return None,
+            }
+        }
+        client
+            .ask(words(&format!("quorate backup close {slot} {view}")))
+            .await;
+    }
+    Some(records)
+}
+
+/// Reads all keys, and judges all that was seen.
+pub(super) async fn last(desk: Desk) -> Result<(), Violation> {
+    let mut client = Client::new(&desk);
+    for number in 0..=desk.set().number {
+        let set = KeySet { number, ..desk.set() };
+        while !client.pipeline(set, &[Command::Multi(Command::reads())]).await? {}
+        let mut shared = desk.shared();
+        let is_judged = serial::check(&shared.records, set)?;
+        shared.counts.histories += 1;
+        shared.counts.unjudged += u64::from(!is_judged);
+    }
+    Ok(())
+}

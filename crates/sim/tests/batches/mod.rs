@@ -1,0 +1,43 @@
+//! Races of transactions over shards that random runs seldom meet (rules C). A scene holds back one message or another, and
+//! accepts every outcome that one Redis could have given.
+
+type Played = Result<(), quorate_sim::Violation>;
+
+/// Makes a test of each function, and lists them for the mutants. With an even seed, nodes have three workers.
+macro_rules! scenes {
+    ($($name:ident)*) => {
+        pub(super) const SCENES: &[fn(u64) -> super::Played] = &[$($name),*];
+
+        #[cfg(test)]
+        mod tests {
+            $(
+                #[test]
+                fn $name() {
+                    for seed in 1..3 {
+                        super::$name(seed).unwrap();
+                    }
+                }
+            )*
+        }
+    };
+}
+
+mod clients;
+mod decisions;
+mod holds;
+mod progress;
+mod stage;
+
+/// Plays one scene after the other as the seed grows.
+#[allow(dead_code, reason = "the search for mutants calls it")]
+pub(crate) fn run(seed: u64) -> Played {
+    let scenes = [
+        holds::SCENES,
+        decisions::SCENES,
+        clients::SCENES,
+        progress::SCENES,
+    ]
+    .concat();
+    let count = scenes.len() as u64;
+    scenes[(seed % count) as usize](1 + seed / count)
+}

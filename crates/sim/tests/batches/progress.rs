@@ -1,0 +1,132 @@
+//! Transactions get through, whatever happens to others.
+
+use quorate_sim::script::BatchStep::{Decide, Finish, Hold, Prepare, Release};
+use quorate_sim::script::Passing;
+use quorate_sim::{SECOND, Setup, TransactionPlan};
+
+use super::Played;
+use super::stage::{A, B, COORDINATOR, INCREMENT, SHARD_B, Stage, appends, asks, expect, is_raft_of};
+
+scenes! {
+    a_shard_without_a_majority_stops_only_those_who_need_it
+    a_full_disk_takes_the_end_of_a_batch
+    a_script_that_loops_leaves_nothing
+    contention_only_delays
+    a_node_fails_at_each_step
+}
+
+/// Neither does the controller's. Those who need the shard keep coming, and want the same key as the others.
+fn a_shard_without_a_majority_stops_only_those_who_need_it(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let majority = stage.detain(|passing| is_raft_of(passing, SHARD_B) || is_raft_of(passing, 0));
+    let (mut stopped, mut waited_us) = (Vec::new(), 0);
+    for count in 1..=30 {
+        stopped.push(stage.send(A, INCREMENT));
+        stage.pass(100 * (count % 2))?;
+        let began_us = stage.world.now_us();
+        stage.check(B, "multi; incr a; incr c; exec", &format!("[{count} {count}]"))?;
+        waited_us += stage.world.now_us() - began_us;
+    }
+    assert!(
+        waited_us < 3 * SECOND,
+        "a silent shard is not waited for again and again: {waited_us} us"
+    );
+    for sent in stopped {
+        expect(&stage.reply(sent)?, "NOTAPPLIED…")?;
+    }
+    stage.lose(majority);
+    stage.world.await_leader(SHARD_B)?;
+    stage.pass(100)?;
+    stage.check(A, INCREMENT, "[31 1]")?;
+    stage.end()
+}
+
+fn a_full_disk_takes_the_end_of_a_batch(seed: u64) -> Played {
+    let mut setup = Setup::new(3);
+    setup.plan.store.low_space_bytes = 8 << 20;
+    let mut stage = Stage::of(setup, seed)?;
+    let finish = stage.leave_prepared(INCREMENT, "[1 1]")?;
+    (0..3).for_each(|node| stage.world.set_space_left(node, 6 << 20));
+    stage.pass(300)?;
+    stage.deliver(finish);
+    stage.check(A, INCREMENT, "NOTAPPLIED…")?;
+    stage.check(A, "mget a b", "[1 1]")?;
+    stage.check(A, "del a b", "2")?;
+    stage.end()
+}
+
+fn a_script_that_loops_leaves_nothing(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let (_, hold) = stage.stop_at(Hold, "mset c 1 f 1")?;
+    let script = stage.send(
+        A,
+        "eval redis.call('incr','a')redis.call('incr','b')while~1~do~end 2 a c",
+    );
+    stage.pass(5)?;
+    let other = stage.send(A, INCREMENT);
+    stage.pass(5)?;
+    stage.deliver(hold);
+    expect(&stage.reply(script)?, "CUTOFF…")?;
+    expect(&stage.reply(other)?, "[1 1]")?;
+    stage.end()
+}
+
+/// The clients of the profile, without faults and without a pause.
+fn contention_only_delays(seed: u64) -> Played {
+    let mut setup = Setup::new(3).shards(3).seed(seed);
+    setup.plan.round_us = Some(200);
+    setup.plan.transactions = Some(TransactionPlan {
+        writers: 8,
+        think_us_max: 2_000,
+        ..TransactionPlan::default()
+    });
+    let mut world = setup.start();
+    world.wait_until("transactions get through", 10 * SECOND, |world| {
+        world.counts().transactions.writes >= 200
+    })?;
+    world.heal_and_check()?;
+    let seen = world.counts().transactions;
+    assert_eq!(
+        (seen.errors, seen.unknown, seen.unjudged),
+        (0, 0, 0),
+        "contention only delays: {seen:?}"
+    );
+    Ok(())
+}
+
+/// The client's node lives, so the client notices nothing. With an odd seed nodes lose power, and otherwise they are cut off.
+fn a_node_fails_at_each_step(seed: u64) -> Played {
+    let steps: [fn(&Passing<'_>) -> bool; 7] = [
+        |passing| passing.to == B && asks(passing, Hold),
+        |passing| asks(passing, Release),
+        |passing| passing.to == B && asks(passing, Prepare),
+        |passing| passing.from == B && appends(passing, Prepare),
+        |passing| appends(passing, Decide),
+        |passing| passing.to == B && asks(passing, Finish),
+        |passing| passing.from == B && appends(passing, Finish),
+    ];
+    let mut stage = Stage::new(seed)?;
+    for (count, (step, victim)) in (1..).zip(
+        steps
+            .into_iter()
+            .flat_map(|step| [(step, B), (step, COORDINATOR)]),
+    ) {
+        let step = stage.detain(step);
+        let sent = stage.send(A, "multi; incr a; incr b; get c; exec");
+        stage.reach(&step)?;
+        if seed % 2 == 1 {
+            stage.world.crash_power(victim);
+        } else {
+            stage.world.isolate(victim);
+        }
+        stage.lose(step);
+        let values = format!("[{count} {count} nil]");
+        expect(&stage.reply(sent)?, &values)?;
+        stage.check(A, "mget a b c", &values)?;
+        stage.world.start_node(victim);
+        stage.world.rejoin(victim);
+        stage.pass(300)?;
+        stage.place_leaders()?;
+    }
+    stage.end()
+}

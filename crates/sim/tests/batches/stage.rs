@@ -1,0 +1,214 @@
+//! A cluster in which the coordinator and the shards of the keys `a` and `b` are led by different nodes.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use quorate_proto::PeerMessage;
+use quorate_raft::MessageBody;
+use quorate_sim::script::{BatchStep, Connection, FilterId, MILLISECOND, MessageKind, Passing, Verdict};
+use quorate_sim::{SECOND, Setup, Violation, World};
+
+use super::Played;
+
+/// Leads the shard of `a`, and that of `c`.
+pub(super) const A: usize = 0;
+/// Leads the shard of `b`. The key `f` lies in a lower slot of it.
+pub(super) const B: usize = 1;
+pub(super) const COORDINATOR: usize = 2;
+pub(super) const SHARD_A: u64 = 3;
+pub(super) const SHARD_B: u64 = 1;
+const SHARD_C: u64 = 2;
+
+pub(super) const INCREMENT: &str = "multi; incr a; incr b; exec";
+
+pub(super) struct Stage {
+    pub(super) world: World,
+    /// The coordinator's shard.
+    pub(super) decider: u64,
+}
+
+/// A connection, and how many replies it is to get.
+#[derive(Clone, Copy)]
+pub(super) struct Sent(Connection, usize);
+
+/// Messages that are held back, each with its sender and receiver.
+pub(super) struct Detained(FilterId, Rc<RefCell<Vec<(usize, usize, PeerMessage)>>>);
+
+pub(super) fn asks(passing: &Passing<'_>, step: BatchStep) -> bool {
+    BatchStep::of_request(passing.message) == Some(step)
+}
+
+pub(super) fn appends(passing: &Passing<'_>, step: BatchStep) -> bool {
+    let PeerMessage::Raft(envelope) = passing.message else {
+        return false;
+    };
+    let MessageBody::Append { entries, .. } = &envelope.message.body else {
+        return false;
+    };
+    entries
+        .iter()
+        .any(|entry| BatchStep::of_entry(entry) == Some(step))
+}
+
+pub(super) fn is_raft_of(passing: &Passing<'_>, shard: u64) -> bool {
+    matches!(passing.message, PeerMessage::Raft(envelope) if envelope.shard.0 == shard)
+}
+
+/// `allowed` has alternatives, divided by ` | `.
+#[track_caller]
+pub(super) fn expect(seen: &str, allowed: &str) -> Played {
+    if allowed
+        .split(" | ")
+        .any(|one| one == seen || one.strip_suffix('…').is_some_and(|start| seen.starts_with(start)))
+    {
+        return Ok(());
+    }
+    Err(Violation {
+        property: "a command has the reply that the scene expects",
+        detail: format!(
+            "{}: \"{seen}\" instead of \"{allowed}\"",
+            std::panic::Location::caller()
+        ),
+    })
+}
+
+impl Stage {
+    pub(super) fn new(seed: u64) -> Result<Self, Violation> {
+        Self::of(Setup::new(3), seed)
+    }
+
+    pub(super) fn of(mut setup: Setup, seed: u64) -> Result<Self, Violation> {
+        setup.plan.transactions.get_or_insert_default();
+        setup.plan.round_us = Some(MILLISECOND);
+        let mut stage = Self {
+            world: setup.shards(3).seed(seed).start(),
+            decider: 0,
+        };
+        for node in 0..stage.world.node_count() {
+            while stage.world.connect(node).is_none() {
+                assert!(
+                    stage.world.now_us() < 30 * SECOND,
+                    "the cluster switches its version"
+                );
+                stage.pass(20)?;
+            }
+        }
+        stage.check(A, "copy a b", "0")?;
+        stage.decider = stage.world.shards()[4];
+        stage.place_leaders()?;
+        Ok(stage)
+    }
+
+    pub(super) fn place_leaders(&mut self) -> Played {
+        for (shard, node) in [
+            (SHARD_A, A),
+            (SHARD_B, B),
+            (SHARD_C, A),
+            (self.decider, COORDINATOR),
+        ] {
+            self.world.transfer_leader(shard, node)?;
+        }
+        self.pass(100)
+    }
+
+    pub(super) fn pass(&mut self, ms: u64) -> Played {
+        self.world.run_for(ms * MILLISECOND)
+    }
+
+    /// Sends commands, divided by `; `, on a new connection. A `~` is a space within a word.
+    pub(super) fn send(&mut self, node: usize, commands: &str) -> Sent {
+        let connection = self.world.connect(node).unwrap();
+        self.send_more(Sent(connection, 0), commands)
+    }
+
+    pub(super) fn send_more(&mut self, Sent(connection, before): Sent, commands: &str) -> Sent {
+        let words = |line: &str| Vec::from_iter(line.split(' ').map(|word| word.replace('~', " ")));
+        let lines = Vec::from_iter(commands.split("; ").map(words));
+        self.world.say(connection, &lines);
+        Sent(connection, before + lines.len())
+    }
+
+    /// The reply to the last command.
+    pub(super) fn reply(&mut self, Sent(connection, count): Sent) -> Result<String, Violation> {
+        self.world
+            .wait_until("a command ends in time", 6 * SECOND, |world| {
+                world.replies(connection).len() >= count
+            })?;
+        Ok(self.world.replies(connection).swap_remove(count - 1))
+    }
+
+    pub(super) fn ask(&mut self, node: usize, commands: &str) -> Result<String, Violation> {
+        let sent = self.send(node, commands);
+        self.reply(sent)
+    }
+
+    #[track_caller]
+    pub(super) fn check(&mut self, node: usize, commands: &str, allowed: &str) -> Played {
+        expect(&self.ask(node, commands)?, allowed)
+    }
+
+    pub(super) fn detain(&mut self, which: impl Fn(&Passing<'_>) -> bool + 'static) -> Detained {
+        let messages = Rc::new(RefCell::new(Vec::new()));
+        let kept = Rc::clone(&messages);
+        let filter = self.world.filter(move |passing| {
+            if !which(passing) {
+                return Verdict::Pass;
+            }
+            kept.borrow_mut()
+                .push((passing.from, passing.to, passing.message.clone()));
+            Verdict::Drop
+        });
+        Detained(filter, messages)
+    }
+
+    /// Waits for the first such message, and a little longer for those that were sent with it.
+    pub(super) fn reach(&mut self, detained: &Detained) -> Played {
+        self.world.wait_until("a scene reaches its step", SECOND, |_| {
+            !detained.1.borrow().is_empty()
+        })?;
+        self.pass(8)
+    }
+
+    /// Sends commands, and lets them go on until a step is on its way to [`B`].
+    pub(super) fn stop_at(&mut self, step: BatchStep, commands: &str) -> Result<(Sent, Detained), Violation> {
+        let detained = self.detain(move |passing| passing.to == B && asks(passing, step));
+        let sent = self.send(A, commands);
+        self.reach(&detained)?;
+        Ok((sent, detained))
+    }
+
+    /// Commits a transaction, of which the shard of `b` does not hear.
+    #[track_caller]
+    pub(super) fn leave_prepared(&mut self, commands: &str, reply: &str) -> Result<Detained, Violation> {
+        let detained = self.detain(|passing| {
+            asks(passing, BatchStep::Question)
+                || asks(passing, BatchStep::Finish) && passing.shard().unwrap().0 == SHARD_B
+        });
+        self.check(A, commands, reply)?;
+        Ok(detained)
+    }
+
+    pub(super) fn deliver(&mut self, detained: Detained) {
+        for (from, to, message) in self.lose(detained) {
+            self.world.forge(from, to, message);
+        }
+    }
+
+    pub(super) fn lose(&mut self, detained: Detained) -> Vec<(usize, usize, PeerMessage)> {
+        self.world.unfilter(detained.0);
+        detained.1.take()
+    }
+
+    /// From now on, the entries of a shard take so long to be committed.
+    pub(super) fn slow_commits(&mut self, shard: u64, ms: u64) -> FilterId {
+        self.world.filter(move |passing| match passing.kind() {
+            MessageKind::AppendResponse if is_raft_of(passing, shard) => Verdict::Delay(ms * MILLISECOND),
+            _ => Verdict::Pass,
+        })
+    }
+
+    pub(super) fn end(mut self) -> Played {
+        self.world.heal_network();
+        self.world.heal_and_check().map(drop)
+    }
+}
