@@ -6,7 +6,7 @@
 //! large collections.
 
 use bytes::Bytes;
-use quorate_proto::Op;
+use quorate_proto::{Op, Whole, Wholes};
 pub use quorate_request::DATABASES;
 use quorate_storage::engine::{EngineError, Pair, View};
 
@@ -25,6 +25,11 @@ const TOGETHER: usize = DATABASES as usize - 1;
 /// The generations of databases that were never flushed nor swapped: database 1 has the last of them. None of them is ever
 /// given out.
 const FIRST: u64 = u64::MAX - 1;
+
+/// In place of a generation: the database has got a shard of its own.
+const GIVEN_AWAY: u64 = FIRST - 32;
+/// In place of a generation: this shard is another database's own.
+const FOREIGN: u64 = FIRST - 33;
 
 /// Under which generation the keys of each database lie.
 #[derive(Clone, Debug)]
@@ -61,6 +66,47 @@ impl Databases {
         (1..DATABASES).find(|database| self.generations[place(*database)] == generation)
     }
 
+    /// Whether this shard is one database's own.
+    pub(crate) fn is_apart(&self) -> bool {
+        self.generations.contains(&FOREIGN)
+    }
+
+    /// Whether keys of a database may lie in this shard.
+    pub(crate) fn has(&self, database: u8) -> bool {
+        match database {
+            0 => !self.is_apart(),
+            _ => !matches!(self.generations[place(database)], GIVEN_AWAY | FOREIGN),
+        }
+    }
+
+    /// Those that have left this shard.
+    pub(crate) fn given_away(&self) -> Wholes {
+        let gone = (1..DATABASES).filter(|database| self.generations[place(*database)] == GIVEN_AWAY);
+        gone.map(Whole::Database).fold(Wholes::NONE, Wholes::with)
+    }
+
+    pub(crate) fn give_away(&mut self, txn: &mut Txn<'_>, database: u8) {
+        self.generations[place(database)] = GIVEN_AWAY;
+        self.save(txn);
+    }
+
+    /// Makes an empty shard this database's own.
+    pub(crate) fn set_apart(txn: &mut Txn<'_>, space: Space, database: u8) {
+        let mut generations = [FOREIGN; TOGETHER];
+        generations[place(database)] = FIRST;
+        Self { space, generations }.save(txn);
+    }
+
+    /// Whether a database has no key, not even an expired one.
+    pub(crate) fn is_empty(&self, txn: &Txn<'_>, database: u8) -> Result<bool, EngineError> {
+        let (start, end) = home::under(home::KEY, self.space, self.generations[place(database)]);
+        Ok(txn
+            .range(&start, &end, Order::Ascending)
+            .next()
+            .transpose()?
+            .is_none())
+    }
+
     /// Empties a database.
     pub(crate) fn flush(
         &mut self,
@@ -68,17 +114,11 @@ impl Databases {
         generations: &mut Generations,
         database: u8,
     ) -> Result<(), EngineError> {
-        let home = self.home(database);
-        let generation = &mut self.generations[place(database)];
-        let (start, end) = home::under(home::KEY, self.space, *generation);
-        if txn
-            .range(&start, &end, Order::Ascending)
-            .next()
-            .transpose()?
-            .is_none()
-        {
+        if self.is_empty(txn, database)? {
             return Ok(());
         }
+        let home = self.home(database);
+        let generation = &mut self.generations[place(database)];
         txn.put(home.buried_key(0, *generation), Bytes::new());
         *generation = generations.next(txn)?;
         self.save(txn);

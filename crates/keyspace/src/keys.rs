@@ -132,6 +132,11 @@ impl<'t, 'v> Keys<'t, 'v> {
         Ok(())
     }
 
+    /// Where the databases from 1 on lie.
+    pub(crate) fn databases(&self) -> Result<Databases, EngineError> {
+        Databases::load(self.txn, self.generations.space())
+    }
+
     // ---- any key ----
 
     /// The value of a key, if it exists. A write removes an expired key, so that a key that was reported as gone never

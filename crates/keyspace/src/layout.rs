@@ -62,6 +62,7 @@ pub fn slot_of_op(op: &Op) -> Option<u16> {
     match op {
         Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(DATABASES_SLOT),
         Op::Load { slot, .. } | Op::ForgetSessions { slot } => Some(*slot),
+        Op::SettleAt(address) if address.key_space().is_none() => Some(DATABASES_SLOT),
         Op::Ran(ran) => Some(ran.slot),
         Op::Sweep { .. } | Op::SweepElements { .. } => None,
         op => op.keys().next().map(|key| slot_of(key)),

@@ -41,6 +41,7 @@
 //! that it has overwritten. So the sweep checks the key's own deadline before it removes anything.
 
 pub mod across;
+pub mod apart;
 mod apply;
 pub mod backup;
 pub mod batches;

@@ -248,7 +248,9 @@ impl Watches {
         changes: &[(Bytes, Option<Bytes>)],
     ) -> Result<u16, EngineError> {
         let swapped = std::mem::take(&mut self.swapped);
-        let Some((row, table)) = changes.iter().rfind(|(row, _)| row.first() == Some(&home::TABLE)) else {
+        // The batch may have the tables of other shards, too.
+        let is_table = |row: &Bytes| row.first() == Some(&home::TABLE) && *row == home::table_key(space);
+        let Some((row, table)) = changes.iter().rfind(|(row, _)| is_table(row)) else {
             return Ok(0);
         };
         let mut txn = Txn::new(before);

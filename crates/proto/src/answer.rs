@@ -229,5 +229,8 @@ wire! {
         /// What a restore has sent is not a page of records.
         #[error("ERR the records are malformed")]
         BadRecords = 9,
+        /// A database that has keys was to get a shard of its own.
+        #[error("ERR the database has keys, and only an empty one can get a shard of its own")]
+        DatabaseNotEmpty = 88,
     }
 }

@@ -83,7 +83,7 @@ pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCom
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};
 pub use pubsub::{KeyEventsSetting, PubSubMessage, Publication, Published, Topic, TopicKind};
 pub use query::{Query, Rest, ScanIn, ScanPosition, Tally, Wait};
-pub use quorate_request::{COORDINATOR_SLOT, KeySpace, OnDemand, Whole};
+pub use quorate_request::{COORDINATOR_SLOT, KeySpace, OnDemand, Whole, Wholes};
 pub use recovery::{Left, LossRow, RECOVERY_STRIDE, RUNS_MAX, Recovery, SURVIVORS_MAX, Survivor};
 pub use region::{FirstRegion, Region};
 pub use registration::{

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_raft::ReplicaId;
-use quorate_request::Address;
+use quorate_request::{Address, Whole};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
@@ -196,7 +196,7 @@ wire! {
         Decide(Box<Decide>) = 73,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
         Split(Box<Split>) = TAG_SPLIT,
-        /// [`Op::Settle`] for a write at this address of an ordered key space.
+        /// [`Op::Settle`] for a write at this address of an ordered key space, or of a database.
         SettleAt(Address) = 56,
     }
 
@@ -311,6 +311,8 @@ impl Op {
             Op::Ran(_) => Some(Feature::Queues),
             Op::Prepare(_) | Op::Finish(_) | Op::Across(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Control(command) => command.feature(),
+            Op::Split(split) if Whole::at(split.border.slot()).is_some() => Some(Feature::CrossShard),
+            Op::SettleAt(address) if Whole::at(address.slot()).is_some() => Some(Feature::CrossShard),
             Op::Split(split) => split.border.key_space().map(|_| Feature::OrderedKeys),
             Op::SettleAt(_) | Op::ForgetSessionsAt(_) => Some(Feature::OrderedKeys),
             _ => None,

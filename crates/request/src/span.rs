@@ -231,6 +231,13 @@ impl Span {
         Whole::at(self.first_slot())
     }
 
+    /// The database whose own shard has it.
+    #[inline]
+    #[must_use]
+    pub fn database(&self) -> Option<u8> {
+        Whole::database_at(self.first_slot())
+    }
+
     /// Whether it has any of the slots that keys hash to.
     #[inline]
     #[must_use]

@@ -39,6 +39,16 @@ impl Whole {
         }
     }
 
+    /// The database that has this slot.
+    #[inline]
+    #[must_use]
+    pub fn database_at(slot: u16) -> Option<u8> {
+        match Self::at(slot)? {
+            Self::Database(database) => Some(database),
+            Self::Coordinator => None,
+        }
+    }
+
     /// Its only slot.
     #[inline]
     #[must_use]
@@ -69,6 +79,36 @@ impl fmt::Display for Whole {
             Self::Coordinator => f.write_str("coordinator"),
             Self::Database(database) => write!(f, "db{database}"),
         }
+    }
+}
+
+/// A set of [`Whole`] key spaces. Bit `n` stands for database `n`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Wholes(pub u16);
+
+impl Wholes {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+
+    /// The set with one more.
+    #[must_use]
+    pub fn with(self, whole: Whole) -> Self {
+        Self(self.0 | Self::bit(whole))
+    }
+
+    /// Whether this is one of them.
+    #[must_use]
+    pub fn contains(self, whole: Whole) -> bool {
+        self.0 & Self::bit(whole) != 0
+    }
+
+    /// The databases among them, in order.
+    pub fn databases(self) -> impl Iterator<Item = u8> {
+        (1..DATABASES).filter(move |database| self.contains(Whole::Database(*database)))
+    }
+
+    fn bit(whole: Whole) -> u16 {
+        1_u16.unbounded_shl((whole.slot() - COORDINATOR_SLOT).into())
     }
 }
 

@@ -27,8 +27,9 @@ pub fn load(keys: &mut Keys<'_, '_>, slots: &Range<u16>, page: &Bytes) -> Result
         return Ok(Answer::Error(CommandError::BadRecords));
     };
     let (spread, mut count) = (keys.home, 0);
+    let databases = keys.databases()?;
     for record in records {
-        if !slots.contains(&slot_of_record(&record)) {
+        if !slots.contains(&slot_of_record(&record)) || !databases.has(record.database) {
             break;
         }
         match record.database {

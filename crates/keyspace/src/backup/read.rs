@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_proto::{Content, Field, PAGE_ROWS_MAX, Record, ScanPosition};
+use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
 use crate::collections::stream::Stream;
@@ -45,7 +46,7 @@ impl Cursor {
     /// Before the first key of the slots from this one on.
     #[must_use]
     pub fn first(slot: u16) -> Self {
-        Self::before(u8::from(slot == DATABASES_SLOT))
+        Self::before(u8::from(slot == DATABASES_SLOT || slot >= SLOTS))
     }
 
     fn before(database: u8) -> Self {
@@ -126,7 +127,11 @@ fn read_database(
     out: &mut Vec<u8>,
 ) -> Result<Option<Cursor>, EngineError> {
     let first = ScanPosition {
-        slot: slots.start,
+        slot: if from.database == 0 {
+            slots.start
+        } else {
+            DATABASES_SLOT
+        },
         hash: 0,
     };
     let (start, end) = keys.home.scan_range(first, slots.end);

@@ -21,6 +21,8 @@ const HEADER: usize = 5;
 const UNCOUNTED: u64 = u64::MAX - (kv::DATABASES as u64 - 1);
 /// The texts of scripts lie like one more database.
 const SCRIPTS: u64 = UNCOUNTED - 1;
+/// They stand for databases of other shards, so no row may lie under them.
+const ELSEWHERE: [u64; 2] = [u64::MAX - 33, u64::MAX - 34];
 
 /// The slot, or none in the databases from 1 on.
 type Place = Option<u16>;
@@ -95,7 +97,9 @@ impl Survey<'_> {
                 Some(table) => u64::from_le_bytes(field(table, 8 * at)?),
                 None => first,
             };
-            self.claim(generation, None, Use::Database)?;
+            if !ELSEWHERE.contains(&generation) {
+                self.claim(generation, None, Use::Database)?;
+            }
         }
         self.claim(SCRIPTS, None, Use::Database)
     }

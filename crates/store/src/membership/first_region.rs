@@ -3,7 +3,7 @@
 //! Each of its stores writes the same empty state, as for the new shard of a split (P4). A store that misses the instruction
 //! gets its replica from the leader, by a snapshot. The instruction may come again at any later time.
 
-use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals};
+use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals, Wholes};
 use quorate_raft::ConfState;
 use quorate_storage::engine::Engine;
 
@@ -52,6 +52,7 @@ pub(crate) fn create<E: Engine>(
         sessions: space,
         is_shared: false,
         is_new: true,
+        given_away: Wholes::NONE,
     };
     let applied = Applied {
         index: FIRST.0,

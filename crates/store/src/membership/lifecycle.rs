@@ -9,7 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{Epoch, Membership, Outcome, RaftEnvelope, SessionTotals, ShardInfo, UnknownReason};
+use quorate_proto::{
+    Epoch, Membership, Outcome, RaftEnvelope, SessionTotals, ShardInfo, UnknownReason, Wholes,
+};
 use quorate_raft::{ConfState, HardState, Index, MessageBody, ReplicaId, Term};
 use quorate_request::Span;
 use quorate_storage::engine::Engine;
@@ -142,6 +144,7 @@ fn create<E: Engine>(
         sessions: space,
         is_shared: false,
         is_new: false,
+        given_away: Wholes::NONE,
     };
     let applied = Applied::default();
     let records = [descriptor.record(), applied.record(shard)];

@@ -1,6 +1,6 @@
 //! Changes the members of a shard, on its leader (rules M). `steps` decides what comes next.
 
-use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, encode_membership};
+use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, Whole, encode_membership};
 use quorate_raft::{
     ConfChange, ConfChangeKind, ConfChangeSingle, ProgressState, ReplicaId, StepError, Storage as _,
 };
@@ -65,7 +65,10 @@ pub(crate) fn manage<E: Engine>(
             let border = slot.map(Address::from_slot);
             return request_split(host, shards, times, at, border.as_ref(), ids.as_ref(), write);
         }
-        Manage::SplitAt(border) if border == descriptor.span.start() => {
+        Manage::SplitAt(border)
+            if border == descriptor.span.start()
+                || descriptor.gave_away(|| Whole::at(border.slot())).is_some() =>
+        {
             host.answer(write.waiter, Outcome::Done(Answer::Ok));
             return Ok(());
         }

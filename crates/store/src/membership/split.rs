@@ -18,9 +18,12 @@
 //!
 //! The new shard's replicas take part once their first state is durable (P4). The one on the leader's store campaigns
 //! at once. Requests for its slots wait until it leads.
+//!
+//! A split at the address of a [`Whole`] key space gives that a shard of its own, if it is empty. The range stays, and the new
+//! shard gets a copy of the session table.
 
 use quorate_proto::ordered::KEY_BYTES_MAX;
-use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split};
+use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split, Whole, Wholes};
 use quorate_raft::{ConfState, Entry, HardState, Payload, ReplicaId, Role};
 use quorate_request::Span;
 use quorate_shard::Txn;
@@ -30,7 +33,7 @@ use quorate_storage::engine::Engine;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::prepared;
+use crate::model::{prepared, wholes};
 use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
 use crate::replica::Replica;
 use crate::replica::apply::{DecidedWrite, version_of};
@@ -49,7 +52,7 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
     if descriptor.epoch != split.epoch || !is_settled(&descriptor.conf_state, &descriptor.membership) {
         return Err(CommandError::ShardChanged);
     }
-    if descriptor.span.split_at(&split.border).is_none()
+    if descriptor.span.split_at(&split.border).is_none() && !wholes::lies_in(descriptor, &split.border)
         || split.border.key().is_some_and(|key| key.len() > KEY_BYTES_MAX)
     {
         return Err(CommandError::SlotNotInside);
@@ -104,7 +107,8 @@ pub(crate) fn apply_split<E: Engine>(
         Some(_) => Err(CommandError::ShardChanged),
         None => check(replica.descriptor(), &split),
     };
-    let answer = match checked {
+    let objection = wholes::objection(&host.engine, replica.descriptor(), &split.border)?;
+    let answer = match checked.and(objection.map_or(Ok(()), Err)) {
         Ok(()) => {
             divide(host, shards, at, &split)?;
             Answer::Ok
@@ -142,10 +146,11 @@ fn divide<E: Engine>(
     let own = split.replicas.iter().find(|(_, store)| *store == host.id());
     let own = own.map(|(replica, _)| *replica);
     let version = parent.epoch.version + 1;
+    let whole = Whole::at(split.border.slot());
     let child = Descriptor {
         shard: split.child,
         replica: own.unwrap_or_default(),
-        span: parent.span.starting_at(&split.border),
+        span: whole.map_or_else(|| parent.span.starting_at(&split.border), Whole::span),
         epoch: Epoch {
             version,
             ..parent.epoch
@@ -155,10 +160,11 @@ fn divide<E: Engine>(
             ..ConfState::default()
         },
         membership: members_only(split.replicas.clone()),
-        space: parent.space,
+        space: whole.map_or(parent.space, |_| table),
         sessions: table,
-        is_shared: true,
+        is_shared: whole.is_none(),
         is_new: true,
+        given_away: Wholes::NONE,
     };
     let applied = Applied {
         index: FIRST.0,
@@ -171,7 +177,9 @@ fn divide<E: Engine>(
 
     let roster = host.roster().clone();
     let mut roster = roster.lock();
-    let own = own.filter(|own| is_wanted_here(&roster, split.child, *own));
+    // No overlap with the parent has kept a snapshot of a whole key space from coming first.
+    let is_first = whole.is_none() || roster.is_free(replica.descriptor().shard, &child.span);
+    let own = own.filter(|own| is_first && is_wanted_here(&roster, split.child, *own));
     if own.is_some() {
         for (key, value) in [child.record(), applied.record(split.child)] {
             txn.put(key, value);

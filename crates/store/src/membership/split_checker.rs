@@ -13,6 +13,7 @@ use super::split::check;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::errands::{Purpose, RequestEvent};
+use crate::model::wholes;
 use crate::pending::waiters::{NewWrite, Waiter};
 use crate::replica::changing::{Plan, Stage};
 use crate::replica::steps::is_settled;
@@ -75,7 +76,7 @@ fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(),
         return Err(CommandError::ChangeUnderWay);
     }
     let border = border.cloned().unwrap_or_else(|| descriptor.span.middle());
-    if descriptor.span.split_at(&border).is_none() {
+    if descriptor.span.split_at(&border).is_none() && !wholes::lies_in(descriptor, &border) {
         return Err(CommandError::SlotNotInside);
     }
     Ok(())

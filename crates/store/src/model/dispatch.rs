@@ -20,7 +20,7 @@ use super::redis::watching::bound_watches;
 use super::rsm::{self, CONTROLLER};
 use super::split_search::SplitSearch;
 use super::verdicts::{Admission, Proposals, Released, Returned, Served};
-use super::{controller, ordered};
+use super::{controller, ordered, wholes};
 use crate::pending::deadlines::Deadlines;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::records::descriptor::{Applied, Descriptor};
@@ -247,6 +247,7 @@ impl Model {
         parent: &Descriptor,
         child: &Descriptor,
     ) -> Result<(), EngineError> {
+        wholes::split_off(txn, parent, child)?;
         match self.keys_mut() {
             Some(keys) => keys.split_off(txn, child),
             None => ordered::split_off(txn, parent, child),

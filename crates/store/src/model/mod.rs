@@ -37,6 +37,7 @@ pub mod rsm;
 mod services;
 mod split_search;
 mod verdicts;
+pub(crate) mod wholes;
 
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, bound_memory};

@@ -7,7 +7,7 @@ use quorate_proto::{Expiry, Feature, ForwardBody, Manage, Op, Query};
 use quorate_request::{Address, KeySpace};
 use siphasher::sip::SipHasher13;
 
-use super::ordered;
+use super::{ordered, wholes};
 use crate::api::Target;
 
 impl Target {
@@ -126,6 +126,9 @@ pub(crate) fn fingerprint(op: &Op) -> u64 {
 
 /// The question whether a write has run; `None` for one on the whole shard.
 pub(crate) fn question_about(op: &Op) -> Option<Op> {
+    if let (Op::RunIn(_), Some(whole)) = (op, wholes::of_op(op)) {
+        return Some(Op::SettleAt(whole.address()));
+    }
     let key = match op {
         // The question has to come to the same shard. Databases from 1 on lie at the slot of the empty key, whatever
         // their keys are called.

@@ -9,7 +9,7 @@ use quorate_proto::{
     encode_membership, encode_span,
 };
 use quorate_raft::{ConfState, Index, ReplicaId, Term};
-use quorate_request::{Address, Span};
+use quorate_request::{Address, DATABASES_SLOT, Span, Whole, Wholes};
 use quorate_shard::{Space, Spaces};
 use quorate_storage::engine::{EngineError, Pair, View};
 use quorate_storage::{ShardId, StoreId};
@@ -29,6 +29,7 @@ const FLAG_SHARED: u8 = 1;
 const FLAG_NEW: u8 = 2;
 /// The span follows the flags, with its length, and the slots mean nothing.
 const FLAG_ORDERED: u8 = 4;
+const FLAG_GIVEN: u8 = 8;
 
 /// A shard, as this store's replica has applied it.
 #[derive(Clone, PartialEq, Debug)]
@@ -53,6 +54,8 @@ pub struct Descriptor {
     pub is_shared: bool,
     /// A split has created it, and its first records may not be durable in the log yet (P4).
     pub is_new: bool,
+    /// The key spaces of one shard that were split off. Its model's rows say the same.
+    pub given_away: Wholes,
 }
 
 /// The position up to which a replica has applied entries. It is written in the batch with the data.
@@ -92,11 +95,25 @@ impl Descriptor {
         }
     }
 
-    /// Whether keys at this address belong to the shard. Shard 0 has keys at every address.
+    /// Whether keys at this address belong to the shard. Shard 0 has keys at every address, and a database's own shard
+    /// at the slot of the databases.
     #[inline]
     #[must_use]
     pub fn has(&self, address: &Address) -> bool {
-        self.shard == ShardId(0) || self.span.contains(address)
+        self.shard == ShardId(0)
+            || self.span.contains(address)
+            || address.slot() == DATABASES_SLOT && self.span.database().is_some()
+    }
+
+    /// The address of a request's key space, if that has left this shard.
+    #[inline]
+    pub(crate) fn gave_away(&self, whole: impl FnOnce() -> Option<Whole>) -> Option<Address> {
+        if self.given_away == Wholes::NONE {
+            return None;
+        }
+        whole()
+            .filter(|whole| self.given_away.contains(*whole))
+            .map(Whole::address)
     }
 
     /// Whether keys of this slot belong to the shard.
@@ -136,10 +153,17 @@ impl Descriptor {
         out.put_u32_le(self.space.0);
         out.put_u32_le(self.sessions.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let has_given = self.given_away != Wholes::NONE;
         let is_ordered = self.span.key_space().is_some();
         out.push(
-            flag(self.is_shared, FLAG_SHARED) | flag(self.is_new, FLAG_NEW) | flag(is_ordered, FLAG_ORDERED),
+            flag(self.is_shared, FLAG_SHARED)
+                | flag(self.is_new, FLAG_NEW)
+                | flag(is_ordered, FLAG_ORDERED)
+                | flag(has_given, FLAG_GIVEN),
         );
+        if has_given {
+            out.put_u16_le(self.given_away.0);
+        }
         if is_ordered {
             let mut span = Vec::new();
             encode_span(&mut span, &self.span);
@@ -168,9 +192,13 @@ impl Descriptor {
         let space = Space(from.get_u32_le());
         let sessions = Space(from.get_u32_le());
         let flags = from.get_u8();
-        if flags & !(FLAG_SHARED | FLAG_NEW | FLAG_ORDERED) != 0 {
+        if flags & !(FLAG_SHARED | FLAG_NEW | FLAG_ORDERED | FLAG_GIVEN) != 0 {
             return Err(bad());
         }
+        let given_away = match flags & FLAG_GIVEN {
+            0 => Wholes::NONE,
+            _ => Wholes(from.try_get_u16_le().map_err(|_| bad())?),
+        };
         let mut part = || {
             let bytes = from.try_get_u32_le().map_err(|_| bad())? as usize;
             (bytes <= from.len())
@@ -193,6 +221,7 @@ impl Descriptor {
             sessions,
             is_shared: flags & FLAG_SHARED != 0,
             is_new: flags & FLAG_NEW != 0,
+            given_away,
         })
     }
 

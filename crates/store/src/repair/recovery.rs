@@ -16,7 +16,7 @@
 //! The lost replicas are no longer members. If one comes back, it is answered like any removed replica (M4), and erases
 //! itself. What it reports about the members carries an older epoch, and is ignored.
 
-use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor};
+use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor, Wholes};
 use quorate_raft::{ConfState, HardState, Index, ReplicaId, Term};
 use quorate_shard::{Txn, sessions};
 use quorate_storage::engine::Engine;
@@ -26,6 +26,7 @@ use crate::host::Host;
 use crate::host::durability::Next;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::rsm::CONTROLLER;
+use crate::model::wholes;
 use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
 use crate::records::forced::{Forced, runs, sole_member};
 use crate::replica::Replica;
@@ -303,6 +304,7 @@ fn create_empty<E: Engine>(
         sessions: space,
         is_shared: false,
         is_new: true,
+        given_away: Wholes::NONE,
     };
     let applied = Applied {
         index: FIRST.0,
@@ -319,6 +321,7 @@ fn create_empty<E: Engine>(
     };
     let mut txn = Txn::new(&host.engine);
     sessions::put_totals(&mut txn, space, &totals);
+    wholes::begin(&mut txn, &descriptor);
     for (key, value) in [descriptor.record(), applied.record(shard)] {
         txn.put(key, value);
     }

@@ -107,7 +107,7 @@ pub(crate) fn apply_entry(
             replica.applied.stamp_ms = replica.applied.stamp_ms.max(command.stamp_ms);
             // If the address is gone, the leader proposed the entry before it had applied a split.
             let gone = model::address_of_op(&command.op).filter(|address| !replica.descriptor.has(address));
-            match gone {
+            match gone.or_else(|| replica.descriptor.gave_away(|| model::wholes::of_op(&command.op))) {
                 Some(address) => {
                     moved = Some((address, command.op));
                     Outcome::Busy // replaced when the write is answered

@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_member::Member;
-use quorate_proto::{Membership, SessionTotals, ShardInfo, SnapshotHeader};
+use quorate_proto::{Membership, SessionTotals, ShardInfo, SnapshotHeader, Wholes};
 use quorate_raft::{Index, ReplicaId, Role, Term};
 use quorate_shard::Space;
 use quorate_storage::StoreId;
@@ -196,6 +196,7 @@ impl Replica {
         space: Space,
         header: SnapshotHeader,
         sessions: SessionTotals,
+        given_away: Wholes,
     ) -> Vec<Waiter> {
         let SnapshotHeader { meta, .. } = header;
         self.descriptor = Descriptor {
@@ -209,6 +210,7 @@ impl Replica {
             sessions: space,
             is_shared: false,
             is_new: false,
+            given_away,
         };
         self.sessions = sessions;
         assert!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::SessionTotals;
+use quorate_proto::{OnDemand, SessionTotals};
 use quorate_raft::{AppendWork, Entry, ReplicaId};
 use quorate_shard::{Txn, sessions};
 use quorate_storage::engine::{BatchSeq, EngineError, View};
@@ -148,11 +148,15 @@ impl Replica {
         view: &impl View,
         child: &Descriptor,
     ) -> Result<SessionTotals, EngineError> {
-        self.descriptor.span = self.descriptor.span.ending_at(child.span.start());
+        if let Some(whole) = child.span.as_whole() {
+            self.descriptor.given_away = self.descriptor.given_away.with(whole);
+        } else {
+            self.descriptor.span = self.descriptor.span.ending_at(child.span.start());
+            self.descriptor.is_shared = true;
+        }
         self.descriptor.epoch.version = child.epoch.version;
-        self.descriptor.is_shared = true;
         let tables = (self.descriptor.sessions, child.sessions);
-        let given = match child.span.key_space() {
+        let given = match OnDemand::of(&child.span) {
             None => sessions::divide(txn, view, tables, &mut self.sessions, child.span.first_slot())?,
             Some(_) => {
                 sessions::copy(txn, view, tables)?;

@@ -211,6 +211,10 @@ impl Requests {
         }
         let shard = shards.shard_of(&routed.request);
         let leader = shard.and_then(|shard| shards.leader_of(shard));
+        // If its key space has left for a shard that is not known yet, it would come back at once.
+        let body = &routed.request.body;
+        let leader =
+            leader.filter(|_| model::wholes::of_body(body).is_none() || shards.place_apart(body).is_some());
         self.lanes.returned(routed, leader);
     }
 

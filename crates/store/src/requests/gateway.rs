@@ -264,6 +264,9 @@ impl Requests {
             self.lanes.examined(ticket.lane);
             return None;
         }
+        if ticket.settles && !host.knows(Feature::CrossShard) {
+            model::wholes::ask_as_before(&mut routed.request.body);
+        }
         if to == host.id() {
             // A script's entry has its effects, from which it could not be run again. With a session the request is kept.
             if model::needs_session(&routed.request.body) {
@@ -276,7 +279,9 @@ impl Requests {
         } else if follower_for(host, shards, Some(place), Some(to), &routed.request).is_some() {
             self.send_to_follower(host, shards, (place, to), routed);
             return None;
-        } else if routed.request.mode == RouteMode::Redirect {
+        } else if routed.request.mode == RouteMode::Redirect
+            && shards.place_apart(&routed.request.body).is_none()
+        {
             let outcome = match routed.unsure {
                 Some(reason) => ClientOutcome::Unknown(reason),
                 None => ClientOutcome::Redirect { leader: to },

@@ -13,8 +13,8 @@ mod shard_map;
 use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
-use quorate_proto::{Epoch, Outcome, ShardInfo};
-use quorate_request::{Address, OnDemand, Span, Whole};
+use quorate_proto::{Epoch, ForwardBody, Outcome, ShardInfo};
+use quorate_request::{Address, DATABASES_SLOT, OnDemand, Span, Whole};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientRequest, Target};
@@ -155,8 +155,19 @@ impl Shards {
     pub(crate) fn place_for(&self, request: &ClientRequest) -> Option<Place> {
         match request.target {
             Target::Key { .. } => self.place_by_key(request),
+            Target::Slot(DATABASES_SLOT) => self
+                .place_apart(&request.body)
+                .or_else(|| self.router.place_of(request.target)),
             target => self.router.place_of(target),
         }
+    }
+
+    /// Where a request is served whose key space has left the shard of its slot. No redirection could name that place.
+    pub(crate) fn place_apart(&self, body: &ForwardBody) -> Option<Place> {
+        if !self.router.has_databases_apart() {
+            return None;
+        }
+        self.router.place_at(&model::wholes::of_body(body)?.address())
     }
 
     fn place_by_key(&self, request: &ClientRequest) -> Option<Place> {

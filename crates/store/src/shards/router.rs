@@ -38,6 +38,7 @@ pub(crate) struct Router {
     edges: Vec<u16>,
     /// The addresses of the other key spaces at which the place changes, and the place from there on.
     by_key: BTreeMap<Address, Option<Place>>,
+    has_databases_apart: bool,
     here: Vec<Claim>,
     by_shard: BTreeMap<ShardId, usize>,
     /// Reports of other stores (`shard_map`) about shards that have no replica here, or one that is behind.
@@ -96,6 +97,7 @@ impl Router {
         self.by_slot.resize(usize::from(SLOTS), None);
         self.edges.clear();
         self.by_key.clear();
+        self.has_databases_apart = claims.iter().any(|claim| claim.span.database().is_some());
         for claim in claims {
             if OnDemand::of(&claim.span).is_some() {
                 self.assign(&claim.span, claim.place);
@@ -132,6 +134,10 @@ impl Router {
             .clone()
             .zip(borders.skip(1))
             .filter_map(|((start, place), (end, _))| Some((Span::between(start, end), (*place)?)))
+    }
+
+    pub(crate) fn has_databases_apart(&self) -> bool {
+        self.has_databases_apart
     }
 
     pub(crate) fn replica_of(&self, shard: ShardId) -> Option<usize> {

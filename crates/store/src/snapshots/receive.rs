@@ -202,7 +202,8 @@ impl<E: Engine> Snapshots<E> {
         let replica = &mut shards[at];
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
         let sessions = sessions::totals(&host.engine, staged.space)?;
-        let skipped = replica.take_over(staged.space, staged.header, sessions);
+        let given_away = model::wholes::given_away(&host.engine, staged.space)?;
+        let skipped = replica.take_over(staged.space, staged.header, sessions, given_away);
         let records = [replica.descriptor().record(), replica.applied().record(shard)];
         let records = records.into_iter().map(|(key, value)| (key, Some(value)));
         let batch = host.write(records.collect())?;

@@ -4,7 +4,7 @@
 //! All shards start as if a snapshot at [`FIRST`] had been installed. So a replica that is added later always gets a
 //! snapshot, and never only the entries behind the first state.
 
-use quorate_proto::{Answer, ControlCommand, Epoch, FirstState};
+use quorate_proto::{Answer, ControlCommand, Epoch, FirstState, Wholes};
 use quorate_raft::{ConfState, HardState, ReplicaId};
 use quorate_request::{SLOTS, Span};
 use quorate_shard::{Space, Txn};
@@ -83,6 +83,7 @@ impl Bootstrap {
                     sessions: Space(shard as u32 + 1),
                     is_shared: false,
                     is_new: false,
+                    given_away: Wholes::NONE,
                 })
             })
             .collect()

@@ -153,6 +153,12 @@ impl<E: Engine> Store<E> {
         if model::address_of_query(&read.query).is_some_and(|address| !descriptor.has(&address)) {
             return Ok(None);
         }
+        if descriptor
+            .gave_away(|| model::wholes::of_query(&read.query))
+            .is_some()
+        {
+            return Ok(None);
+        }
         let mut counts = KeyCounts::default();
         let Some(answer) = model::serve_as_follower(
             &self.host.engine,

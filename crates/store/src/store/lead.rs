@@ -186,7 +186,9 @@ impl<E: Engine> Store<E> {
         }
         // R2: the shard may have been split since the read came.
         let address = model::address_of_query(&read.query);
-        if let Some(address) = address.filter(|address| !descriptor.has(address)) {
+        let gone = address.filter(|address| !descriptor.has(address));
+        if let Some(address) = gone.or_else(|| descriptor.gave_away(|| model::wholes::of_query(&read.query)))
+        {
             let outcome = self.shards.stale_epoch(at, Some(address));
             self.reroute_read(read, outcome);
             return Ok(());

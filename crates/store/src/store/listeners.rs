@@ -1,6 +1,7 @@
 //! Tells publish/subscribe what it must know of the replicas and the requests here.
 
 use quorate_proto::{ShardProgress, Whole};
+use quorate_request::Span;
 use quorate_storage::engine::Engine;
 
 use super::Store;
@@ -18,6 +19,13 @@ impl<E: Engine> Store<E> {
         let here = Here {
             now_us: times.mono_us,
             replicas: &|| self.shards.iter().filter_map(progress).collect(),
+            spans: &|| {
+                let wholes = self.shards.wholes().map(|(whole, _)| whole.span());
+                wholes
+                    .filter(|span| span.database().is_some())
+                    .chain([Span::ALL_SLOTS])
+                    .collect()
+            },
             forwarded_as: &|id| self.requests.forwarded_as(id),
         };
         work(&mut self.services.pubsub, &mut self.host, &here)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_keyspace::{self as kv, KeyCounts, Read, ReadTime};
-use quorate_proto::{Answer, BackupQuery, Look, Outcome, Query, ScanPosition};
+use quorate_proto::{Answer, BackupQuery, Look, Outcome, Query, Rest, ScanPosition};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError};
@@ -67,6 +67,16 @@ impl Redis {
             counts,
         )? {
             Some(Outcome::TooLong(bytes)) => return Ok(Served::TooLong(bytes)),
+            // The question for the rest has no database by which it would find this shard.
+            Some(Outcome::Done(Answer::Part { tokens, rest })) if descriptor.span.database().is_some() => {
+                return Ok(done(Answer::Part {
+                    tokens,
+                    rest: rest.map(|rest| Rest {
+                        slot: descriptor.span.first_slot(),
+                        ..rest
+                    }),
+                }));
+            }
             Some(outcome) => return Ok(Served::Done(outcome)),
             None => {}
         }

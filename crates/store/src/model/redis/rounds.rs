@@ -27,6 +27,15 @@ fn fits_round(op: &Op) -> bool {
     op.commands().is_some() || op.keys().next().is_some() && !matches!(op, Op::Sweep { .. })
 }
 
+/// Whether no split has taken a write's keys away.
+fn belongs_to(shard: &ShardState<'_>, op: &Op) -> bool {
+    kv::address_of_op(op).is_none_or(|address| shard.descriptor.has(&address))
+        && shard
+            .descriptor
+            .gave_away(|| kv::apart::whole_of_op(op))
+            .is_none()
+}
+
 impl Redis {
     /// Takes out what is first in the queue, if it can go now.
     pub(crate) fn release(&mut self, shard: &ShardState<'_>) -> Option<Released> {
@@ -42,7 +51,7 @@ impl Redis {
         if self.broken_chains.has(&first.op) {
             return self.queue.writes.pop_front().map(Released::Left);
         }
-        let is_here = kv::address_of_op(&first.op).is_none_or(|address| shard.descriptor.has(&address));
+        let is_here = belongs_to(shard, &first.op);
         let has_script = scripted(&first.op).is_some();
         if is_here && has_script {
             // X1: the view must have all entries before those of the round.
@@ -68,10 +77,7 @@ impl Redis {
         cluster_version: u16,
     ) -> Round {
         let (shard, times, pubsub) = (&context.shard, context.times, &context.services.pubsub);
-        let fits = |queued: &&QueuedWrite| {
-            let address = kv::address_of_op(&queued.op);
-            fits_round(&queued.op) && address.is_none_or(|address| shard.descriptor.has(&address))
-        };
+        let fits = |queued: &&QueuedWrite| fits_round(&queued.op) && belongs_to(shard, &queued.op);
         let fitting = self.queue.writes.iter().take(WRITES_MAX).take_while(fits);
         let fitting = fitting.take_while(|queued| !self.broken_chains.has(&queued.op));
         // What follows the last script need not be applied in advance.

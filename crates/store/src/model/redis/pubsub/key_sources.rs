@@ -64,11 +64,11 @@ impl KeySources {
         self.leaders.len() < before
     }
 
-    /// Whether some slot has no leader that has answered a probe from this time on.
+    /// Whether a part of these spans has no leader that has answered a probe from this time on.
     #[must_use]
-    pub(super) fn is_silent_since(&mut self, since_us: u64) -> bool {
+    pub(super) fn is_silent_since(&mut self, since_us: u64, spans: &[Span]) -> bool {
         self.leaders.retain(|_, leader| leader.asked_us >= since_us);
         let heard = self.leaders.values().map(|leader| &leader.span);
-        !Span::ALL_SLOTS.gaps(heard).is_empty()
+        spans.iter().any(|span| !span.gaps(heard.clone()).is_empty())
     }
 }

@@ -8,6 +8,7 @@ use quorate_proto::{
     ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, ShardProgress,
 };
 use quorate_raft::{Index, Term};
+use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 
 use super::confirmations::Confirmations;
@@ -30,6 +31,8 @@ pub(crate) struct Here<'a> {
     pub(crate) now_us: u64,
     /// How far its replicas have come.
     pub(crate) replicas: &'a dyn Fn() -> Vec<ShardProgress>,
+    /// The spans that have Redis's keys.
+    pub(crate) spans: &'a dyn Fn() -> Vec<Span>,
     /// The request that it has forwarded under an id.
     pub(crate) forwarded_as: &'a dyn Fn(u64) -> Option<RequestId>,
 }
@@ -183,7 +186,7 @@ impl Listening {
             self.due_us = here.now_us + timeout_us;
             self.probe_replicas(post, here);
             let since_us = ago_us(SILENT_TIMEOUTS);
-            self.check_sources(post, |sources| sources.is_silent_since(since_us));
+            self.check_sources(post, |sources| sources.is_silent_since(since_us, &(here.spans)()));
         }
         self.feed.forget_before(ago_us(FEED_TIMEOUTS));
         self.confirmations.give_up_before(ago_us(CONFIRM_TIMEOUTS));

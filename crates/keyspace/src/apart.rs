@@ -1,0 +1,100 @@
+//! Databases that have a shard of their own (docs/adr/0024).
+//!
+//! Such a shard has the same rows and takes the same requests as the shard of slot 0, from which it was split. So a request
+//! still names that slot, and its database says which of the two it is for.
+
+use bytes::Bytes;
+use quorate_proto::{Op, Query, RunIn, Whole, Wholes};
+use quorate_storage::engine::{EngineError, View};
+
+use crate::commands::functions::{FIND_FUNCTIONS, is_on_libraries};
+use crate::commands::{FIND_SCRIPT, FORGET_SCRIPTS, SCRIPTS_EXIST};
+use crate::databases::Databases;
+use crate::layout::Space;
+use crate::scripts::{ScriptCall, ScriptMode};
+use crate::txn::Txn;
+
+/// The database from 1 on that a write follows.
+#[must_use]
+pub fn whole_of_op(op: &Op) -> Option<Whole> {
+    match op {
+        Op::RunIn(run_in) => whole_of_run(run_in),
+        Op::SettleAt(address) => Whole::at(address.slot()),
+        // A record begins with its database.
+        Op::Load { records, .. } => whole_of(*records.first()?),
+        _ => None,
+    }
+}
+
+/// The database from 1 on that a read follows.
+#[must_use]
+pub fn whole_of_query(query: &Query) -> Option<Whole> {
+    match query {
+        Query::RunIn(run_in) => whole_of_run(run_in),
+        Query::ScanIn(page) | Query::Listing { page, .. } => whole_of(page.database),
+        Query::Wait(wait) => whole_of(wait.database),
+        Query::Leave { slot, .. } => Whole::at(*slot),
+        _ => None,
+    }
+}
+
+fn whole_of(database: u8) -> Option<Whole> {
+    (database > 0).then_some(Whole::Database(database))
+}
+
+fn whole_of_run(RunIn { database, run }: &RunIn) -> Option<Whole> {
+    let stays = run.watched.is_empty() && run.commands.iter().all(|command| is_common(command));
+    whole_of(*database).filter(|_| !stays)
+}
+
+/// Whether a command is on what all databases share, whichever is selected.
+fn is_common(command: &[Bytes]) -> bool {
+    let names = [
+        FIND_SCRIPT,
+        SCRIPTS_EXIST,
+        FORGET_SCRIPTS,
+        FIND_FUNCTIONS,
+        "swapdb",
+    ];
+    command.first().is_some_and(|name| {
+        names
+            .iter()
+            .any(|common| name.eq_ignore_ascii_case(common.as_bytes()))
+    }) || is_on_libraries(command)
+        || ScriptCall::of(command)
+            .is_some_and(|call| matches!(call.mode, ScriptMode::Load | ScriptMode::Keep))
+}
+
+/// Whether a database has no key in the shard whose sessions lie in `space`.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn is_empty(view: &dyn View, space: Space, database: u8) -> Result<bool, EngineError> {
+    let txn = Txn::new(view);
+    Databases::load(&txn, space)?.is_empty(&txn, database)
+}
+
+/// The databases that have left that shard.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn given_away(view: &dyn View, space: Space) -> Result<Wholes, EngineError> {
+    Ok(Databases::load(&Txn::new(view), space)?.given_away())
+}
+
+/// Records that an empty database has left that shard.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn give_away(txn: &mut Txn<'_>, space: Space, database: u8) -> Result<(), EngineError> {
+    Databases::load(txn, space)?.give_away(txn, database);
+    Ok(())
+}
+
+/// Writes the first state of a database's own shard.
+pub fn begin(txn: &mut Txn<'_>, space: Space, database: u8) {
+    Databases::set_apart(txn, space, database);
+}

@@ -1,0 +1,80 @@
+//! Key spaces that leave their shard by a split, whole and empty: Redis's databases from 1 on.
+
+use quorate_keyspace::{DATABASES_SLOT, apart};
+use quorate_proto::{CommandError, ForwardBody, Op, Query, Whole, Wholes};
+use quorate_request::Address;
+use quorate_shard::{Space, Txn};
+use quorate_storage::engine::{EngineError, View};
+
+use crate::records::descriptor::Descriptor;
+
+/// The one that a request follows, if it has left.
+pub(crate) fn of_body(body: &ForwardBody) -> Option<Whole> {
+    match body {
+        ForwardBody::Write(op) => of_op(op),
+        ForwardBody::Read(query) => of_query(query),
+        ForwardBody::Manage(_) => None,
+    }
+}
+
+pub(crate) fn of_op(op: &Op) -> Option<Whole> {
+    apart::whole_of_op(op)
+}
+
+pub(crate) fn of_query(query: &Query) -> Option<Whole> {
+    apart::whole_of_query(query)
+}
+
+/// Those that have left a shard, by the rows in its space.
+pub(crate) fn given_away(view: &impl View, space: Space) -> Result<Wholes, EngineError> {
+    apart::given_away(view, space)
+}
+
+/// Whether a split at this address would take one out of the shard.
+pub(crate) fn lies_in(shard: &Descriptor, border: &Address) -> bool {
+    shard.span.slots().contains(&DATABASES_SLOT)
+        && Whole::database_at(border.slot())
+            .is_some_and(|database| !shard.given_away.contains(Whole::Database(database)))
+}
+
+/// Why the shard's rows forbid a split at this address, if they do.
+pub(crate) fn objection(
+    view: &impl View,
+    shard: &Descriptor,
+    border: &Address,
+) -> Result<Option<CommandError>, EngineError> {
+    Ok(match Whole::database_at(border.slot()) {
+        Some(database) if !apart::is_empty(view, shard.sessions, database)? => {
+            Some(CommandError::DatabaseNotEmpty)
+        }
+        _ => None,
+    })
+}
+
+/// Writes the rows with which a shard without keys begins.
+pub(crate) fn begin(txn: &mut Txn<'_>, shard: &Descriptor) {
+    if let Some(database) = shard.span.database() {
+        apart::begin(txn, shard.sessions, database);
+    }
+}
+
+/// Writes into both shards which of them has the database.
+pub(super) fn split_off(
+    txn: &mut Txn<'_>,
+    parent: &Descriptor,
+    child: &Descriptor,
+) -> Result<(), EngineError> {
+    begin(txn, child);
+    child.span.database().map_or(Ok(()), |database| {
+        apart::give_away(txn, parent.sessions, database)
+    })
+}
+
+/// Gives a question the form that older nodes know. In their cluster no database has left the slot of the empty key.
+pub(crate) fn ask_as_before(question: &mut ForwardBody) {
+    if of_body(question).is_some() {
+        *question = ForwardBody::Write(Op::Settle {
+            key: Default::default(),
+        });
+    }
+}
