@@ -1,6 +1,7 @@
 //! Copies the keys of the cluster to a running Redis or into a file.
 
 pub(crate) mod file;
+mod snapshot;
 mod stream;
 mod timed_hash;
 mod walk;
@@ -40,6 +41,8 @@ pub struct Export<'a> {
     pub choices: Choices,
     /// The most keys a second.
     pub rate: Option<NonZeroU32>,
+    /// Takes the records of one moment. Without it, keys are read one after the other.
+    pub snapshot: Option<&'a dyn Fn() -> Box<dyn Iterator<Item = crate::restore::Page>>>,
     /// Hears how it goes.
     pub observer: &'a dyn Observer,
 }
@@ -81,6 +84,17 @@ impl Export<'_> {
         });
         let all = counts.map(|counts| counts.map(|(_, keys)| keys).sum());
         let (mut pace, mut done) = (Pace::new(self.rate), 0);
+        if let Some(pages) = self.snapshot {
+            let mut count = || {
+                pace.wait(1);
+                done += 1;
+                if done % 100 == 0 {
+                    self.observer
+                        .progress(Progress { done, all }, format!("{done} keys"));
+                }
+            };
+            return snapshot::read(pages(), &cluster.shape, wanted, &mut count, take);
+        }
         let keys_max = self
             .rate
             .map_or(usize::MAX, |rate| rate.get().div_ceil(10) as usize);

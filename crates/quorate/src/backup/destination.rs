@@ -1,5 +1,5 @@
-//! Where a backup is written. A shard may have to be read anew, so what was written of it must be taken back. A file is cut for
-//! that. A pipe cannot be, so it gets each shard only once that is whole, from a temporary file.
+//! Where a backup is written. Shards may have to be read anew, so what was written of them must be taken back. A file is cut
+//! for that. A pipe cannot be, so it gets only what is final, from a temporary file.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Seek as _, SeekFrom};

@@ -5,7 +5,8 @@
 //! | `format` | writes and reads the frames of a file |
 //! | `contents` | checks that records are a whole backup, and counts them |
 //! | `cluster` | connects to the cluster and asks it |
-//! | `walk` | reads all shards, one after the other |
+//! | `views`, `walk` | open views of all shards, and read one after the other |
+//! | `snapshot` | keeps the keys of one moment for an export |
 //! | `take`, `restore` | make a file from a cluster, and the reverse |
 //! | `ordered` | reads and restores the ordered key spaces |
 //! | `partial` | restores some keys into a cluster that has others |
@@ -23,10 +24,12 @@ mod pace;
 mod partial;
 mod report;
 mod restore;
+mod snapshot;
 mod take;
 #[cfg(test)]
 mod tests;
 mod users;
+mod views;
 mod walk;
 
 use std::fs::File;
@@ -46,12 +49,14 @@ use destination::Destination;
 use format::{Piece, Reader};
 use pace::Pace;
 use report::Report;
+pub(crate) use snapshot::snapshot;
+use walk::Timing;
 
 /// `backup FILE`
 #[derive(Args, Debug)]
 #[command(
     subcommand_negates_reqs = true,
-    after_help = "Reads one shard after the other, each as it is at one moment, while the cluster serves. Every write that was \
+    after_help = "Reads all databases as they are at one moment, while the cluster serves. Every write that was \
                   acknowledged before the backup began is in it."
 )]
 pub struct BackupArgs {
@@ -63,6 +68,9 @@ pub struct BackupArgs {
     /// Include the users, with the hashes of their passwords
     #[arg(long)]
     users: bool,
+    /// Take each shard at a moment of its own; needs no coordinator, but may tear transactions over shards
+    #[arg(long)]
+    shard_by_shard: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -143,7 +151,15 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
         };
         let destination = Destination::create(&path)?;
         let is_stream = destination.is_stream();
-        Ok((take::take(&cluster, destination, users, rate).await?, is_stream))
+        let timing = if args.shard_by_shard {
+            Timing::ShardByShard
+        } else {
+            Timing::OneMomentIfKnown
+        };
+        Ok((
+            take::take(&cluster, destination, users, timing, rate).await?,
+            is_stream,
+        ))
     })?;
     let text = report.text("backed up", begun, json);
     if is_stream {

@@ -22,6 +22,8 @@ pub(super) struct Report {
     pub(super) functions: Option<Bytes>,
     /// Of a backup: how often a shard had to be read anew.
     pub(super) read_anew: Option<u64>,
+    /// Of a backup: whether all shards were taken at one moment.
+    pub(super) is_one_moment: Option<bool>,
     /// Of a restore: the keys that the cluster has at the end.
     pub(super) found: Option<u64>,
 }
@@ -35,6 +37,7 @@ impl Report {
             users: None,
             functions: None,
             read_anew: None,
+            is_one_moment: None,
             found: None,
         }
     }
@@ -65,6 +68,9 @@ impl Report {
             databases.map(|(database, keys)| format!("         {} in database {database}", HumanCount(keys))),
         );
         lines.push(format!("shards   {}, taken from {first} to {last}", shards.len()));
+        if self.is_one_moment == Some(false) {
+            lines.push("         one after the other, not at one moment".to_owned());
+        }
         if let Some(count @ 1..) = self.read_anew {
             lines.push(format!("         {count} had to be read anew"));
         }
@@ -118,6 +124,9 @@ impl Report {
         });
         if let Some(ordered) = &self.ordered {
             report["ordered"] = ordered.json();
+        }
+        if let Some(is_one_moment) = self.is_one_moment {
+            report["is-one-moment"] = is_one_moment.into();
         }
         for (name, number) in [("read-anew", self.read_anew), ("keys-counted", self.found)] {
             if let Some(number) = number {

@@ -10,7 +10,7 @@ use quorate_client::Command;
 use quorate_client::resp::Reply;
 use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
-use quorate_request::SLOTS;
+use quorate_request::{DATABASES_SLOT, SLOTS, Whole};
 use quorate_store::kv::backup::slot_of_record;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -20,7 +20,8 @@ use super::contents::Contents;
 use super::format::{Piece, Reader, Refusal};
 use super::pace::Pace;
 use super::report::Report;
-use super::walk::Walk;
+use super::views::{View, with};
+use super::walk::{Timing, Walk};
 use super::{about, functions, ordered};
 use crate::cli::{Failure, UNKNOWN};
 use crate::kv::unexpected;
@@ -45,7 +46,7 @@ enum Read {
 }
 
 pub(super) async fn check_empty(cluster: &Cluster) -> Result<(), Failure> {
-    let mut walk = Walk::new(cluster, Pace::new("check", None), 0);
+    let mut walk = Walk::new(cluster, Pace::new("check", None), Timing::ShardByShard, 0);
     while walk.next().await?.is_some() {
         if let Some(database) = walk.contents.databases.iter().position(|keys| *keys > 0) {
             walk.stop().await;
@@ -227,21 +228,36 @@ fn or_too_new(mut failure: Failure) -> Failure {
 
 /// Has every shard forget all sessions. Each says where it ends, and one that is split off later inherits what is forgotten.
 async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
+    // Like a read, it can be repeated without a session.
+    let forget = |slot| Command::read("QUORATE").arg("RESTORE").arg("FORGET").slot(slot);
     let mut slot = 0;
     while slot < SLOTS {
-        // Like a read, it can be repeated without a session.
-        let command = Command::read("QUORATE").arg("RESTORE").arg("FORGET").slot(slot);
-        slot = match cluster.ask(&command).await? {
+        slot = match cluster.ask(&forget(slot)).await? {
             Reply::Int(next) if (slot.into()..=SLOTS.into()).contains(&next) => next as u16,
             other => return Err(unexpected(&other)),
         };
+    }
+    let first = View::open(cluster, DATABASES_SLOT, None).await?;
+    let apart = first.apart;
+    first.close(cluster).await;
+    for database in apart.databases() {
+        let (command, again) = (
+            with(forget(DATABASES_SLOT), "DATABASE", Some(database)),
+            Whole::Database(database).slot(),
+        );
+        while cluster.ask(&command).await? == Reply::Int(again.into()) {}
     }
     Ok(())
 }
 
 /// Reads the cluster back, and returns the number of its keys if they are those of the backup.
 async fn compare(cluster: &Cluster, wanted: &Contents, since_ms: u64) -> Result<u64, Failure> {
-    let mut walk = Walk::new(cluster, Pace::new("compare", None), since_ms);
+    let mut walk = Walk::new(
+        cluster,
+        Pace::new("compare", None),
+        Timing::ShardByShard,
+        since_ms,
+    );
     while walk.next().await?.is_some() {}
     let found = &walk.contents;
     let last_ms = found.shards.iter().map(|moment| moment.wall_ms).max();

@@ -10,13 +10,14 @@ use super::format::{Writer, mark_field_deadlines};
 use super::ordered::{self, Event};
 use super::pace::Pace;
 use super::report::Report;
-use super::walk::{Step, Walk};
+use super::walk::{Step, Timing, Walk};
 use crate::cli::Failure;
 
 pub(super) async fn take(
     cluster: &Cluster,
     mut to: Destination,
     users: Option<Bytes>,
+    timing: Timing,
     rate: Option<u64>,
 ) -> Result<Report, Failure> {
     let name = to.name().to_owned();
@@ -45,13 +46,13 @@ pub(super) async fn take(
         [] => None,
         _ => Some(ordered::read(cluster, &spaces, Pace::new("backup", rate), &mut write).await?),
     };
-    let mut walk = Walk::new(cluster, Pace::new("backup", rate), 0);
+    let mut walk = Walk::new(cluster, Pace::new("backup", rate), timing, 0);
     while let Some(step) = walk.next().await? {
         let written = match step {
             Step::Shard(moment) => writer.shard(to.file(), &moment),
             Step::Page(records) if records.is_empty() => Ok(()),
             Step::Page(records) => writer.page(to.file(), &records),
-            Step::ShardEnd => {
+            Step::Final => {
                 kept = writer;
                 to.keep()
             }
@@ -76,6 +77,7 @@ pub(super) async fn take(
         users,
         functions,
         read_anew: Some(lost),
+        is_one_moment: Some(walk.timing != Timing::ShardByShard),
         ..Report::new(walk.contents, writer.bytes)
     })
 }

@@ -1,162 +1,196 @@
 //! Reads all shards in the order of their slots, each from one view (B1).
 //!
-//! It needs no map of the shards: it asks for a view of the first slot that it lacks, and the answer says where that shard ends.
-//! A view is lost with the node that keeps it. Then its slots are read anew.
+//! It needs no map of the shards: each view says what it has. A view is lost with the node that keeps it. Then all that were
+//! opened with it are read anew. A database that has a shard of its own counts as a part of the first shard.
 
-use std::time::Duration;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_client::Command;
 use quorate_client::resp::Reply;
-use quorate_proto::{Moment, decode_moment};
-use quorate_request::SLOTS;
+use quorate_proto::Moment;
+use quorate_request::{DATABASES_SLOT, SLOTS};
 use quorate_store::kv::backup;
 
 use super::cluster::Cluster;
 use super::contents::Contents;
 use super::pace::Pace;
+use super::views::{View, unsound};
 use crate::cli::Failure;
 use crate::kv::unexpected;
 
-/// The views of one shard that may be lost before the walk fails.
+/// How often the same views may be lost before the walk fails.
 pub(super) const LOSSES_MAX: u32 = 10;
-/// During a pause the view is asked for so often. Nodes let it go after a minute.
+/// Views that wait are asked for so often. Nodes let one go after a minute.
 pub(super) const KEEP_EVERY: Duration = Duration::from_secs(10);
+
+/// When the views are opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timing {
+    /// All at one moment.
+    OneMoment,
+    /// The same, if the cluster's version can. If not, it has no transactions over shards to tear.
+    OneMomentIfKnown,
+    /// Each when its turn has come.
+    ShardByShard,
+}
 
 /// What a walk has come to.
 pub(super) enum Step {
     Shard(Moment),
     Page(Bytes),
-    /// All pages of the shard have come.
-    ShardEnd,
-    /// The shard that began last is void, with its pages.
+    /// All that has come is final.
+    Final,
+    /// All that has come and is not final is void.
     Lost,
 }
 
 pub(super) struct Walk<'a> {
     cluster: &'a Cluster,
     pace: Pace,
+    pub(super) timing: Timing,
     /// What has come, without what was lost.
     pub(super) contents: Contents,
-    view: Option<View>,
+    /// What is final of it.
+    before: Contents,
+    /// Those that are open, in the order in which they are read.
+    views: VecDeque<View>,
+    /// How many pages of the first one have come.
+    pages: u64,
+    kept: Instant,
     losses: u32,
 }
 
-struct View {
-    slot: u16,
-    number: i64,
-    pages: u64,
-    /// The contents without this shard.
-    before: Contents,
-}
-
 impl<'a> Walk<'a> {
-    pub(super) fn new(cluster: &'a Cluster, pace: Pace, since_ms: u64) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, pace: Pace, timing: Timing, since_ms: u64) -> Self {
         Self {
             cluster,
             pace,
+            timing,
             contents: Contents::new(since_ms),
-            view: None,
+            before: Contents::new(since_ms),
+            views: VecDeque::new(),
+            pages: 0,
+            kept: Instant::now(),
             losses: 0,
         }
     }
 
     /// `None` behind the last shard.
     pub(super) async fn next(&mut self) -> Result<Option<Step>, Failure> {
-        let Some(mut view) = self.view.take() else {
-            return self.open().await;
-        };
-        while let Some(pause) = self.pace.pause() {
-            tokio::time::sleep(pause.min(KEEP_EVERY)).await;
-            if pause > KEEP_EVERY {
-                self.cluster.ask(&view.command("KEEP")).await?;
+        if self.views.is_empty() {
+            if self.contents.next_slot() == SLOTS {
+                return Ok(None);
+            }
+            if !self.open().await? {
+                tokio::time::sleep(self.cluster.timeout / LOSSES_MAX).await;
+                return self.lose().await.map(Some);
             }
         }
-        let page = view.command("PAGE").arg(view.pages.to_string());
-        match self.cluster.ask(&page).await? {
-            Reply::Bulk(page) => {
-                let page = Bytes::from(page);
-                let records = backup::decode(&page).map_err(unsound)?;
-                self.contents.add(&records).map_err(unsound)?;
-                self.pace.count(page.len());
-                self.pace.show(&self.contents);
-                view.pages += 1;
-                self.view = Some(view);
-                Ok(Some(Step::Page(page)))
+        while let Some(shard) = self.views.iter().find(|view| view.moment.span.has_hash_slots()) {
+            if self.contents.shards.last() != Some(&shard.moment) {
+                self.contents.begin_shard(shard.moment.clone()).map_err(unsound)?;
+                return Ok(Some(Step::Shard(shard.moment.clone())));
             }
-            Reply::Simple(_) => {
-                self.losses = 0;
-                view.close(self.cluster).await;
-                Ok(Some(Step::ShardEnd))
+            match self.page().await? {
+                Reply::Bulk(page) => {
+                    let page = Bytes::from(page);
+                    let records = backup::decode(&page).map_err(unsound)?;
+                    self.contents.add(&records).map_err(unsound)?;
+                    self.pace.count(page.len());
+                    self.pace.show(&self.contents);
+                    self.pages += 1;
+                    return Ok(Some(Step::Page(page)));
+                }
+                Reply::Simple(_) => self.close(1).await,
+                Reply::Nil => return self.lose().await.map(Some),
+                other => return Err(unexpected(&other)),
             }
-            Reply::Nil if self.losses < LOSSES_MAX => {
-                self.losses += 1;
-                self.contents = view.before;
-                Ok(Some(Step::Lost))
+        }
+        if self.timing != Timing::ShardByShard {
+            self.contents.end().map_err(unsound)?;
+        }
+        (self.before, self.losses) = (self.contents.clone(), 0);
+        Ok(Some(Step::Final))
+    }
+
+    /// Returns false if a database lacks its view, because the node has not heard of its shard yet.
+    async fn open(&mut self) -> Result<bool, Failure> {
+        self.kept = Instant::now();
+        if self.timing != Timing::ShardByShard
+            && let Some(all) = View::open_all(self.cluster).await?
+        {
+            let apart = Vec::from_iter(all.iter().filter_map(|view| view.moment.span.database()));
+            let has_all = all
+                .first()
+                .is_some_and(|first| first.apart.databases().all(|database| apart.contains(&database)));
+            self.views = all.into();
+            self.views.rotate_right(apart.len());
+            return Ok(has_all);
+        }
+        if self.timing == Timing::OneMoment {
+            return Err(Failure::new(
+                "the cluster has no snapshots of one moment until all nodes are upgraded",
+            ));
+        }
+        self.timing = Timing::ShardByShard;
+        let shard = View::open(self.cluster, self.contents.next_slot(), None).await?;
+        for database in shard.apart.databases() {
+            self.views
+                .push_back(View::open(self.cluster, DATABASES_SLOT, Some(database)).await?);
+        }
+        self.views.push_back(shard);
+        Ok(true)
+    }
+
+    /// Asks for the next page when it is due. Nil if any view is lost.
+    async fn page(&mut self) -> Result<Reply, Failure> {
+        loop {
+            if self.kept.elapsed() >= KEEP_EVERY {
+                for view in &self.views {
+                    if view.ask(self.cluster, "KEEP", None).await? == Reply::Nil {
+                        return Ok(Reply::Nil);
+                    }
+                }
+                self.kept = Instant::now();
             }
-            Reply::Nil => Err(too_many_losses(&format!("the shard of slot {}", view.slot))),
-            other => Err(unexpected(&other)),
+            match self.pace.pause() {
+                Some(pause) => tokio::time::sleep(pause.min(KEEP_EVERY)).await,
+                None => return self.views[0].ask(self.cluster, "PAGE", Some(self.pages)).await,
+            }
         }
     }
 
-    async fn open(&mut self) -> Result<Option<Step>, Failure> {
-        let slot = self.contents.next_slot();
-        if slot == SLOTS {
-            return Ok(None);
+    async fn lose(&mut self) -> Result<Step, Failure> {
+        self.stop().await;
+        self.contents = self.before.clone();
+        self.losses += 1;
+        match self.timing {
+            _ if self.losses <= LOSSES_MAX => Ok(Step::Lost),
+            Timing::ShardByShard => Err(too_many_losses(&format!(
+                "the shard of slot {}",
+                self.contents.next_slot()
+            ))),
+            Timing::OneMoment | Timing::OneMomentIfKnown => Err(too_many_losses("the backup")),
         }
-        let (number, moment) = opened(&self.cluster.ask(&command("OPEN", slot)).await?)?;
-        self.view = Some(View {
-            slot,
-            number,
-            pages: 0,
-            before: self.contents.clone(),
-        });
-        self.contents.begin_shard(moment.clone()).map_err(unsound)?;
-        Ok(Some(Step::Shard(moment)))
     }
 
-    /// Ends the walk early.
-    pub(super) async fn stop(self) {
-        if let Some(view) = self.view {
+    async fn close(&mut self, count: usize) {
+        self.pages = 0;
+        for view in self.views.drain(..count) {
             view.close(self.cluster).await;
         }
     }
-}
 
-impl View {
-    fn command(&self, step: &str) -> Command {
-        command(step, self.slot).arg(self.number.to_string())
+    /// Closes all views.
+    pub(super) async fn stop(&mut self) {
+        self.close(self.views.len()).await;
     }
-
-    async fn close(self, cluster: &Cluster) {
-        // If this fails, the node lets the view go by itself.
-        let _ = cluster.ask(&self.command("CLOSE")).await;
-    }
-}
-
-fn command(step: &str, slot: u16) -> Command {
-    Command::read("QUORATE").arg("BACKUP").arg(step).slot(slot)
-}
-
-pub(super) fn unsound(why: String) -> Failure {
-    Failure::new(format!("what the cluster has sent makes no backup: {why}"))
-}
-
-/// The number and the moment of a view that was opened.
-pub(super) fn opened(reply: &Reply) -> Result<(i64, Moment), Failure> {
-    let Reply::Array(items) = reply else {
-        return Err(unexpected(reply));
-    };
-    let [Reply::Int(number), Reply::Bulk(moment)] = items.as_slice() else {
-        return Err(unexpected(reply));
-    };
-    let moment = decode_moment(&moment.clone().into()).map_err(|error| unsound(error.to_string()))?;
-    Ok((*number, moment))
 }
 
 pub(super) fn too_many_losses(shard: &str) -> Failure {
     Failure::new(format!(
-        "{shard} was begun anew {LOSSES_MAX} times, because its leader changed; try again when the cluster is calmer, or \
+        "{shard} was begun anew {LOSSES_MAX} times, because a leader changed; try again when the cluster is calmer, or \
          with a higher --rate"
     ))
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use quorate_migrate::{Choices, Export};
+use quorate_migrate::{Choices, Export, Page};
 use quorate_store::kv::DATABASES;
 
 use super::redis::RedisArgs;
@@ -16,10 +16,7 @@ use crate::kv::Target;
 
 /// `export DESTINATION`
 #[derive(Args, Debug)]
-#[command(
-    after_help = "An export is no snapshot of one moment: keys are read one after the other while the cluster serves. \
-                  Stop its writers first if that matters."
-)]
+#[command(after_help = "Without --snapshot, keys are read one after the other while the cluster serves.")]
 pub struct ExportArgs {
     /// A redis[s]:// URL, a file that is not there yet, or - for standard output
     destination: String,
@@ -35,6 +32,9 @@ pub struct ExportArgs {
     /// Give that database this number in the destination
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..u64::from(DATABASES)))]
     into: Option<u64>,
+    /// Take all keys as they are at one moment; needs the rights of a backup, and room for one in TMPDIR
+    #[arg(long)]
+    snapshot: bool,
     /// The most keys a second [default: no limit]
     #[arg(long, value_name = "N")]
     rate: Option<NonZeroU32>,
@@ -79,10 +79,15 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         ));
     }
     let screen = Screen::new();
+    let snapshot = || match crate::backup::snapshot(&args.target) {
+        Ok(pages) => Box::new(pages) as Box<dyn Iterator<Item = Page>>,
+        Err(failure) => Box::new(std::iter::once(Err(failure.message))),
+    };
     let export = Export {
         nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
         choices,
         rate: args.rate,
+        snapshot: if args.snapshot { Some(&snapshot) } else { None },
         observer: &screen,
     };
     let ended = match redis {

@@ -231,7 +231,7 @@ fn signal(child: &Child, signal: Signal) {
 }
 
 #[test]
-fn each_shard_is_one_moment_over_splits_moves_and_a_killed_leader() {
+fn a_backup_is_one_moment_over_splits_moves_and_a_killed_leader() {
     let mut source = start(3, 2, &["--schedule", "off"]);
     let first = source.nodes[0].addr();
     source.add(&["--join", &first]);
@@ -316,24 +316,19 @@ fn each_shard_is_one_moment_over_splits_moves_and_a_killed_leader() {
         101 + COUNTERS
     );
     assert_eq!(say(&mut client, "STRLEN ballast-99"), Reply::Int(50_000));
-    for shard in taken["shards"].as_array().unwrap() {
-        let slots = shard["first-slot"].as_u64().unwrap()..=shard["last-slot"].as_u64().unwrap();
-        // The numbers of writes after which the shard's counters have these values.
-        let mut moments = before..u64::MAX;
-        for number in
-            (0..COUNTERS).filter(|number| slots.contains(&slot_of(counter(*number).as_bytes()).into()))
-        {
-            let Reply::Int(value) = say(&mut client, &format!("INCRBY {} 0", counter(number))) else {
-                panic!("no number")
-            };
-            let next = value as u64 * COUNTERS as u64 + number as u64 + 1;
-            moments = moments.start.max(next.saturating_sub(COUNTERS as u64))..moments.end.min(next);
-        }
-        assert!(
-            !moments.is_empty(),
-            "{shard} is no moment after write {before}: {moments:?}"
-        );
+    // The numbers of writes after which the counters have these values.
+    let mut moments = before..u64::MAX;
+    for number in 0..COUNTERS {
+        let Reply::Int(value) = say(&mut client, &format!("INCRBY {} 0", counter(number))) else {
+            panic!("no number")
+        };
+        let next = value as u64 * COUNTERS as u64 + number as u64 + 1;
+        moments = moments.start.max(next.saturating_sub(COUNTERS as u64))..moments.end.min(next);
     }
+    assert!(
+        !moments.is_empty(),
+        "{taken} is no moment after write {before}: {moments:?}"
+    );
 }
 
 /// Ends the writer, also if the test fails.
@@ -457,7 +452,7 @@ fn an_interrupted_backup_leaves_the_older_one_and_a_lost_shard_leaves_no_trace()
 
     let views = |cluster: &Cluster| {
         let log = fs::read_to_string(cluster.nodes[0].log()).unwrap();
-        log.matches("QUORATE BACKUP OPEN 0").count()
+        log.matches("QUORATE BACKUP MOMENT 0").count()
     };
     for to in [&file, Path::new("-")] {
         // On a busy machine the restart may come too late.

@@ -1,28 +1,55 @@
 //! QUORATE BACKUP, RESTORE and USERS: the steps of `quorate backup` and `quorate restore`. One that names a slot is routed by it.
 
 use quorate_access::{Change, Existing, Restored};
-use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query};
+use quorate_proto::{
+    Across, BackupQuery, BackupStep, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Work,
+};
 use quorate_request::SLOTS;
+use quorate_store::RouteMode;
 use quorate_store::kv::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
 
 use super::access::Success;
 use super::failure::Failure;
 use super::numbers::integer;
 use super::reply::Shape;
-use super::{ClientContext, ClientSession, Handled};
+use super::{ClientContext, ClientSession, Handled, manage, redirect};
 use crate::wire::Args;
 
 const BACKUP_USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE BACKUP OPEN <slot>, PAGE <slot> <view> <page>, KEEP <slot> <view> or CLOSE <slot> <view>",
+    "ERR usage: QUORATE BACKUP MOMENT 0, OPEN <slot>, PAGE <slot> <view> <page>, KEEP <slot> <view> or CLOSE <slot> <view>",
 );
 const RESTORE_USAGE: Failure =
     Failure::Fixed("ERR usage: QUORATE RESTORE FORGET <slot> or LOAD <slot> <records> [<records> ...]");
 
-/// `QUORATE BACKUP OPEN slot`, `PAGE slot view page`, `KEEP slot view`, `CLOSE slot view`, `FUNCTIONS slot`
+/// `QUORATE BACKUP MOMENT 0`, `OPEN slot`, `PAGE slot view page`, `KEEP slot view`, `CLOSE slot view`, `FUNCTIONS slot`.
+/// `[DATABASE n] [STORE id]` may follow: the view is of that database's own shard, and is kept by that store.
 pub(super) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let (word, slot) = step_and_slot(args, ctx, BACKUP_USAGE)?;
     let view = || integer(args.get(4));
-    let step = match (word.as_slice(), args.len()) {
+    let mut count = args.len();
+    let keeper = last_option(args, &mut count, "store")
+        .map(manage::store)
+        .transpose()?;
+    let apart = last_option(args, &mut count, "database")
+        .map(slot_of_database)
+        .transpose()?;
+    let step = match (word.as_slice(), count) {
+        (b"moment", 4) if ctx.node.knows(Feature::CrossShard) => {
+            session.audit(args);
+            let databases = ctx
+                .node
+                .regions
+                .iter()
+                .filter_map(|route| route.span.database())
+                .collect();
+            let across = Across {
+                stream: session.identity.id().into(),
+                work: Work::Moment { view: 0, databases },
+            };
+            session.send_single(ctx, COORDINATOR_SLOT, across.into_body(false), Shape::Plain)?;
+            ctx.forward_last();
+            return Ok(());
+        }
         (b"open", 4) => {
             session.audit(args);
             BackupStep::Open
@@ -39,17 +66,56 @@ pub(super) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         }
         _ => return Err(BACKUP_USAGE),
     };
+    // A view stays with its store when the shard gets another leader.
+    let is_up = |store: &_| ctx.node.store_info(*store).is_some_and(|info| info.up);
+    if let Some(keeper) = keeper.filter(is_up)
+        && keeper != ctx.node.store
+        && session.routing.mode() == RouteMode::Redirect
+    {
+        session.reply(|writer| writer.error(&redirect(ctx.node, slot, keeper, false)));
+        return Ok(());
+    }
+    let slot = apart.unwrap_or(slot);
     let query = Query::Backup(BackupQuery { slot, step });
-    session.send_single(ctx, slot, ForwardBody::Read(query), Shape::Plain)
+    session.send_single(ctx, slot, ForwardBody::Read(query), Shape::Plain)?;
+    if keeper.is_some() || apart.is_some() {
+        ctx.forward_last();
+    }
+    Ok(())
 }
 
-/// `QUORATE RESTORE FORGET slot`, `LOAD slot records [records ...]`, `FUNCTIONS slot dump [REPLACE]`
+/// Takes an option with its value off the end of the first `count` arguments.
+fn last_option<'a>(args: &'a Args, count: &mut usize, name: &str) -> Option<&'a [u8]> {
+    let is_given = *count >= 6 && args.get(*count - 2).eq_ignore_ascii_case(name.as_bytes());
+    is_given.then(|| {
+        *count -= 2;
+        args.get(*count + 1)
+    })
+}
+
+fn slot_of_database(text: &[u8]) -> Result<u16, Failure> {
+    Ok(manage::database(text)?.slot())
+}
+
+/// `QUORATE RESTORE FORGET slot [DATABASE n]`, `LOAD slot records [records ...]`, `FUNCTIONS slot dump [REPLACE]`
 pub(super) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let (word, slot) = step_and_slot(args, ctx, RESTORE_USAGE)?;
     let op = match (word.as_slice(), args.len()) {
         (b"forget", 4) => {
             session.audit(args);
             Op::ForgetSessions { slot }
+        }
+        (b"forget", 6) if args.get(4).eq_ignore_ascii_case(b"database") => {
+            session.audit(args);
+            let slot = slot_of_database(args.get(5))?;
+            session.send_single(
+                ctx,
+                slot,
+                ForwardBody::Write(Op::ForgetSessions { slot }),
+                Shape::Plain,
+            )?;
+            ctx.forward_last();
+            return Ok(());
         }
         (b"load", 5) => Op::Load {
             slot,

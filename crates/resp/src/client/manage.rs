@@ -3,7 +3,8 @@
 //! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the connection.
 
 use quorate_api::arguments;
-use quorate_proto::{ControlCommand, Feature, ForwardBody, Manage, Op};
+use quorate_proto::{ControlCommand, Feature, ForwardBody, Manage, Op, Whole};
+use quorate_request::{DATABASES, DATABASES_SLOT};
 use quorate_storage::StoreId;
 use quorate_store::Target;
 use quorate_store::rsm::CONTROLLER;
@@ -29,6 +30,15 @@ pub(super) fn id(text: &[u8], what: Failure) -> Result<u64, Failure> {
 
 pub(super) fn store(text: &[u8]) -> Result<StoreId, Failure> {
     Ok(arguments::store(text)?)
+}
+
+/// A database that can have a shard of its own, as the cluster counts.
+pub(super) fn database(text: &[u8]) -> Result<Whole, Failure> {
+    let number = arguments::number(text).and_then(|number: u64| u8::try_from(number).ok());
+    let number = number.filter(|number| (1..DATABASES).contains(number));
+    number.map(Whole::Database).ok_or(Failure::Fixed(
+        "ERR only the databases 1 to 15 can have a shard of their own",
+    ))
 }
 
 /// `QUORATE REPLICA ADD|REMOVE shard store...`, `MOVE shard from to`, `ABORT shard`. Replies OK once the shard's leader
@@ -70,7 +80,8 @@ pub(super) fn transfer(session: &mut ClientSession, args: &Args, ctx: &mut Clien
 }
 
 /// `QUORATE SPLIT shard [slot]`: replies OK once the slots from `slot` on are a shard of their own. Without a slot, the
-/// new shard gets about half of the data. `QUORATE SPLIT raw|txn key` splits the shard that has the key.
+/// new shard gets about half of the data. `QUORATE SPLIT raw|txn key` splits the shard that has the key, and
+/// `QUORATE SPLIT DATABASE n` gives an empty database a shard of its own.
 pub(super) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if args.len() == 4
         && let Some(space) = arguments::key_space(args.get(2))
@@ -84,6 +95,22 @@ pub(super) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         let target = Target::of_ordered(&body);
         forward(session, 0, Part { target, body }, ctx);
         ctx.forward_last();
+        return Ok(());
+    }
+    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"database") {
+        let body = ForwardBody::Manage(Manage::SplitAt(database(args.get(3))?.address()));
+        if !ctx.node.knows(Feature::CrossShard) {
+            return Err(NOT_UPGRADED);
+        }
+        forward(
+            session,
+            DATABASES_SLOT,
+            Part {
+                target: Target::Slot(DATABASES_SLOT),
+                body,
+            },
+            ctx,
+        );
         return Ok(());
     }
     let slot = match args.len() {

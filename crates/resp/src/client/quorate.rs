@@ -27,7 +27,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic.",
     ),
     (
-        "BACKUP OPEN|PAGE|KEEP|CLOSE slot [arg...]",
+        "BACKUP MOMENT|OPEN|PAGE|KEEP|CLOSE slot [arg...]",
         "Read a shard as it was at one moment. `quorate backup` sends it.",
     ),
     (
@@ -88,7 +88,10 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "List the shards as this node knows them; with ALL, those without slots too.",
     ),
     ("SLOWLOG", "List the newest slow commands of all nodes."),
-    ("SPLIT shard|raw|txn [slot|key]", "Split a shard in two."),
+    (
+        "SPLIT shard|raw|txn|DATABASE [slot|key|number]",
+        "Split a shard in two.",
+    ),
     ("STATUS", "List the replicas of this node."),
     (
         "STORE DRAIN|UNDRAIN|REMOVE store",

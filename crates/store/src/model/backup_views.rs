@@ -8,17 +8,19 @@ use std::collections::BTreeMap;
 use quorate_keyspace::ReadTime;
 use quorate_keyspace::backup::{self, Cursor};
 use quorate_ordered::{BackupCursor, Shard};
-use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, encode_moment};
+use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, Wholes, encode_moment};
 use quorate_shard::{Space, Spaces};
+use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError};
 
-/// The most that are kept at a time. Each holds on to memtables and files of the engine.
+/// The most that are kept of one shard. Each holds on to memtables and files of the engine.
 const VIEWS_MAX: usize = 16;
 /// Microseconds after which one is let go that nobody has asked for.
 const IDLE_US_MAX: u64 = 60_000_000;
 
 /// The views that are open.
 pub(crate) struct BackupViews<E: Engine> {
+    store: StoreId,
     next: i64,
     open: BTreeMap<i64, Opened<E>>,
 }
@@ -32,6 +34,15 @@ struct Opened<E: Engine> {
     last: Option<Place>,
     next: Option<Place>,
     asked_us: u64,
+    /// A batch has opened it and may have been dropped: no client has asked for it yet.
+    is_unclaimed: bool,
+}
+
+/// Who opens a view.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Opener {
+    Client,
+    Batch,
 }
 
 /// Where a page begins.
@@ -41,18 +52,33 @@ pub(crate) enum Place {
 }
 
 impl<E: Engine> BackupViews<E> {
-    /// `first` must differ between stores and between processes, so that none takes another's number for its own.
-    pub(crate) fn new(first: u64) -> Self {
+    /// `first` must differ between processes, so that none takes another's number for its own.
+    pub(crate) fn new(store: StoreId, first: u64) -> Self {
         Self {
-            next: first as i64,
+            store,
+            next: first.wrapping_add(store.0 << 40) as i64,
             open: BTreeMap::new(),
         }
     }
 
     /// Takes a view of a shard that is at this moment.
-    pub(crate) fn open(&mut self, engine: &E, first: Place, moment: Moment, now_us: u64) -> Answer {
-        if self.open.len() >= VIEWS_MAX {
-            return Answer::Error(CommandError::TooManyViews);
+    pub(crate) fn open(
+        &mut self,
+        engine: &E,
+        first: Place,
+        (moment, given_away): (Moment, Wholes),
+        by: Opener,
+        now_us: u64,
+    ) -> Answer {
+        let mut of_shard = self
+            .open
+            .iter()
+            .filter(|(_, opened)| opened.moment.shard == moment.shard);
+        if of_shard.clone().count() >= VIEWS_MAX {
+            let Some((&oldest, _)) = of_shard.find(|(_, opened)| opened.is_unclaimed) else {
+                return Answer::Error(CommandError::TooManyViews);
+            };
+            self.open.remove(&oldest);
         }
         let number = self.next;
         self.next = number.wrapping_add(1);
@@ -63,13 +89,20 @@ impl<E: Engine> BackupViews<E> {
             last: None,
             next: Some(first),
             asked_us: now_us,
+            is_unclaimed: by == Opener::Batch,
         };
         self.open.insert(number, opened);
         let (mut reply, mut bytes) = (ReplyWriter::default(), Vec::new());
         encode_moment(&mut bytes, &moment);
-        reply.array(2);
+        // An older tool refuses the long form. It would leave out what was given away.
+        let is_long = by == Opener::Batch || given_away != Wholes::NONE;
+        reply.array(if is_long { 4 } else { 2 });
         reply.int(number);
         reply.bulk(&bytes);
+        if is_long {
+            reply.int(given_away.0.into());
+            reply.int(self.store.0 as i64);
+        }
         Answer::Reply(reply.finish())
     }
 
@@ -82,7 +115,7 @@ impl<E: Engine> BackupViews<E> {
         let Some(opened) = self.open.get_mut(&view) else {
             return Ok(None);
         };
-        opened.asked_us = now_us;
+        (opened.asked_us, opened.is_unclaimed) = (now_us, false);
         match step {
             BackupStep::Page { page, .. } => return opened.page(page).map(Some),
             BackupStep::Close { .. } => drop(self.open.remove(&view)),

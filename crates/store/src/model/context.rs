@@ -9,7 +9,7 @@ use quorate_request::Address;
 use quorate_shard::Txn;
 use quorate_storage::engine::{Engine, EngineError};
 
-use super::backup_views::Place;
+use super::backup_views::{Opener, Place};
 use super::redis::pubsub::Outbox;
 use super::rsm::StateMachine;
 use super::services::Services;
@@ -68,10 +68,18 @@ impl<E: Engine> Context<'_, E> {
         step: BackupStep,
         first: Place,
     ) -> Result<Answer, EngineError> {
-        let (mut views, now_us) = (self.services.backup_views.lock(), self.times.mono_us);
-        if step != BackupStep::Open {
-            return Ok(views.answer(step, now_us)?.unwrap_or(Answer::Nil));
+        if step == BackupStep::Open {
+            return Ok(self.open_view(start, first, Opener::Client));
         }
+        Ok(self
+            .services
+            .backup_views
+            .lock()
+            .answer(step, self.times.mono_us)?
+            .unwrap_or(Answer::Nil))
+    }
+
+    pub(super) fn open_view(&self, start: &Address, first: Place, by: Opener) -> Answer {
         // B1: the span is that of the state in the view, whatever the client knows of splits.
         let moment = Moment {
             cluster: self.services.cluster,
@@ -83,7 +91,11 @@ impl<E: Engine> Context<'_, E> {
                 Place::Raw(..) => self.times.wall_ms,
             },
         };
-        Ok(views.open(self.engine, first, moment, now_us))
+        let shown = (moment, self.shard.descriptor.given_away);
+        self.services
+            .backup_views
+            .lock()
+            .open(self.engine, first, shown, by, self.times.mono_us)
     }
 }
 

@@ -43,7 +43,7 @@ impl<E: Engine> Services<E> {
             listings: Listings::new(),
             backup_views: match first {
                 Some(first) => first.backup_views.clone(),
-                None => Shared::new(BackupViews::new(first_id.wrapping_add(identity.store.0 << 40))),
+                None => Shared::new(BackupViews::new(identity.store, first_id)),
             },
         })
     }

@@ -21,7 +21,8 @@ use quorate_request::KeySpace;
 
 use super::cluster::Cluster;
 use super::pace::Pace;
-use super::walk::{KEEP_EVERY, unsound};
+use super::views::unsound;
+use super::walk::KEEP_EVERY;
 use crate::cli::Failure;
 use crate::kv::unexpected;
 use calls::backup_step;

@@ -7,14 +7,17 @@ use quorate_proto::ordered::OrderedPiece;
 
 use super::calls::backup_step;
 use super::{Event, Reading};
-use crate::backup::walk::{LOSSES_MAX, opened, too_many_losses, unsound};
+use crate::backup::views::{View, unsound};
+use crate::backup::walk::{LOSSES_MAX, too_many_losses};
 use crate::cli::Failure;
 use crate::kv::unexpected;
 
 pub(super) async fn read(reading: &mut Reading<'_>) -> Result<(), Failure> {
     let (mut start, mut losses) = (Vec::new(), 0);
     loop {
-        let (view, moment) = opened(&reading.cluster.ask(&backup_step("OPEN").arg(&start)).await?)?;
+        let View {
+            number: view, moment, ..
+        } = View::of(&reading.cluster.ask(&backup_step("OPEN").arg(&start)).await?)?;
         let step = |name: &str| backup_step(name).arg(&start).arg(view.to_string());
         let (before, end) = (reading.tally.clone(), moment.span.end_key().to_vec());
         let is_whole = read_view(reading, moment, &step).await;

@@ -3,7 +3,7 @@
 use quorate_keyspace::ReadTime;
 use quorate_keyspace::backup::Cursor;
 use quorate_keyspace::batches::Fetcher;
-use quorate_proto::{Answer, BackupStep, Held, Hold, Outcome};
+use quorate_proto::{Answer, Held, Hold, Outcome};
 use quorate_shard::Txn;
 use quorate_shard::sessions::Standing;
 use quorate_storage::engine::{Engine, EngineError};
@@ -11,7 +11,7 @@ use quorate_storage::engine::{Engine, EngineError};
 use super::holds::{Phase, ticket_of};
 use super::prepared::standing;
 use super::slots::{Slots, slot_of_watch};
-use crate::model::backup_views::Place;
+use crate::model::backup_views::{Opener, Place};
 use crate::model::context::Context;
 use crate::model::redis::Redis;
 use crate::model::verdicts::Served;
@@ -105,8 +105,11 @@ impl Redis {
             })
             .collect();
         let open = || {
-            let first = Place::Slots((descriptor.spaces(), time), Cursor::first(hold.at.slot()));
-            context.serve_backup(&hold.at, BackupStep::Open, first)
+            let first = Place::Slots(
+                (descriptor.spaces(), time),
+                Cursor::first(descriptor.span.first_slot()),
+            );
+            context.open_view(descriptor.span.start(), first, Opener::Batch)
         };
         Ok(Held {
             ticket: ticket_of(shard),
@@ -117,7 +120,7 @@ impl Redis {
             ranges,
             sessions,
             watched,
-            view: hold.opens_view.then(open).transpose()?,
+            view: hold.opens_view.then(open),
         })
     }
 }

@@ -1,0 +1,55 @@
+//! Reads the keys of an export from the records of one moment.
+
+use super::walk::Take;
+use crate::cluster::Shape;
+use crate::failure::Failure;
+use crate::item::{Item, Key, Part};
+use crate::read::Records;
+use crate::restore::Page;
+use crate::stream::Piece;
+
+/// Hands over the keys of the wanted databases, and calls `count` before each.
+pub(super) fn read(
+    pages: impl Iterator<Item = Page>,
+    shape: &Shape,
+    wanted: impl Fn(&u64) -> bool,
+    count: &mut dyn FnMut(),
+    take: &mut Take<'_>,
+) -> Result<(), Failure> {
+    let (mut current, mut groups) = (None, Vec::new());
+    for page in pages {
+        for record in page.map_err(Failure::new)? {
+            if record.is_first {
+                let key = Key {
+                    database: shape.shown(record.database),
+                    name: record.key.clone(),
+                };
+                current = wanted(&key.database).then(|| {
+                    count();
+                    Records::new(key, record.deadline_ms.map(u64::cast_signed), usize::MAX)
+                });
+            }
+            let Some(records) = &mut current else { continue };
+            for mut item in records.take(record)? {
+                match &mut item {
+                    Item::Stream(part) => put_groups_last(part, &mut groups),
+                    Item::LeftOut(key) => {
+                        return Err(Failure::new(format!("a snapshot cannot be exported: {key}")));
+                    }
+                    _ => {}
+                }
+                take(item)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A backup has all groups before the first consumer, and Redis's form has each with what belongs to it.
+fn put_groups_last(part: &mut Part<Vec<Piece>>, held: &mut Vec<Piece>) {
+    held.extend(part.value.extract_if(.., |piece| piece.group().is_some()));
+    if part.is_last {
+        held.sort_by(|one, other| one.group().cmp(&other.group()));
+        part.value.append(held);
+    }
+}
