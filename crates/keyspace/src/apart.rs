@@ -8,11 +8,13 @@ use quorate_proto::{Op, Query, RunIn, Whole, Wholes};
 use quorate_storage::engine::{EngineError, View};
 
 use crate::commands::functions::{FIND_FUNCTIONS, is_on_libraries};
-use crate::commands::{FIND_SCRIPT, FORGET_SCRIPTS, SCRIPTS_EXIST};
+use crate::commands::{FIND_SCRIPT, FLUSH_THE_REST, FORGET_SCRIPTS, SCRIPTS_EXIST};
 use crate::databases::Databases;
 use crate::layout::Space;
 use crate::scripts::{ScriptCall, ScriptMode};
 use crate::txn::Txn;
+
+pub(crate) const REFUSAL: &str = "ERR one of the databases has a shard of its own, so no command or transaction can use it together with another";
 
 /// The database from 1 on that a write follows.
 #[must_use]
@@ -54,6 +56,7 @@ fn is_common(command: &[Bytes]) -> bool {
         SCRIPTS_EXIST,
         FORGET_SCRIPTS,
         FIND_FUNCTIONS,
+        FLUSH_THE_REST,
         "swapdb",
     ];
     command.first().is_some_and(|name| {

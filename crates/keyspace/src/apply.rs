@@ -5,7 +5,7 @@ mod numbers;
 mod strings;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, CommandError, Expiry, Op, Run, RunIn, SetCondition, SetExpiry};
+use quorate_proto::{Answer, CommandError, Expiry, Op, Run, RunIn, SetCondition, SetExpiry, Wholes};
 use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 
@@ -196,6 +196,10 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             };
             let swept = sweep_buried(shard.txn, space, (*slot, *generation))?;
             Ok(Answer::Int(swept as i64))
+        }
+        // Its sender has not heard of a database that has left.
+        Op::FlushDatabases if shard.databases()?.given_away() != Wholes::NONE => {
+            Ok(Answer::Error(CommandError::ShardChanged))
         }
         Op::FlushDatabases => {
             databases::flush_all(shard)?;

@@ -88,7 +88,7 @@ enum Command {
         /// Show only the store with this id or address, with all fields
         store: Option<StoreName>,
     },
-    /// List the databases: sharded or colocated, their keys, and the number by which clients select them
+    /// List the databases: where they lie, their keys, and the number by which clients select them
     #[command(
         after_help = "Counts of many keys are estimates, as in INFO. To give clients a colocated database 0, run all nodes \
                       with `--redis-mode single`."
@@ -97,6 +97,9 @@ enum Command {
         /// Show only this database
         #[arg(value_parser = clap::value_parser!(u8).range(..16))]
         database: Option<u8>,
+        /// Give it a shard of its own, for good; it must be empty, and MOVE, SWAPDB and COPY to or from it are then refused
+        #[arg(long, requires = "database")]
+        own_shard: bool,
     },
     /// Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic
     #[command(
@@ -189,7 +192,11 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
         Command::Shards(which) => shards::run(target, &which, format),
         Command::Stores { store: None } => stores::print_all(target, format),
         Command::Stores { store: Some(store) } => stores::print_one(target, store.id(target)?, format),
-        Command::Database { database } => database::run(target, database, format),
+        Command::Database {
+            database: Some(database),
+            own_shard: true,
+        } => database::set_apart(target, database, format),
+        Command::Database { database, .. } => database::run(target, database, format),
         Command::Atomic { state } => atomic::run(target, state.as_deref(), json),
         Command::Hotkeys => surveys::hot_keys(target, format),
         Command::Slowlog => surveys::slow_commands(target, format),

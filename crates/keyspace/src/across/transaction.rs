@@ -12,6 +12,7 @@ use super::fetched::Need;
 use super::rows::{FETCHED, without_space};
 use super::view::PartialView;
 use crate::collections::Generations;
+use crate::databases::Databases;
 use crate::keys::Keys;
 use crate::layout::{DATABASES_SLOT, data_key, slot_of};
 use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
@@ -170,6 +171,11 @@ impl Transaction {
                 },
                 None,
             ) => {
+                for database in [*database, *watched_in] {
+                    if database > 0 && !Databases::load(txn, setting.spaces.sessions)?.has(database) {
+                        return Ok(Err(crate::apart::REFUSAL));
+                    }
+                }
                 let verdicts = judge(earlier, view, setting, *watched_in, run)?;
                 let mut place = Place::across(*database);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {

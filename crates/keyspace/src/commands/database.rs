@@ -3,7 +3,7 @@
 
 use quorate_proto::ReplyWriter;
 
-use super::{Args, Done, Failure, Function, commands};
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::databases::{self, DATABASES, Databases};
 use crate::integer;
 use crate::key_events::Class;
@@ -22,6 +22,11 @@ commands! {
     /// FLUSHALL at the coordinator
     "flushall" => flush_all {
         arity: -1, flags: "write", frees: Always, is_inner: true, feature: CrossShard,
+    }
+
+    /// FLUSHALL of a node that sees to the databases with shards of their own
+    FLUSH_THE_REST => flush_the_rest {
+        arity: 2, flags: "write", frees: Always, feature: CrossShard,
     }
 
     /// SELECT in a transaction or a script
@@ -44,6 +49,15 @@ commands! {
     }
 }
 
+/// Empties the databases that lie together, and at the coordinator database 0 too. Its argument has a bit for each of the
+/// others, which the sender empties. It fails if one is missing there.
+pub const FLUSH_THE_REST: &str = "flush the rest";
+
+const APART: Failure = Failure::new(crate::apart::REFUSAL);
+const NOT_ALL: Failure = Failure::new(
+    "ERR a database has a shard of its own, so FLUSHALL works only outside of transactions and scripts, on a node that has \
+     heard of that shard",
+);
 const OUT_OF_RANGE: Failure = Failure::new("ERR DB index is out of range");
 const SPREAD: Failure = Failure::new(
     "ERR one of the databases is spread over the cluster: it cannot be flushed in a transaction, nor swapped, nor can a \
@@ -68,9 +82,20 @@ fn check_all_in_view(keys: &Keys<'_, '_>) -> Result<(), Failure> {
     if keys.spans_shards { Ok(()) } else { Err(SPREAD) }
 }
 
+fn check_together(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
+    if one != other {
+        let databases = keys.databases()?;
+        if !databases.has(one) || !databases.has(other) {
+            return Err(APART.into());
+        }
+    }
+    Ok(())
+}
+
 /// `SELECT index`
 fn select(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let to = database(args, 1, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
+    check_together(keys, keys.database, to)?;
     check_all_in_view(keys)?;
     keys.enter(to)?;
     reply.ok();
@@ -81,8 +106,21 @@ fn select(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 fn flush_all(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_flush(args)?;
     check_all_in_view(keys)?;
+    flush_all_but(keys, 0, reply)
+}
+
+fn flush_the_rest(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    flush_all_but(keys, args.int(1)? as u16, reply)
+}
+
+fn flush_all_but(keys: &mut Keys<'_, '_>, apart: u16, reply: &mut ReplyWriter) -> Done {
+    if keys.databases()?.given_away().0 & !apart != 0 {
+        return Err(NOT_ALL.into());
+    }
     databases::flush_all(keys)?;
-    keys.flush_spread()?;
+    if keys.spans_shards {
+        keys.flush_spread()?;
+    }
     reply.ok();
     Ok(())
 }
@@ -110,6 +148,7 @@ fn swap(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     let other = database(args, 2, Failure::new("ERR invalid second DB index"))?;
     let (one, other) = (one.ok_or(OUT_OF_RANGE)?, other.ok_or(OUT_OF_RANGE)?);
     if one != other {
+        check_together(keys, one, other)?;
         // From database 0 the command may have come to a shard without the others.
         if [keys.database, one, other].contains(&0) {
             return Err(SPREAD.into());
@@ -129,6 +168,7 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     if from == to {
         return Err(Failure::SAME_OBJECT.into());
     }
+    check_together(keys, from, to)?;
     // The elements of the other databases lie together, and can stay where they are.
     let (copies, home) = (from == 0 || to == 0, keys.home);
     if copies {
@@ -163,8 +203,9 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
 }
 
 /// The database to which COPY copies.
-pub(super) fn copy_target(keys: &Keys<'_, '_>, args: &Args<'_>, at: usize) -> Result<u8, Failure> {
+pub(super) fn copy_target(keys: &Keys<'_, '_>, args: &Args<'_>, at: usize) -> Result<u8, Stop> {
     let to = database(args, at, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
+    check_together(keys, keys.database, to)?;
     if (keys.database == 0) != (to == 0) {
         check_all_in_view(keys)?;
     }

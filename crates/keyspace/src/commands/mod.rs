@@ -47,6 +47,7 @@ pub(crate) use args::Args;
 pub use blocking::timeout_ms;
 pub(crate) use corrected::unmark;
 pub use corrected::{correct, unmarked};
+pub use database::FLUSH_THE_REST;
 pub use failure::Failure;
 pub use parts::{Part, part};
 pub use publish::{CHANNEL_BYTES_MAX, Receivers, count_receivers};

@@ -66,6 +66,9 @@ pub(super) fn call(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> Resu
 /// Runs a command in the database of scripts.
 pub(super) fn reply_to(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> Result<Reply, Stop> {
     let spec = table::command(name.as_bytes()).ok_or(Failure::UNKNOWN_COMMAND)?;
+    if spec.writes && keys.databases()?.is_apart() {
+        return Err(Failure::new(crate::apart::REFUSAL).into());
+    }
     let words = std::iter::once(name.as_bytes()).chain(words.iter().copied());
     let args: Vec<Bytes> = words.map(Bytes::copy_from_slice).collect();
     let selected = std::mem::replace(&mut keys.home, home_of_scripts(keys.generations.space()));

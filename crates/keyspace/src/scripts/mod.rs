@@ -17,6 +17,7 @@ pub use call::{ScriptCall, ScriptMode, chain_of, join_chain, scripted};
 use crate::collections::Generations;
 use crate::commands::{self, Receivers, Stop, functions};
 use crate::counts::KeyCounts;
+use crate::databases::Databases;
 use crate::key_events::KeyEvents;
 use crate::keys::Keys;
 use crate::layout::{self, HEADER_BYTES, Spaces};
@@ -254,7 +255,7 @@ pub(crate) fn run_on(
     runner: &mut dyn Runner,
 ) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
     let (mut publications, mut reply) = (Vec::new(), ReplyWriter::default());
-    let has_texts = place.database > 0;
+    let has_texts = place.database > 0 && !Databases::load(txn, setting.spaces.sessions)?.is_apart();
     let is_unchanged = |shard: &mut Shard<'_, '_>| {
         for (key, fingerprint) in verdicts {
             if shard.keys.fingerprint(key)? != *fingerprint {

@@ -30,6 +30,9 @@ mod batches;
 mod client_support;
 #[path = "../../../raft/tests/safety/cluster.rs"]
 mod cluster;
+#[path = "../../../sim/tests/lab/databases.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod databases;
 #[path = "../../../raft/tests/safety/faults.rs"]
 mod faults;
 #[path = "../../../raft/tests/safety/heal.rs"]
@@ -135,7 +138,8 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             2 => workers::hear_of_a_child_early(),
             _ => log_set::crash_at_each_step(),
         }),
-        "batches" | "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing" | "zones" => {
+        "batches" | "databases" | "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing"
+        | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
@@ -144,6 +148,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
+                    _ if suite == "databases" => databases::run(seed),
                     _ if suite == "zones" => zones::run(seed),
                     0 => left_behind::run(seed, &Judged::default()),
                     2 => lost_majority::run(seed, TWO_OF_FIVE, &Seen::default()),
@@ -195,7 +200,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "core" | "log" | "sessions" => 8000,
         "timing" => 3,
         "workers" => 4,
-        "zones" => 20,
+        "databases" | "zones" => 20,
         "batches" => 64,
         "holds" => 40,
         "key-spaces" => 64,

@@ -26,6 +26,7 @@ mod zones;
 /// - `batches`: races of transactions over shards, `crates/sim/tests/batches`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
 /// - `holds`: a shard's part in transactions over shards, `crates/store/tests/store/holds`
+/// - `databases`: a database gets a shard of its own, `crates/sim/tests/lab/databases.rs`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/sim/tests/lab/key_spaces.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/storage/tests/log_power_loss.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
@@ -35,9 +36,10 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/sim/tests/workers.rs` and `crates/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 12] = [
+pub const COMPONENT_SUITES: [&str; 13] = [
     "batches",
     "core",
+    "databases",
     "holds",
     "key-spaces",
     "log",

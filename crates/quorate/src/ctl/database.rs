@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_request::Whole;
 use quorate_store::kv::{DATABASES, DATABASES_SLOT};
 use serde_json::{Map, Value, json};
 
-use super::rows::{Fields as _, Row, print_json, said_by_stores};
+use super::rows::{Fields as _, Row, print_json, request, said_by_stores};
 use super::table::{self, Format, Line, cell, list, named};
 use crate::cli::Failure;
 use crate::client::Reply;
@@ -14,6 +15,20 @@ use crate::kv::{Target, unexpected};
 const COLUMNS: &[&str] = &[
     "database", "kind", "shard", "leader", "keys", "expiring", "select",
 ];
+
+/// Gives a database a shard of its own, and prints it.
+pub(super) fn set_apart(target: &Target, database: u8, format: Format) -> Result<(), Failure> {
+    request(target, &["SPLIT", "DATABASE", &database.to_string()])?;
+    if super::split::await_shard(target, |map| own_shard(map, database)).is_none() {
+        eprintln!("quorate: database {database} has its shard, which is listed once it has reported");
+    }
+    run(target, Some(database), format)
+}
+
+fn own_shard(shards: &[Row], database: u8) -> Option<&Row> {
+    let name = Whole::Database(database).to_string();
+    shards.iter().find(|row| row.text("key-space") == name)
+}
 
 /// Prints all databases, or one.
 pub(super) fn run(target: &Target, only: Option<u8>, format: Format) -> Result<(), Failure> {
@@ -32,13 +47,18 @@ pub(super) fn run(target: &Target, only: Option<u8>, format: Format) -> Result<(
         );
     }
     let row = |database: u8| {
-        let of_home = |field: &str| home.filter(|_| database > 0).and_then(|row| row.get(field));
+        let (kind, home) = match own_shard(&shards, database) {
+            None if database == 0 => ("sharded", None),
+            None => ("colocated", home),
+            own => ("own", own),
+        };
+        let of_home = |field: &str| home.and_then(|row| row.get(field));
         let numbers = firsts
             .keys()
             .map(|first| (database + DATABASES - first) % DATABASES);
         let values = [
             json!(database),
-            json!(if database == 0 { "sharded" } else { "colocated" }),
+            json!(kind),
             json!(of_home("shard")),
             json!(of_home("leader")),
             json!(count(&keyspace, database, "keys=").unwrap_or(0)),

@@ -64,7 +64,7 @@ fn beginning_at<'a>(map: &'a [Row], space: &str, key: &str) -> Option<&'a Row> {
 }
 
 /// The new shard and what it holds, once the controller lists it: the next `ctl shards` is expected to show it, too.
-fn await_shard(target: &Target, find: impl Fn(&[Row]) -> Option<&Row>) -> Option<(u64, String)> {
+pub(super) fn await_shard(target: &Target, find: impl Fn(&[Row]) -> Option<&Row>) -> Option<(u64, String)> {
     let mut waiting = Waiting::up_to(MAP_PATIENCE.as_secs());
     waiting.tell("waiting until the new shard has reported", None);
     loop {

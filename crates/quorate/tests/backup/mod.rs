@@ -1,5 +1,6 @@
 //! Backup and restore on real processes.
 
+mod apart;
 mod ordered;
 mod partial;
 mod users;

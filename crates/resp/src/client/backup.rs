@@ -1,9 +1,7 @@
 //! QUORATE BACKUP, RESTORE and USERS: the steps of `quorate backup` and `quorate restore`. One that names a slot is routed by it.
 
 use quorate_access::{Change, Existing, Restored};
-use quorate_proto::{
-    Across, BackupQuery, BackupStep, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Work,
-};
+use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query, Work};
 use quorate_request::SLOTS;
 use quorate_store::RouteMode;
 use quorate_store::kv::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
@@ -36,19 +34,8 @@ pub(super) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
     let step = match (word.as_slice(), count) {
         (b"moment", 4) if ctx.node.knows(Feature::CrossShard) => {
             session.audit(args);
-            let databases = ctx
-                .node
-                .regions
-                .iter()
-                .filter_map(|route| route.span.database())
-                .collect();
-            let across = Across {
-                stream: session.identity.id().into(),
-                work: Work::Moment { view: 0, databases },
-            };
-            session.send_single(ctx, COORDINATOR_SLOT, across.into_body(false), Shape::Plain)?;
-            ctx.forward_last();
-            return Ok(());
+            let databases = ctx.node.databases_apart().map(|(database, _)| database).collect();
+            return session.send_across(ctx, Work::Moment { view: 0, databases }, false);
         }
         (b"open", 4) => {
             session.audit(args);

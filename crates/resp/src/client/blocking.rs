@@ -470,7 +470,10 @@ fn wait_for_replicas(
     let routes = ctx.node.routes.iter();
     let routes =
         routes.filter(|route| session.routing.database() == 0 || route.span.first_slot() == DATABASES_SLOT);
-    let shards: Vec<ShardId> = routes.map(|route| route.shard).collect();
+    let shards: Vec<ShardId> = match session.own_shard(ctx.node) {
+        Some(own) => vec![own.shard],
+        None => routes.map(|route| route.shard).collect(),
+    };
     if wanted as usize <= known || shards.is_empty() || !ctx.node.has_queues() {
         session.reply(|writer| Shape::Plain.write(&answer(known as i64), writer));
     } else {

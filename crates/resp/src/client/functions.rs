@@ -131,7 +131,7 @@ impl ClientSession {
         all: Vec<Prepared>,
         watched: Option<Vec<(Bytes, u128)>>,
     ) -> Handled {
-        if self.routing.database() > 0 {
+        if self.lies_with_texts(ctx.node) {
             return self.run(ctx, all, watched, Shape::Plain);
         }
         let on_libraries = all
@@ -143,13 +143,14 @@ impl ClientSession {
         }
         if on_libraries < all.len() || watched.as_ref().is_some_and(|watched| !watched.is_empty()) {
             return Err(Failure::Fixed(
-                "EXECABORT in a database that is spread over shards, a transaction with FUNCTION can have no other \
-                 command and no watched key; nothing was run",
+                "EXECABORT in a database that is spread over shards or has its own, a transaction with FUNCTION can have no \
+                 other command and no watched key; nothing was run",
             ));
         }
+        let selected = self.routing.database();
         self.routing.select(1);
         let handled = self.run(ctx, all, watched, Shape::Plain);
-        self.routing.select(0);
+        self.routing.select(selected);
         handled
     }
 }

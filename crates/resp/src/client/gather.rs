@@ -1,7 +1,7 @@
 //! Commands of several requests: combines their answers into one reply.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, CommandError, ForwardBody, Reply, Session, UnknownReason};
+use quorate_proto::{Answer, CommandError, ForwardBody, Reply, Session, Token, UnknownReason};
 use quorate_store::{ClientOutcome, Target};
 
 use super::add_replicas::AddReplicas;
@@ -236,6 +236,14 @@ impl Group {
                 if matches!(self.gather, Gather::Array(_)) =>
             {
                 self.done += 1;
+            }
+            ClientOutcome::Done(Answer::Reply(reply)) if matches!(self.gather, Gather::AllOk) => {
+                match reply.tokens().next() {
+                    Some(Token::Error(text)) => {
+                        self.fail(PartFailure::Refused, "a shard has refused", text.to_vec())
+                    }
+                    _ => self.done += 1,
+                }
             }
             ClientOutcome::Done(Answer::Error(error)) => {
                 self.fail(

@@ -18,6 +18,7 @@
 mod access;
 mod acl;
 mod add_replicas;
+mod apart;
 mod audit;
 mod backup;
 mod backup_ordered;
@@ -468,9 +469,9 @@ impl ClientSession {
         self.audit_executed();
     }
 
-    /// Lets a command in database 0 wait for what another shard must do first. Returns whether it waits.
+    /// Lets a command wait for what another shard must do first. Returns whether it waits.
     fn put_off(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
-        if self.routing.database() > 0 || !ctx.node.has_queues() || self.executing.found_script.is_some() {
+        if self.lies_with_texts(ctx.node) || !ctx.node.has_queues() || self.executing.found_script.is_some() {
             return false;
         }
         let inner = (spec.name == "once").then(|| once::inner(args)).flatten();

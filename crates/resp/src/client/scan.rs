@@ -115,7 +115,12 @@ pub(super) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     if args.len() > 2 || (args.len() == 2 && !option_known(args.get(1))) {
         return Err(Failure::Syntax);
     }
+    let is_all = args.get(0).eq_ignore_ascii_case(b"flushall");
     if ctx.node.is_atomic && session.routing.mode() == RouteMode::Proxy {
+        if is_all && let Some(parts) = session.flushes_apart(ctx.node, true) {
+            session.send_parts(ctx, (DATABASES_SLOT, true, Gather::AllOk), parts);
+            return Ok(());
+        }
         let command = Prepared::own(Vec::new(), vec![args.bytes(0)], true);
         return session.run(ctx, vec![command], None, Shape::Plain);
     }
@@ -133,11 +138,16 @@ pub(super) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
             .node
             .covered(session.routing.mode())
             .any(|route| route.span.first_slot() == DATABASES_SLOT);
-    if has_databases && args.get(0).eq_ignore_ascii_case(b"flushall") {
-        parts.push(Part {
+    if has_databases && is_all {
+        let together = Part {
             target: Target::Slot(DATABASES_SLOT),
             body: ForwardBody::Write(Op::FlushDatabases),
-        });
+        };
+        parts.extend(
+            session
+                .flushes_apart(ctx.node, false)
+                .unwrap_or_else(|| vec![together]),
+        );
     }
     let slot = ctx
         .node

@@ -133,7 +133,7 @@ impl ClientSession {
     pub(super) fn may_queue_script(&self, spec: &CommandSpec, ctx: &ClientContext<'_>) -> bool {
         // The texts lie with the databases from 1 on.
         let manages = matches!(spec.name, "script|load" | "script|exists" | "script|flush")
-            && self.routing.database() > 0;
+            && self.lies_with_texts(ctx.node);
         ctx.node.has_queues() && (!spec.keys.is_empty() || manages || functions::inner_name(spec).is_some())
     }
 

@@ -125,7 +125,7 @@ impl ClientSession {
     pub(super) fn send(
         &self,
         number: u32,
-        request: Part,
+        mut request: Part,
         session: Option<Session>,
         ctx: &mut ClientContext<'_>,
     ) {
@@ -142,6 +142,10 @@ impl ClientSession {
             ForwardBody::Read(Query::Rest(_)) => RouteMode::Proxy,
             // No client knows who coordinates.
             ForwardBody::Read(Query::Across(_)) | ForwardBody::Write(Op::Across(_)) => RouteMode::Proxy,
+            ForwardBody::Write(Op::Settle { .. }) | ForwardBody::Read(Query::Leave { .. }) => {
+                self.name_database(&mut request.body, ctx.node);
+                self.routing.mode()
+            }
             _ => self.routing.mode(),
         };
         ctx.requests.push(ClientRequest {

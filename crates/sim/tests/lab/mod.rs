@@ -23,6 +23,7 @@ macro_rules! rows {
 mod bugs;
 mod controller;
 mod controllers;
+mod databases;
 mod generic;
 mod group_bytes;
 mod group_changes;

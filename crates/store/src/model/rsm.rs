@@ -148,7 +148,7 @@ pub trait StateMachine: Send {
 
     /// Whether writes over several slots are atomic, if the log has said so.
     fn atomic(&self) -> Option<bool> {
-        None
+        Some(false)
     }
 
     /// The version that the cluster has switched to, as far as this replica has applied.

@@ -1,0 +1,165 @@
+//! A database that has a shard of its own: what clients and tools can do there.
+
+use quorate::client::Reply;
+use serde_json::{Value, json};
+
+use super::{done, everything, insist, is_forgotten, items, open_session, patient, say, start, tool};
+use crate::support::control::{answered, ctl};
+use crate::support::{Cluster, ask, bulk, ok, until};
+
+fn set_apart(cluster: &Cluster, database: u8) -> Value {
+    let mut rows = Value::Null;
+    until("the database has its shard", || {
+        let (_, out, _) = ctl(cluster, 0, &format!("database {database} --own-shard --json"));
+        rows = serde_json::from_str(&out).unwrap_or_default();
+        rows[0]["kind"] == "own"
+    });
+    rows[0].take()
+}
+
+#[test]
+fn clients_go_on_in_a_database_that_has_left_for_another_node() {
+    let cluster = start(2, 2, &["--replicas", "1", "--schedule", "off", "--workers", "2"]);
+    let (mut client, mut blocked) = (patient(&cluster), patient(&cluster));
+    for line in ["SELECT 2", "SET other 1", "SELECT 1"] {
+        say(&mut client, line);
+    }
+    for (database, why) in [(0, "only the databases 1 to 15"), (2, "has keys")] {
+        until(why, || {
+            ctl(&cluster, 0, &format!("database {database} --own-shard"))
+                .2
+                .contains(why)
+        });
+    }
+    let Reply::Bulk(digest) = say(&mut client, "SCRIPT LOAD return(redis.call('incr','n'))") else {
+        panic!("no digest")
+    };
+    let script = format!("EVALSHA {} 0", digest.escape_ascii());
+    say(&mut blocked, "SELECT 1");
+    let popped = std::thread::spawn(move || say(&mut blocked, "BLPOP jobs 0"));
+    let row = set_apart(&cluster, 1);
+    let (shard, from) = (&row["shard"], row["leader"].as_u64().unwrap());
+    crate::support::control::done(&cluster, 0, &format!("replica move {shard} {from} {}", 3 - from));
+    say(&mut client, "RPUSH jobs one");
+    assert_eq!(items(popped.join().unwrap())[1], b"one");
+
+    let library =
+        b"#!lua name=l\nredis.register_function('f', function() return redis.call('incr', 'n') end)";
+    insist(&mut client, &[b"FUNCTION", b"LOAD", library]);
+    let session = open_session(&mut client);
+    for (line, count) in [
+        (&script[..], 1),
+        ("FCALL f 0", 2),
+        (&format!("ONCE {session} 1 INCR n"), 3),
+        ("DBSIZE", 1),
+        ("COPY n m", 1),
+        ("WAIT 1 1", 0),
+    ] {
+        assert_eq!(say(&mut client, line), Reply::Int(count), "{line}");
+    }
+    let status = say(&mut client, &format!("ONCE STATUS {session} 1 n"));
+    assert!(format!("{status:?}").contains("Int(3)"), "{status:?}");
+    for line in ["WATCH n", "MULTI", "INCR n", "FCALL f 0"] {
+        say(&mut client, line);
+    }
+    assert_eq!(
+        say(&mut client, "EXEC"),
+        Reply::Array(vec![Reply::Int(4), Reply::Int(5)])
+    );
+    say(
+        &mut client,
+        &format!("RPUSH long{}", format!(" {:01000}", 0).repeat(5000)),
+    );
+    assert_eq!(items(say(&mut client, "LRANGE long 0 -1")).len(), 5000);
+    assert!(
+        matches!(say(&mut client, "INFO keyspace"), Reply::Bulk(text) if String::from_utf8_lossy(&text).contains("db1:keys=3"))
+    );
+
+    say(&mut client, "SCRIPT FLUSH");
+    for (database, line, why) in [
+        (1, &script[..], "NOSCRIPT"),
+        (1, "MOVE n 2", "of its own"),
+        (1, "MOVE n 0", "of its own"),
+        (1, "COPY n n DB 2", "of its own"),
+        (1, "SWAPDB 1 2", "of its own"),
+        (2, "MOVE other 1", "of its own"),
+        (0, "COPY a b DB 1", "of its own"),
+        (0, "EVAL redis.call('select',1) 0", "of its own"),
+        (0, "EVAL redis.call('flushall') 0", "of its own"),
+    ] {
+        say(&mut client, &format!("SELECT {database}"));
+        let reply = ask(&mut client, line);
+        assert!(
+            matches!(&reply, Reply::Error(text) if text.contains(why)),
+            "{line}: {reply:?}"
+        );
+    }
+    assert_eq!(say(&mut client, "SWAPDB 2 3"), ok());
+
+    assert_eq!(say(&mut client, "QUORATE ATOMIC"), bulk("on"));
+    for state in ["on", "off"] {
+        assert_eq!(answered(&cluster, 0, &format!("atomic {state}")).1.trim(), state);
+        assert_eq!(ask(&mut cluster.client(1), "QUORATE ATOMIC"), bulk(state));
+        for line in ["SELECT 0", "SET k v", "SELECT 1", "SET k v", "FLUSHALL"] {
+            say(&mut client, line);
+        }
+        assert_eq!(everything(&cluster), []);
+    }
+}
+
+#[test]
+fn backups_and_exports_do_not_depend_on_where_a_database_lies() {
+    let (source, target) = (start(1, 2, &[]), start(1, 3, &[]));
+    for (cluster, database) in [(&source, 2), (&source, 4), (&target, 3), (&target, 4)] {
+        set_apart(cluster, database);
+    }
+    let mut client = patient(&source);
+    for database in 0..6 {
+        for line in [
+            &format!("SELECT {database}"),
+            &format!("SET a {database}"),
+            "RPUSH b 1 2",
+        ] {
+            say(&mut client, line);
+        }
+    }
+    let mut old = patient(&target);
+    let repeated = format!("ONCE {} 1 INCR n", open_session(&mut old));
+    let file = source.dir.path().join("backup");
+    let [loose, taken] = ["backup --shard-by-shard", "backup"].map(|words| done(&source, words, &file));
+    assert_eq!(
+        json!([taken["keys"], taken["digest"], taken["is-one-moment"]]),
+        json!([12, loose["digest"], true])
+    );
+    done(&target, "restore", &file);
+    assert_eq!(everything(&target), everything(&source));
+    say(&mut old, "SELECT 3");
+    assert!(is_forgotten(&ask(&mut old, &repeated)));
+
+    // A stream of several pages, whose groups are not in the order of Redis's form.
+    insist(
+        &mut client,
+        &[
+            b"EVAL",
+            b"for n = 1, 1500 do redis.call('xadd', 's', n, 'f', n) end",
+            b"0",
+        ],
+    );
+    for group in ["g", "h"] {
+        say(&mut client, &format!("XGROUP CREATE s {group} 0"));
+        say(
+            &mut client,
+            &format!("XREADGROUP GROUP {group} {group}1 STREAMS s >"),
+        );
+    }
+    let file = source.dir.path().join("export.rdb");
+    done(&source, "export --snapshot", &file);
+    for line in ["FLUSHALL", "SELECT 5"] {
+        say(&mut old, line);
+    }
+    assert!(tool(&target, "import", &file).output().unwrap().status.success());
+    for line in ["XPENDING s g", "XPENDING s h", "XLEN s", "DEL s"] {
+        assert_eq!(say(&mut old, line), say(&mut client, line), "{line}");
+    }
+    assert_eq!(everything(&target), everything(&source));
+}

@@ -1,0 +1,87 @@
+//! Databases that have a shard of their own. The store finds it for every request that names its database; here are the others.
+
+use bytes::Bytes;
+use quorate_proto::{Across, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Run, Whole, Wholes};
+use quorate_store::kv::DATABASES_SLOT;
+use quorate_store::kv::commands::FLUSH_THE_REST;
+use quorate_store::{ShardRoute, Target};
+
+use super::gather::Part;
+use super::{ClientSession, NodeView};
+
+impl NodeView {
+    /// The databases that are known to have a shard of their own, with that shard.
+    pub(super) fn databases_apart(&self) -> impl Iterator<Item = (u8, &ShardRoute)> {
+        let wholes = self
+            .regions
+            .iter()
+            .take_while(|route| route.span.key_space().is_none());
+        wholes.filter_map(|route| Some((route.span.database()?, route)))
+    }
+}
+
+impl ClientSession {
+    /// That of the selected database.
+    pub(super) fn own_shard<'a>(&self, node: &'a NodeView) -> Option<&'a ShardRoute> {
+        node.databases_apart()
+            .find_map(|(database, route)| (database == self.routing.database()).then_some(route))
+    }
+
+    /// Whether the selected database lies in the shard that has the texts of scripts and the libraries.
+    pub(super) fn lies_with_texts(&self, node: &NodeView) -> bool {
+        self.routing.database() > 0 && self.own_shard(node).is_none()
+    }
+
+    /// Lets a STATUS, or the end of a wait, follow the selected database.
+    #[cold]
+    pub(super) fn name_database(&self, body: &mut ForwardBody, node: &NodeView) {
+        let whole = Whole::Database(self.routing.database());
+        match body {
+            _ if self.routing.database() == 0 || !node.knows(Feature::CrossShard) => {}
+            ForwardBody::Write(op @ Op::Settle { .. }) => *op = Op::SettleAt(whole.address()),
+            ForwardBody::Read(Query::Leave { slot, .. }) if self.own_shard(node).is_some() => {
+                *slot = whole.slot()
+            }
+            _ => {}
+        }
+    }
+
+    /// The requests with which FLUSHALL empties the databases from 1 on, and by the coordinator database 0 too. `None` if they
+    /// all lie together.
+    pub(super) fn flushes_apart(&self, node: &NodeView, by_coordinator: bool) -> Option<Vec<Part>> {
+        let apart = node
+            .databases_apart()
+            .map(|(database, _)| Whole::Database(database))
+            .fold(Wholes::NONE, Wholes::with);
+        if apart == Wholes::NONE {
+            return None;
+        }
+        let run = |words: Vec<Bytes>| Run {
+            keys: Vec::new(),
+            commands: vec![words],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        };
+        let part = |slot, body| Part {
+            target: Target::Slot(slot),
+            body,
+        };
+        let rest = run(vec![FLUSH_THE_REST.into(), apart.0.to_string().into()]);
+        let rest = if by_coordinator {
+            part(
+                COORDINATOR_SLOT,
+                Across::of(self.stream(), 0, rest).into_body(true),
+            )
+        } else {
+            part(DATABASES_SLOT, rest.into_body(1, true))
+        };
+        let flush = |database| {
+            part(
+                DATABASES_SLOT,
+                run(vec!["flushdb".into()]).into_body(database, true),
+            )
+        };
+        Some([rest].into_iter().chain(apart.databases().map(flush)).collect())
+    }
+}

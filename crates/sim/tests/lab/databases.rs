@@ -1,0 +1,168 @@
+//! An empty database gets a shard of its own while clients use it.
+
+use bytes::Bytes;
+use quorate_proto::{Answer, CommandError, ForwardBody, Manage, Op, Reply, Run, Whole};
+use quorate_request::DATABASES_SLOT;
+use quorate_sim::script::{MILLISECOND, Verdict};
+use quorate_sim::{SECOND, Setup, Violation, World};
+use quorate_store::{ClientOutcome, RequestId, Target};
+
+use super::support::{CLUSTER_SEEDS, Chance, close, row};
+
+const PATIENCE_US: u64 = 60 * SECOND;
+const TARGET: Target = Target::Slot(DATABASES_SLOT);
+/// The shard of that slot.
+const FIRST: u64 = 1;
+
+#[test]
+fn a_database_leaves_its_shard_and_no_write_is_lost_or_repeated() {
+    row("databases", CLUSTER_SEEDS, run);
+}
+
+pub(crate) fn run(seed: u64) -> Result<(), Violation> {
+    let mut setup = Setup::new(5).replicas(3).seed(seed);
+    setup.plan.net.wire = true;
+    let (mut world, mut chance) = (setup.log_entries(16).start(), Chance::new(seed));
+    world.await_queues()?;
+    world.run_for(3 * SECOND)?;
+    a_write_comes_first(&mut world)?;
+    writes_follow_in_the_log(&mut world, 2)?;
+    answers_go_along(&mut world)?;
+    a_replica_lags(&mut world, &mut chance)?;
+    writes_follow_in_the_log(&mut world, 5)?;
+    world.power_loss_everywhere();
+    for (database, count) in [(1, 1), (2, 5), (3, 1), (4, 1), (5, 5)] {
+        assert_eq!(ask(&mut world, split(database))? == Answer::Ok, database > 1);
+        assert_eq!(ask(&mut world, command(database, "incrby n 0"))?, int(count));
+    }
+    assert_eq!(world.shards().len(), 6, "a database leaves once");
+    close(world)
+}
+
+/// The database is still empty when the leader is asked.
+fn a_write_comes_first(world: &mut World) -> Result<(), Violation> {
+    let leader = world.await_leader(FIRST)?;
+    let asked = world.request(leader, TARGET, split(1));
+    world.request(leader, TARGET, command(1, "incr n"));
+    assert_eq!(
+        outcome(world, asked)?,
+        Some(Answer::Error(CommandError::DatabaseNotEmpty)),
+        "a database with keys stays"
+    );
+    Ok(())
+}
+
+fn writes_follow_in_the_log(world: &mut World, database: u8) -> Result<(), Violation> {
+    let leader = world.await_leader(FIRST)?;
+    world.await_equal(FIRST, PATIENCE_US)?;
+    let last = |world: &World| world.replica(leader, FIRST).map(|replica| replica.last);
+    let before = last(world);
+    let asked = world.request(leader, TARGET, split(database));
+    world.wait_until("the split is proposed", PATIENCE_US, |world| last(world) > before)?;
+    let writes = [0, 1, 2, 3, 4].map(|node| world.request(node, TARGET, command(database, "incr n")));
+    assert_eq!(outcome(world, asked)?, Some(Answer::Ok));
+    for write in writes {
+        assert!(outcome(world, write)?.is_some(), "{:?}", world.told(write));
+    }
+    assert_eq!(
+        ask(world, command(database, "incrby n 0"))?,
+        int(5),
+        "no write stays behind"
+    );
+    Ok(())
+}
+
+fn answers_go_along(world: &mut World) -> Result<(), Violation> {
+    let session = world.open_session();
+    let under = |world: &mut World, seq, body| {
+        let id = world.request_under(4, TARGET, body, session.write(seq, 1));
+        outcome(world, id)
+    };
+    let status = || ForwardBody::Write(Op::SettleAt(Whole::Database(3).address()));
+    assert_eq!(under(world, 1, command(3, "incrby n 7"))?, Some(int(7)));
+    ask(world, command(3, "del n"))?;
+    assert_eq!(ask(world, split(3))?, Answer::Ok);
+    assert_eq!(under(world, 1, command(3, "incrby n 7"))?, Some(int(7)));
+    assert_eq!(under(world, 2, command(3, "incr n"))?, Some(int(1)));
+    assert_eq!(
+        under(world, 2, status())?,
+        Some(int(1)),
+        "a status is asked where the write ran"
+    );
+    assert_eq!(under(world, 3, status())?, Some(Answer::NeverRuns));
+    assert_eq!(under(world, 3, command(3, "incr n"))?, None);
+    Ok(())
+}
+
+/// It gets the new shard first, then the split or a snapshot from behind it, and then it leads.
+fn a_replica_lags(world: &mut World, chance: &mut Chance) -> Result<(), Violation> {
+    let leader = world.await_leader(FIRST)?;
+    let mut holders = world.holders(FIRST).into_iter().map(|store| store.0 as usize - 1);
+    let late = holders.find(|node| *node != leader).expect("there are three");
+    let filter = world.filter(move |passing| {
+        if passing.to == late && passing.shard().is_some_and(|shard| shard.0 == FIRST) {
+            Verdict::Drop
+        } else {
+            Verdict::Pass
+        }
+    });
+    let filling = vec![command(9, "incr n"); 60 * chance.below(2) as usize];
+    for body in [split(4), command(4, "incr n")].into_iter().chain(filling) {
+        let id = world.request(leader, TARGET, body);
+        assert!(outcome(world, id)?.is_some());
+    }
+    world.wait_until("the new shard has come", PATIENCE_US, |world| {
+        world
+            .status(late)
+            .iter()
+            .any(|replica| replica.span.database() == Some(4))
+    })?;
+    world.unfilter(filter);
+    world.await_equal(FIRST, PATIENCE_US)?;
+    world.transfer_leader(FIRST, late)?;
+    assert_eq!(ask(world, split(4))?, Answer::Ok);
+    assert_eq!(world.shards().len(), 5, "a database leaves once");
+    Ok(())
+}
+
+fn split(database: u8) -> ForwardBody {
+    ForwardBody::Manage(Manage::SplitAt(Whole::Database(database).address()))
+}
+
+/// A write on one key.
+fn command(database: u8, line: &'static str) -> ForwardBody {
+    let words = Vec::from_iter(line.split(' ').map(Bytes::from));
+    let run = Run {
+        keys: vec![words[1].clone()],
+        commands: vec![words],
+        is_transaction: false,
+        watched: Vec::new(),
+        seed: 0,
+    };
+    run.into_body(database, true)
+}
+
+fn int(number: i64) -> Answer {
+    Answer::Reply(Reply::of(|reply| reply.int(number)))
+}
+
+fn outcome(world: &mut World, id: RequestId) -> Result<Option<Answer>, Violation> {
+    world.wait_until("a request ends", PATIENCE_US, |world| world.told(id).is_some())?;
+    Ok(match world.told(id) {
+        Some(ClientOutcome::Done(answer)) => Some(answer.clone()),
+        _ => None,
+    })
+}
+
+/// Repeats a request until it is answered.
+fn ask(world: &mut World, body: ForwardBody) -> Result<Answer, Violation> {
+    for _ in 0..100 {
+        world.wait_until("the node is up", PATIENCE_US, |world| world.is_up(4))?;
+        let id = world.request(4, TARGET, body.clone());
+        match outcome(world, id)? {
+            Some(answer) => return Ok(answer),
+            None => world.run_for(100 * MILLISECOND)?,
+        }
+    }
+    panic!("no answer to {body:?}")
+}
