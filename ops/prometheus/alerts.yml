@@ -39,6 +39,17 @@ groups:
             The errors that clients get name the cause. The usual ones are shards without a leader, and full or slow
             disks; `quorate ctl status` finds them.
 
+      - alert: QuorateSlotsHeld
+        expr: max by (job) (quorate_store_longest_hold_seconds) > 10
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A transaction over shards of {{ $labels.job }} has held slots for {{ $value | humanizeDuration }}."
+          description: >-
+            Their keys are not served until the coordinator says how it has ended. `quorate ctl shards` lists the
+            coordinator's shard; bring most of its nodes back.
+
       - alert: QuorateNodesDisagree
         expr: max by (job) (quorate_peer_disagreements) > 0
         for: 1m

@@ -83,9 +83,11 @@ impl Account {
         self.at_us = self.at_us.min(other.at_us);
         self.shards.extend_from_slice(&other.shards);
         let longest_us = self.counters.log_sync_us_max.max(other.counters.log_sync_us_max);
+        let hold_us = self.counters.longest_hold_us.max(other.counters.longest_hold_us);
         self.counters.add_shown(&other.counters);
         self.counters.store.add_shown(&other.counters.store);
         self.counters.log_sync_us_max = longest_us;
+        self.counters.longest_hold_us = hold_us;
         self.latencies.add(&other.latencies);
         self.sync_times = self.sync_times.plus(&other.sync_times);
         self.shards_behind += other.shards_behind;
@@ -291,6 +293,8 @@ fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaSta
     counters.connections_open = from.connections.open() as u64;
     counters.handshakes_failed = from.connections.handshakes_failed;
     counters.workers = 1;
+    counters.held_slots = from.store.held_slots().into();
+    counters.longest_hold_us = from.store.longest_hold_ms() * 1000;
     let keys = from.store.key_counts();
     (
         counters.keyspace_hits,

@@ -193,6 +193,8 @@ impl Reactor {
             expired_keys: keys.expired,
             keyspace_hits: keys.hits,
             keyspace_misses: keys.misses,
+            commands_across_shards: self.store.counters().commands_across_shards,
+            held_slots: self.store.held_slots().into(),
             ..Totals::default()
         });
         let next = self.worker().number + 1;

@@ -40,7 +40,9 @@ totals!(
     expired_keys,
     keyspace_hits,
     keyspace_misses,
-    total_error_replies
+    total_error_replies,
+    commands_across_shards,
+    held_slots
 );
 
 impl ClientSession {
@@ -80,7 +82,11 @@ pub(in crate::client) fn reset(
     if !session.awaits_totals(args)
         && let Some(now) = session.diagnosing.totals.take()
     {
-        *lock(&ctx.node.diagnosis.reset_at) = *now;
+        // Held slots are counted as they are now.
+        *lock(&ctx.node.diagnosis.reset_at) = Totals {
+            held_slots: 0,
+            ..*now
+        };
         table::with_subcommands().for_each(|spec| spec.counters().reset());
         command_stats::errors().by_code.clear();
         session.reply(|writer| writer.ok());

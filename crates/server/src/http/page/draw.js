@@ -193,9 +193,12 @@ function drawHere({ status, history }, busy) {
     chart(lately, 2, term("here", "Latency of reads"), ["median", "p99"], micros),
     chart(lately, 3, term("here", "Latency of writes"), ["median", "p99"], micros),
     chart(lately, 4, term("sync", "Log sync"), ["median", "p99"], micros));
+  const { commands, commands_across_shards: across } = node.counters;
   fill($("usage"),
     pair(term("ready", "Ready"), el(`span.${status.ready ? "" : "bad"}`, null, status.ready ? "yes" : "no")),
     pair("Clients", count(node.counters.connections_open)),
+    pair(term("across", "Across shards"), commands ? [`${+Math.min(100, 100 * across / commands).toFixed(1)} %`, el("small", null, " of commands")] : NONE),
+    pair(term("across", "Slots held"), count(node.counters.held_slots)),
     pair("Processor", busy == null ? NONE : [`${Math.round(100 * busy)} %`, el("small", null, " of a core")]),
     pair("Memory", bytes(process.resident_bytes)),
     pair("Open files", count(process.open_files), process.open_files_max && el("small", null, ` of ${count(process.open_files_max)}`)),
