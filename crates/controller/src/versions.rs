@@ -125,6 +125,15 @@ mod tests {
     }
 
     #[test]
+    fn a_late_default_does_not_undo_what_an_operator_has_set() {
+        let mut hosted = Hosted::begun();
+        for (is_on, is_default, kept) in [(true, true, true), (false, false, false), (true, true, false)] {
+            hosted.run(&ControlCommand::SetAtomic { is_on, is_default });
+            assert_eq!(hosted.reopened().unwrap().atomic(), Some(kept));
+        }
+    }
+
+    #[test]
     fn the_version_in_force_is_kept_and_never_falls() {
         let mut hosted = Hosted::begun();
         assert_eq!(hosted.machine.version(), 1);

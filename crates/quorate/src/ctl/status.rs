@@ -117,7 +117,12 @@ impl Seen {
     }
 
     fn data_shards(&self) -> usize {
-        self.shards.iter().filter_map(rows::range).count()
+        let coordinator = quorate_request::Whole::Coordinator.to_string();
+        self.shards
+            .iter()
+            .filter_map(rows::range)
+            .filter(|range| *range != coordinator)
+            .count()
     }
 
     fn leaderless(&self) -> BTreeSet<u64> {

@@ -105,6 +105,17 @@ fn clients_go_on_in_a_database_that_has_left_for_another_node() {
         }
         assert_eq!(everything(&cluster), []);
     }
+    until("the coordinator is listed, and counts for no data", || {
+        let status: Value = serde_json::from_str(&ctl(&cluster, 0, "status --json").1).unwrap_or_default();
+        ctl(&cluster, 0, "shards").1.contains("coordinator") && status["shards"] == 3
+    });
+    until("commands have crossed shards, and nothing is held", || {
+        let Reply::Bulk(info) = say(&mut client, "INFO stats") else {
+            return false;
+        };
+        let info = String::from_utf8_lossy(&info);
+        info.contains("held_slots:0") && !info.contains("commands_across_shards:0")
+    });
 }
 
 #[test]
