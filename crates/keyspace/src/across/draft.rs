@@ -13,7 +13,7 @@ use quorate_request::{Address, SLOTS};
 use super::fetched::{Fetched, Need};
 use super::likeness::Likeness;
 use super::rows::{FETCHED, FLUSHED, slot_of, space_of, with_space, without_space};
-use super::transaction::{Effects, Transaction, home_slot};
+use super::transaction::{Effects, Transaction};
 use super::view::{PartialView, Region};
 use super::whole::flushed_to;
 use crate::counts::KeyCounts;
@@ -69,7 +69,8 @@ struct Written {
 #[derive(Debug)]
 struct Ran {
     effects: Effects,
-    home: u16,
+    /// For each publication, the slot whose shard sends it.
+    publishers: Vec<u16>,
     /// The slots that it writes.
     slots: BTreeSet<u16>,
     frees_space: bool,
@@ -182,7 +183,9 @@ impl Draft {
         let Written { ran, changes, .. } = &self.written;
         let changes = changes.range((slots.start, Bytes::new())..(slots.end, Bytes::new()));
         let answers = ran.iter().flat_map(|ran| &ran.effects.answers);
-        let publishers = ran.iter().filter(|ran| slots.contains(&ran.home));
+        let publications = ran
+            .iter()
+            .flat_map(|ran| ran.publishers.iter().zip(&ran.effects.publications));
         let prepare = Prepare {
             at: Address::from_slot(slots.start),
             batch,
@@ -191,9 +194,9 @@ impl Draft {
             changes: changes
                 .map(|((_, row), value)| (row.clone(), value.clone()))
                 .collect(),
-            publications: publishers
-                .flat_map(|ran| &ran.effects.publications)
-                .cloned()
+            publications: publications
+                .filter(|(slot, _)| slots.contains(slot))
+                .map(|(_, sent)| sent.clone())
                 .collect(),
             answers: answers
                 .filter(|answer| slots.contains(&answer.slot))
@@ -259,18 +262,23 @@ impl Trial {
                 (transaction.refuse(view, &error).ok()?, Vec::new())
             }
         };
-        let home = home_slot(transaction.work());
+        let publishers = Vec::from_iter(
+            effects
+                .publications
+                .iter()
+                .map(|sent| transaction.publisher_of(sent)),
+        );
         let rows = changes
             .iter()
             .filter(|(row, _)| ![FLUSHED, layout::GENERATIONS].contains(&row[0]));
         let mut slots = BTreeSet::from_iter(rows.map(|(row, _)| slot_of(&without_space(row))));
         slots.extend(effects.answers.iter().map(|answer| answer.slot));
-        slots.extend((!effects.publications.is_empty()).then_some(home));
+        slots.extend(&publishers);
         let frees_space = transaction.frees_space(setting.time.now_ms());
         let trial = Self {
             ran: Ran {
                 effects,
-                home,
+                publishers,
                 slots,
                 frees_space,
             },

@@ -109,6 +109,16 @@ impl Transaction {
         }
     }
 
+    /// The slot whose shard publishes something. What concerns a key must stay in order with that key's later changes.
+    pub(super) fn publisher_of(&self, publication: &Publication) -> u16 {
+        match (publication, &self.work) {
+            (Publication::KeyEvent { database: 0, key, .. }, _)
+            | (Publication::Read { key, .. }, Work::Run { database: 0, .. }) => slot_of(key),
+            (Publication::KeyEvent { .. } | Publication::Read { .. }, _) => DATABASES_SLOT,
+            (Publication::Message { .. }, work) => home_slot(work),
+        }
+    }
+
     /// What it is known to need before it has run.
     #[must_use]
     pub fn needs(&self) -> Vec<Need> {
@@ -325,7 +335,7 @@ fn identities(work: &Work) -> Vec<(u16, u64)> {
     }
 }
 
-/// The slot that has its answer, and through which it publishes.
+/// The slot that has its answer.
 #[must_use]
 pub fn home_slot(work: &Work) -> u16 {
     match work {
