@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_proto::*;
 
 use crate::common::forms::piece;
-use crate::common::holds::HOLD_MESSAGES;
+use crate::common::holds::{COORDINATOR_MESSAGES, HOLD_MESSAGES};
 use crate::common::ordered::{MESSAGES, PIECES};
 use crate::common::{
     BODIES, CONTROL_COMMANDS, CONTROL_QUERIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, QUEUE_MESSAGES,
@@ -265,6 +265,15 @@ fn ordered_keys() {
     check("ordered_piece.hex", &cases, |bytes| {
         ordered::OrderedPiece::decode(&bytes).map(|value| format!("{value:?}"))
     });
+}
+
+#[test]
+fn coordinator() {
+    let mut g = Gen::new(22);
+    let cases = peer_cases(
+        (0..COORDINATOR_MESSAGES).map(|kind| (format!("coordinator {kind}"), g.coordinator_message(kind))),
+    );
+    check("coordinator.hex", &cases, decode_peer);
 }
 
 #[test]

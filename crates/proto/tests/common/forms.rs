@@ -220,6 +220,14 @@ pub(crate) const FORMS: &[Form] = &[
         },
         again: peer_again,
     },
+    Form {
+        name: "message to the coordinator",
+        generate: |g| {
+            let kind = g.next();
+            peer(&g.coordinator_message(kind))
+        },
+        again: peer_again,
+    },
     row!("prepared row", Prepare, prepare),
     row!("answer to a hold", Held, held),
     row!("answer to a look", Looked, looked),

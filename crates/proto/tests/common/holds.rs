@@ -9,7 +9,47 @@ use super::Gen;
 /// The kinds of [`Gen::hold_message`].
 pub(crate) const HOLD_MESSAGES: u64 = 9;
 
+/// The kinds of [`Gen::coordinator_message`].
+pub(crate) const COORDINATOR_MESSAGES: u64 = 5;
+
 impl Gen {
+    pub(crate) fn coordinator_message(&mut self, kind: u64) -> PeerMessage {
+        let work = match kind % COORDINATOR_MESSAGES {
+            0 => Work::Run {
+                database: self.below(16) as u8,
+                watched_in: self.below(16) as u8,
+                run: Run {
+                    keys: self.list(Gen::bytes),
+                    commands: self.list(|g| g.list(Gen::bytes)),
+                    is_transaction: self.bool(),
+                    watched: self.list(|g| (g.bytes(), g.u64().into())),
+                    seed: self.u64(),
+                },
+            },
+            1 => Work::Each(self.list(|g| (g.bytes(), g.option(Gen::bytes)))),
+            2 => Work::Settle {
+                slot: self.next() as u16,
+                fingerprint: self.u64(),
+            },
+            3 => Work::Moment {
+                view: self.u64(),
+                databases: self.list(|g| g.below(16) as u8),
+            },
+            _ => {
+                let decide = Decide {
+                    commits: Some((self.batch_id(), self.list(|g| g.next() as u16))),
+                    forgets: self.list(Gen::batch_id),
+                };
+                return self.request(ForwardBody::Write(Op::Decide(Box::new(decide))));
+            }
+        };
+        let body = Across {
+            stream: self.u64(),
+            work,
+        }
+        .into_body(kind.is_multiple_of(2));
+        self.request(body)
+    }
     pub(crate) fn hold_message(&mut self, kind: u64) -> PeerMessage {
         let (at, batch, ticket) = (self.slot_address(), self.batch_id(), self.ticket());
         let answered = |answer| {
