@@ -1,6 +1,7 @@
 //! Every mutant: its name, what it breaks, which suite is expected to catch it and by which check, and the text that it
 //! replaces.
 
+mod batches;
 mod clients;
 mod consensus;
 mod fields;
@@ -96,6 +97,7 @@ pub fn mutants() -> Vec<Mutant> {
         fields::MUTANTS,
         followers::MUTANTS,
         holds::MUTANTS,
+        batches::MUTANTS,
         workers::MUTANTS,
         zones::MUTANTS,
     ]
