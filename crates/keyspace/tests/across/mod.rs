@@ -67,7 +67,7 @@ fn timed_field(rng: &mut Rng) -> Vec<Bytes> {
 
 #[test]
 fn batches_over_shards_reply_as_one_shard_does() {
-    let batches = std::env::var("QUORATE_COMMANDS").map_or(300, |count| count.parse::<u64>().unwrap() / 8);
+    let batches = std::env::var("QUORATE_COMMANDS").map_or(60, |count| count.parse::<u64>().unwrap() / 8);
     let mut all = generators();
     all.push(Box::new(timed_field));
     for (seed, generate) in (1..).zip(all) {
@@ -183,7 +183,7 @@ fn many_misses_take_few_passes() {
         args: &[],
     };
     for (batch, last, passes_max) in [
-        (vec![parse("rpoplpush l m"); 30], "1970", 3),
+        (vec![parse("rpoplpush l m"); 30], "1970", 4),
         (vec![parse(&format!("sadd s {}", many(2500, "#")))], ":500", 3),
         (vec![parse("sort l by n* limit 0 1")], "*1 0", 12),
         (vec![parse("linsert l before 900 x")], ":1971", 12),

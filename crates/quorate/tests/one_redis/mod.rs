@@ -1,5 +1,6 @@
 //! Database 0 on real nodes behaves like one Redis. The keys `a` to `d` lie in four shards.
 
+mod limits;
 mod random;
 
 use std::process::Command;

@@ -253,14 +253,9 @@ impl Batch {
             .iter_mut()
             .zip(needs)
             .for_each(|(member, needs)| member.needs = needs);
-        // The run that was cut off has not counted.
-        if std::mem::take(&mut self.is_killed)
-            && self
-                .members
-                .get(ran)
-                .is_some_and(|next| next.transaction.has_script())
-        {
-            self.refuse_next(KILLED);
+        // The run that was cut off may not have counted.
+        if std::mem::take(&mut self.is_killed) {
+            self.kill_next();
         }
     }
 
@@ -305,12 +300,24 @@ impl Batch {
         let is_old = self
             .began
             .is_some_and(|(_, began_us)| now_us >= began_us + KILLED_FROM_US);
-        let mut left = self.members[self.draft.count()..].iter();
-        self.is_killed = is_old && left.any(|member| member.transaction.has_script());
+        if !matches!(self.phase, Phase::Running { .. }) {
+            return is_old && self.kill_next();
+        }
+        self.is_killed = is_old && self.members.iter().any(|member| member.transaction.has_script());
         if self.is_killed {
             self.stop_pass();
         }
         self.is_killed
+    }
+
+    /// Between two passes. Returns whether the next transaction has a script.
+    fn kill_next(&mut self) -> bool {
+        let next = self.members.get(self.draft.count());
+        let has_script = next.is_some_and(|next| next.transaction.has_script());
+        if has_script {
+            self.refuse_next(KILLED);
+        }
+        has_script
     }
 
     fn stop_pass(&self) {

@@ -1,0 +1,55 @@
+//! Transactions over slots that are long, wide or large. Each is all or nothing, and leaves no slot held.
+
+use super::{PATIENT, expect, open};
+use crate::support::{Cluster, until};
+
+/// A script that writes `a` and `b` first.
+fn script(rest: &str) -> String {
+    format!("EVAL \"redis.call('incr', 'a') redis.call('incr', 'b') {rest}\" 2 a b")
+}
+
+#[test]
+fn a_script_that_loops_is_killed_and_one_that_only_seems_to_is_not() {
+    let cluster = Cluster::alone_with(&[PATIENT, &["--script-timeout-ms", "60000"]].concat());
+    let (line, killer) = (&mut open(&cluster, 0), &mut open(&cluster, 0));
+    for endless in ["while true do end", "for i = 1, 1e9 do redis.call('get', i) end"] {
+        line.send(&script(endless));
+        until("the script is killed", || {
+            killer.send("SCRIPT KILL").read() == "+OK"
+        });
+        let reply = line.read();
+        assert!(reply.starts_with("-ERR Script killed by user"), "{reply}");
+        expect(line, "EXISTS a b", ":0");
+    }
+    let guessing = script("if not redis.call('get', 'c') then while true do end end return 7");
+    expect(line, &format!("SET c 1; {guessing}; MGET a b"), "+OK; :7; 1 1");
+}
+
+#[test]
+fn a_script_uses_thousands_of_keys_that_it_does_not_declare() {
+    let cluster = Cluster::alone_with(&[PATIENT, &["--script-timeout-ms", "60000"]].concat());
+    let line = &mut open(&cluster, 0);
+    expect(
+        line,
+        &script("for i = 1, 2000 do redis.call('set', 'n' .. i, i) end return redis.call('dbsize')"),
+        ":2002",
+    );
+    let sum = "local n = 0 for _, key in ipairs(redis.call('keys', 'n*')) do n = n + redis.call('get', key) end return n";
+    expect(line, &script(sum), ":2001000");
+    let flush = script("redis.call('flushall') redis.call('select', 3) return redis.call('incr', 'a')");
+    expect(
+        line,
+        &format!("MULTI; {flush}; DBSIZE; EXEC; SELECT 3; GET a"),
+        "+OK; :1 :0; +OK; 1",
+    );
+}
+
+#[test]
+fn a_transaction_that_writes_too_much_changes_nothing() {
+    let cluster = Cluster::alone_with(PATIENT);
+    expect(
+        &mut open(&cluster, 0),
+        "MULTI; INCR a; SETRANGE b 34000000 x; SETRANGE c 34000000 x; EXEC; EXISTS a b c",
+        "+OK; -ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing; :0",
+    );
+}
