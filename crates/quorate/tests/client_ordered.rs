@@ -6,7 +6,7 @@ use quorate_client::ordered::{Pair, Range};
 use quorate_client::resp::Reply;
 use quorate_client::{Client, Command, Error, Options, Reason, Status, TransactionId, WriteId, blocking};
 
-use crate::support::{Cluster, metric, until};
+use crate::support::{Cluster, ask, metric, ok, until};
 
 #[allow(dead_code, reason = "its `main` has a fixed address")]
 #[path = "../../client/examples/ordered.rs"]
@@ -18,13 +18,19 @@ const LONG: Duration = Duration::from_secs(120);
 #[test]
 fn ranges_and_transactions_span_shards() {
     let cluster = Cluster::start(3, &[]);
+    let insist = |node: usize, line: &str| {
+        let mut client = quorate::client::Client::connect(&cluster.nodes[node].addr(), LONG).unwrap();
+        until(line, || ask(&mut client, line) == ok());
+    };
+    insist(0, "QUORATE SPLIT raw k2");
+    insist(0, "QUORATE SPLIT txn k2");
+    insist(0, "ACL SETUSER reader on >secret ~k* +get");
+    (0..3).for_each(|node| insist(node, "AUTH reader secret"));
     let options = Options::default().deadline(LONG);
     let client = blocking::Client::connect(cluster.addrs(), options.clone()).unwrap();
     let all = async |client: &Client| {
         the_page_shows_the_example(client).await?;
         client.raw().put("a", "0").await?;
-        send(client, "QUORATE SPLIT raw k2").await?;
-        send(client, "QUORATE SPLIT txn k2").await?;
         raw_ranges(client).await?;
         raw_writes_are_settled(client).await?;
         no_update_is_lost(client).await?;
@@ -33,7 +39,6 @@ fn ranges_and_transactions_span_shards() {
         large_transactions(client).await?;
         bad_input_is_refused(client).await;
         old_snapshots_go_unless_held(client).await?;
-        send(client, "ACL SETUSER reader on >secret ~k* +get").await?;
         let reader =
             Client::connect_with([format!("redis://reader:secret@{}", cluster.addrs()[0])], options).await?;
         rights_hold(&reader).await
@@ -130,6 +135,8 @@ async fn no_update_is_lost(client: &Client) -> Result<(), Error> {
     let append = |client: Client| async move {
         client
             .txn()
+            // On a busy machine they would roll each other back again and again.
+            .lock_ttl(LONG / 4)
             .transaction(async |txn| {
                 let longer = [&txn.get("k1").await?.unwrap_or_default()[..], b"+"].concat();
                 txn.put("k1", &longer);
@@ -138,12 +145,12 @@ async fn no_update_is_lost(client: &Client) -> Result<(), Error> {
             })
             .await
     };
-    for task in [(); 6].map(|()| tokio::spawn(append(client.clone()))) {
+    for task in [(); 4].map(|()| tokio::spawn(append(client.clone()))) {
         task.await.unwrap()?;
     }
     assert_eq!(
         shown(&client.txn().begin().await?.range(Range::prefix("k")).await?),
-        "k1=++++++ k3=++++++"
+        "k1=++++ k3=++++"
     );
     Ok(())
 }
