@@ -150,12 +150,14 @@ fn swap(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     if one != other {
         check_together(keys, one, other)?;
         // From database 0 the command may have come to a shard without the others.
-        if [keys.database, one, other].contains(&0) {
+        if one == 0 || other == 0 || keys.database == 0 && !keys.spans_shards {
             return Err(SPREAD.into());
         }
         let mut databases = Databases::load(keys.txn, keys.generations.space())?;
         databases.swap(keys.txn, one, other);
-        keys.home = databases.home(keys.database);
+        if keys.database > 0 {
+            keys.home = databases.home(keys.database);
+        }
     }
     reply.ok();
     Ok(())

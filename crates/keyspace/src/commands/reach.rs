@@ -23,6 +23,8 @@ pub(crate) fn reach_of(words: &[Bytes]) -> Reach {
         ("dbsize" | "flushdb" | "keys" | "randomkey" | "scan", _) => Reach::OwnDatabase,
         ("sort" | "sort_ro", _) if sort::names_other_slots(&args) => Reach::OwnDatabase,
         ("flushall" | "select", _) => Reach::Everything,
+        // It never swaps database 0, and the others lie together.
+        ("swapdb", _) => Reach::Database(1),
         ("copy" | "move", Some(places)) => {
             let other = places(&args).find_map(|at| u8::try_from(args.int(at).ok()?).ok());
             other
