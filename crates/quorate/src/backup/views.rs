@@ -50,7 +50,7 @@ impl View {
         )
     }
 
-    /// Opens one of every shard, all at one moment and in the order of their spans. `None` if the cluster's version cannot.
+    /// Opens one of every shard, all at one moment and in the order of their spans. `None` if the cluster has no coordinator.
     pub(super) async fn open_all(cluster: &Cluster) -> Result<Option<Vec<Self>>, Failure> {
         match cluster.ask(&command("MOMENT", 0)).await {
             Ok(Reply::Array(items)) => {
@@ -60,7 +60,23 @@ impl View {
             }
             Ok(other) => Err(unexpected(&other)),
             Err(failure) if failure.message.contains("usage: QUORATE BACKUP") => Ok(None),
-            Err(failure) => Err(failure),
+            Err(failure) => match cluster.ask(&command("COORDINATOR", 0)).await {
+                // Only the controller can make one, and its loss is a good reason for a backup.
+                Ok(Reply::Int(0)) => {
+                    eprintln!(
+                        "quorate: the node knows of no coordinator, and none was made; the shards are not of one moment"
+                    );
+                    Ok(None)
+                }
+                Ok(_) => Err(Failure {
+                    message: format!(
+                        "{}; `backup --shard-by-shard` needs no coordinator",
+                        failure.message
+                    ),
+                    ..failure
+                }),
+                Err(_) => Err(failure),
+            },
         }
     }
 

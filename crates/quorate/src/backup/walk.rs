@@ -29,7 +29,7 @@ pub(super) const KEEP_EVERY: Duration = Duration::from_secs(10);
 pub(super) enum Timing {
     /// All at one moment.
     OneMoment,
-    /// The same, if the cluster's version can. If not, it has no transactions over shards to tear.
+    /// The same, if the cluster can have a coordinator. If not, it has no transactions over shards to tear.
     OneMomentIfKnown,
     /// Each when its turn has come.
     ShardByShard,
@@ -130,7 +130,7 @@ impl<'a> Walk<'a> {
         }
         if self.timing == Timing::OneMoment {
             return Err(Failure::new(
-                "the cluster has no snapshots of one moment until all nodes are upgraded",
+                "a snapshot needs a coordinator, and so the controller and version 10 of the cluster",
             ));
         }
         self.timing = Timing::ShardByShard;

@@ -1,7 +1,7 @@
 //! QUORATE BACKUP, RESTORE and USERS: the steps of `quorate backup` and `quorate restore`. One that names a slot is routed by it.
 
 use quorate_access::{Change, Existing, Restored};
-use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query, Work};
+use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query, Whole, Work};
 use quorate_request::SLOTS;
 use quorate_store::RouteMode;
 use quorate_store::kv::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
@@ -36,6 +36,15 @@ pub(super) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
             session.audit(args);
             let databases = ctx.node.databases_apart().map(|(database, _)| database).collect();
             return session.send_across(ctx, Work::Moment { view: 0, databases }, false);
+        }
+        (b"coordinator", 4) => {
+            let is_known = ctx
+                .node
+                .regions
+                .iter()
+                .any(|route| route.span == Whole::Coordinator.span());
+            session.reply(|writer| writer.int(is_known.into()));
+            return Ok(());
         }
         (b"open", 4) => {
             session.audit(args);
