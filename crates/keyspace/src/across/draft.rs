@@ -48,6 +48,8 @@ pub struct Draft {
     pub fetched: Fetched,
     /// The error with which the next one is to end without running.
     pub refusal: Option<&'static str>,
+    /// Whether it takes no further one.
+    pub is_full: bool,
     written: Written,
     stalls: u32,
     reads: BTreeMap<Region, RowRange>,
@@ -86,7 +88,7 @@ struct Trial {
 impl Draft {
     /// Runs the next transactions. Those behind the first one that misses run only to find their own misses.
     ///
-    /// Returns the needs of each from that one on. Those that it has not come to are left for another batch.
+    /// Returns the needs of each from that one on. It may not come to all of them.
     pub fn pass(
         &mut self,
         transactions: &[Arc<Transaction>],
@@ -117,11 +119,12 @@ impl Draft {
             if !counts {
                 missed.push(needs);
             }
-            let mut is_last = !runner.has_time() || signals.is_killed.load(Ordering::Relaxed);
+            let mut is_last = false;
             if let Some(trial) = trial {
                 bytes += trial.bytes();
                 // The watches of later ones could not be judged behind a flush or a swap.
-                is_last |= bytes > FULL_BYTES || trial.writes(FLUSHED) || trial.writes(home::TABLE);
+                is_last = bytes > FULL_BYTES || trial.writes(FLUSHED) || trial.writes(home::TABLE);
+                self.is_full = is_last && counts;
                 for (row, value) in trial.changes.iter().filter(|_| !is_last) {
                     txn.change(row.clone(), value.clone());
                 }
@@ -130,7 +133,7 @@ impl Draft {
                     (self.written.bytes, self.stalls, self.refusal) = (bytes, 0, None);
                 }
             }
-            if is_last {
+            if is_last || !runner.has_time() || signals.is_killed.load(Ordering::Relaxed) {
                 break;
             }
         }

@@ -78,7 +78,7 @@ impl<E: Engine> Store<E> {
         let rounded = match rounded.0 {
             JobDone::Shard(rounded) => rounded,
             JobDone::Batch(passed) => {
-                self.coordinator.passed(passed);
+                self.coordinator.passed(passed, times.mono_us);
                 return Ok(());
             }
         };

@@ -18,6 +18,9 @@ use crate::api::{ClientOutcome, Refusal};
 /// After so many passes the transactions that have run wait for the others no longer.
 const SHARED_PASSES_MAX: u32 = 8;
 
+/// A batch that has run for so long keeps only the transactions that its last pass has come to.
+const RUNNING_US_MAX: u64 = 40_000;
+
 const PASSES_MAX: u32 = 1024;
 const TOO_MANY_PASSES: &str = "ERR the transaction over slots has more than 1024 reads that each depend on the one before; it has changed nothing";
 
@@ -239,7 +242,7 @@ impl Batch {
         };
     }
 
-    pub(super) fn passed(&mut self, passed: Passed, queue: &mut Queue) {
+    pub(super) fn passed(&mut self, passed: Passed, now_us: u64, queue: &mut Queue) {
         assert!(
             matches!(self.phase, Phase::Running { .. }),
             "{:?} has one pass at a time",
@@ -247,7 +250,9 @@ impl Batch {
         );
         (self.draft, self.phase) = (passed.draft, Phase::Holding);
         let ran = self.draft.count();
-        self.cut(ran + passed.missed.len(), queue);
+        if self.draft.is_full || self.is_killed || self.has_run_for(RUNNING_US_MAX, now_us) {
+            self.cut(ran + passed.missed.len(), queue);
+        }
         let needs = std::iter::repeat_n(Vec::new(), ran).chain(passed.missed);
         self.members
             .iter_mut()
@@ -291,15 +296,17 @@ impl Batch {
         }
     }
 
+    fn has_run_for(&self, us: u64, now_us: u64) -> bool {
+        self.began.is_some_and(|(_, began_us)| now_us >= began_us + us)
+    }
+
     fn fail(&mut self, end: End) {
         self.failure.get_or_insert(end);
     }
 
     /// Answers SCRIPT KILL.
     pub(super) fn kill_script(&mut self, now_us: u64) -> bool {
-        let is_old = self
-            .began
-            .is_some_and(|(_, began_us)| now_us >= began_us + KILLED_FROM_US);
+        let is_old = self.has_run_for(KILLED_FROM_US, now_us);
         if !matches!(self.phase, Phase::Running { .. }) {
             return is_old && self.kill_next();
         }

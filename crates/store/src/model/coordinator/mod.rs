@@ -155,9 +155,9 @@ impl Coordinator {
         self.is_due = true;
     }
 
-    pub(crate) fn passed(&mut self, passed: Passed) {
+    pub(crate) fn passed(&mut self, passed: Passed, now_us: u64) {
         if let Some(batch) = self.batch.as_mut().filter(|batch| batch.id == passed.batch) {
-            batch.passed(passed, &mut self.queue);
+            batch.passed(passed, now_us, &mut self.queue);
             self.is_due = true;
         }
     }
