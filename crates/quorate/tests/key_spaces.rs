@@ -57,6 +57,8 @@ fn operators_split_and_move_regions_and_redis_sees_none() {
     });
 
     let mut client = cluster.client(1);
+    // Only then does CLUSTER SLOTS have a row for each shard.
+    assert_eq!(ask(&mut client, "QUORATE MODE proxy"), ok());
     for (command, count) in [
         ("CLUSTER SLOTS", SHARDS),
         ("QUORATE SHARDS", SHARDS),
