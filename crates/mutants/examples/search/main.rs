@@ -78,6 +78,8 @@ mod session_streams;
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store {
     mod cluster;
+    #[allow(unused_imports, reason = "its other tests are not compiled here")]
+    pub(crate) mod followers;
     pub(crate) mod holds;
 }
 #[path = "../../../sim/tests/lab/support.rs"]
@@ -123,6 +125,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             (0..CORE_STEPS).for_each(|_| cluster.fault_step());
             cluster.heal();
         }),
+        "follower-scenes" => store::followers::run(seed),
         "holds" => store::holds::run(seed),
         "log" => component(&mut || {
             log_power_loss::run(seed);
@@ -198,6 +201,7 @@ fn passes(suite: &str, seed: u64, short: bool) -> bool {
 fn seeds(options: &Options, suite: &str) -> u64 {
     options.seeds.unwrap_or(match suite {
         "core" | "log" | "sessions" => 8000,
+        "follower-scenes" => 2,
         "timing" => 3,
         "workers" => 4,
         "databases" | "zones" => 20,

@@ -37,10 +37,11 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/sim/tests/workers.rs` and `crates/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 13] = [
+pub const COMPONENT_SUITES: [&str; 14] = [
     "batches",
     "core",
     "databases",
+    "follower-scenes",
     "holds",
     "key-spaces",
     "log",

@@ -446,3 +446,13 @@ impl Node {
         self.store.descriptor(SHARD).is_some()
     }
 }
+
+/// Three stores that have switched to this version.
+pub(crate) fn cluster_of(version: u16) -> Cluster {
+    let mut cluster = Cluster::with_versions(&[version; 3], &StoreOptions::default());
+    cluster.delivers_responses = true;
+    cluster.wait("the version", |cluster| {
+        cluster.nodes.iter().all(|node| node.store.version() == version)
+    });
+    cluster
+}

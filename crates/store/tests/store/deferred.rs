@@ -2,11 +2,10 @@
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, PeerMessage, Query};
 use quorate_store::{
-    BULK_ANSWER_BYTES_MIN, ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode,
-    StoreOptions, Target,
+    BULK_ANSWER_BYTES_MIN, ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode, Target,
 };
 
-use crate::cluster::{Cluster, SHARD, put};
+use crate::cluster::{Cluster, SHARD, cluster_of, put};
 
 const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
 
@@ -31,15 +30,6 @@ fn read_both(cluster: &mut Cluster, node: usize, bytes_max: u32) {
             .read_within(cluster.times, request, bytes_max)
             .unwrap();
     }
-}
-
-pub(crate) fn cluster_of(version: u16) -> Cluster {
-    let mut cluster = Cluster::with_versions(&[version; 3], &StoreOptions::default());
-    cluster.delivers_responses = true;
-    cluster.wait("the version", |cluster| {
-        cluster.nodes.iter().all(|node| node.store.version() == version)
-    });
-    cluster
 }
 
 /// A client at the leader, or so many places from it, writes, reads twice with room for three bytes, and writes again.

@@ -3,10 +3,25 @@
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ExpireCondition, Expiry, Feature, ForwardBody, Op, Query};
 use quorate_store::{ClientOutcome, ReadFrom};
 
-use crate::cluster::{Cluster, put};
-use crate::deferred::cluster_of;
+use super::cluster::{Cluster, cluster_of, put};
 
 const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
+
+/// The tests of what random faults rarely show, in turn. The error is the claim of the test.
+#[allow(dead_code, reason = "the search for mutants calls it")]
+pub(crate) fn run(seed: u64) -> Result<(), String> {
+    let (claim, test): (_, fn()) = match seed % 2 {
+        0 => (
+            "an expired key goes to the leader",
+            an_expired_key_goes_to_the_leader_with_the_reads_behind_it,
+        ),
+        _ => (
+            "a leader waits for followers",
+            a_leader_waits_for_what_followers_have_applied_only_once_they_serve_reads,
+        ),
+    };
+    std::panic::catch_unwind(test).map_err(|_| claim.to_owned())
+}
 
 fn value(text: &'static str) -> ClientOutcome {
     ClientOutcome::Done(Answer::Bulk(text.into()))
@@ -74,7 +89,7 @@ fn an_older_cluster_is_not_asked_for_a_read_index() {
     assert_eq!(counted(&cluster, follower), (0, 0));
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn a_leader_waits_for_what_followers_have_applied_only_once_they_serve_reads() {
     let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
     cluster.nodes[leader].log_stalls = true;
@@ -111,7 +126,7 @@ fn a_follower_with_a_stalled_disk_leaves_reads_to_the_leader() {
     assert_eq!(counted(&cluster, follower), (0, 1));
 }
 
-#[test]
+#[cfg_attr(test, test)]
 fn an_expired_key_goes_to_the_leader_with_the_reads_behind_it() {
     let (mut cluster, leader, follower) = begin(CLUSTER_VERSION_MAX);
     let expire = Op::Expire {
