@@ -79,7 +79,7 @@ impl Plan {
             // Two waits would take all room.
             store.requests_max = store.requests_max.max(1_000);
         }
-        let ordered = (profile == Profile::Ordered && load.clients > 0).then(|| ordered_plan(is_full, apart));
+        let ordered = (profile == Profile::Ordered && load.clients > 0).then(|| ordered_plan(apart));
         if ordered.is_some() {
             store.requests_max = store.requests_max.max(1_000);
             store.txn_retention_ms = *apart.pick(&[0, 300, 1_000, 2_000]);
@@ -129,7 +129,27 @@ impl Plan {
         if profile == Profile::Transactions {
             plan.load_with_transactions(options, apart);
         }
+        if matches!(profile, Profile::Followers | Profile::Ordered) {
+            plan.condense(options);
+        }
         plan
+    }
+
+    /// Most of a long run's work is the heartbeats of idle shards. Many short runs, with few splits, find more in that time.
+    fn condense(&mut self, options: &Options) {
+        if options.fault_ms.is_none() {
+            self.fault_us = if options.size == Size::Full {
+                12_000_000
+            } else {
+                6_000_000
+            };
+        }
+        self.fault_gap_us = self.fault_gap_us.clamp(400_000, 1_500_000);
+        (self.operations_min, self.faults_min) = (self.operations_min / 10, self.faults_min.min(1));
+        if self.ordered.is_some() {
+            // Both count only for Redis's keys.
+            (self.load.clients, self.operations_min) = (1, 0);
+        }
     }
 
     /// Such runs are short and dense: the steps of a batch take milliseconds, and faults and other clients are to meet them.
@@ -355,11 +375,13 @@ fn operations_of(profile: Profile, placing: Vec<(Fault, u64)>, apart: &mut Rng) 
         }
         // In these seeds disks may rot.
         Profile::Transactions if apart.one_in(4) => {}
-        Profile::Queues | Profile::Ordered | Profile::Transactions => used.extend([
+        // Its clients split, too.
+        Profile::Ordered => used.extend([(Fault::Split, 1), (Fault::Members, apart.range(2, 8))]),
+        Profile::Queues | Profile::Transactions => used.extend([
             (Fault::Split, apart.range(2, 8)),
             (Fault::Members, apart.range(2, 8)),
         ]),
-        Profile::Followers => used.extend([(Fault::Split, apart.range(2, 8)), (Fault::Members, 2)]),
+        Profile::Followers => used.extend([(Fault::Split, 2), (Fault::Members, 2)]),
         Profile::Splits => {
             used.push((Fault::Split, apart.range(4, 12)));
             if apart.one_in(2) {
@@ -417,10 +439,10 @@ fn queue_plan(seed: u64, profile: Profile, is_full: bool) -> Option<QueuePlan> {
     })
 }
 
-fn ordered_plan(is_full: bool, rng: &mut Rng) -> OrderedPlan {
+fn ordered_plan(rng: &mut Rng) -> OrderedPlan {
     OrderedPlan {
         clients: rng.range(3, 6),
-        think_us_max: rng.range(100_000, 300_000) * if is_full { 3 } else { 1 },
+        think_us_max: rng.range(100_000, 300_000),
         lock_ttl_ms: rng.range_log(30, 500),
         mishap_one_in: rng.range(4, 16),
     }
