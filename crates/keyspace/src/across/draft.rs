@@ -289,15 +289,8 @@ impl Trial {
             counts: counts.take(),
         };
         // C4: what is written without being read must be held too.
-        let flushed = if trial.writes(FLUSHED) { 0..SLOTS } else { 0..0 };
-        for mut need in trial
-            .ran
-            .slots
-            .iter()
-            .copied()
-            .map(Need::Slot)
-            .chain(flushed.map(Need::Shard))
-        {
+        let flushed = trial.writes(FLUSHED).then_some(Need::Shards(0..SLOTS));
+        for mut need in trial.ran.slots.iter().copied().map(Need::Slot).chain(flushed) {
             if view.fetched.lacks(&mut need) {
                 view.note(need);
             }

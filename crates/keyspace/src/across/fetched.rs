@@ -19,8 +19,8 @@ const ROW_BYTES: usize = 96;
 pub enum Need {
     /// Nothing but that.
     Slot(u16),
-    /// All slots of the shard that has this one.
-    Shard(u16),
+    /// All slots of the shards that have these.
+    Shards(Range<u16>),
     /// A row.
     Row(Bytes),
     /// The first rows of a range.
@@ -47,7 +47,7 @@ impl Need {
     #[must_use]
     pub fn slot(&self) -> u16 {
         match self {
-            Self::Slot(slot) | Self::Shard(slot) | Self::Session(slot, _) => *slot,
+            Self::Slot(slot) | Self::Shards(Range { start: slot, .. }) | Self::Session(slot, _) => *slot,
             Self::Row(row) | Self::Range(RowRange { start: row, .. }) => rows::slot_of(row),
             Self::Watch(watch) if watch.database == 0 => layout::slot_of(&watch.key),
             Self::Watch(_) => DATABASES_SLOT,
@@ -57,7 +57,7 @@ impl Need {
     /// Adds it to a request. Returns about how many bytes that has grown by.
     pub fn add_to(&self, hold: &mut Hold) -> usize {
         let bytes = match self {
-            Self::Shard(_) => {
+            Self::Shards(_) => {
                 hold.is_whole = true;
                 return 0;
             }
@@ -175,21 +175,23 @@ impl Fetched {
         self.sessions.get(&name_of(&write.session))
     }
 
-    /// Whether the slot is held.
-    #[must_use]
-    pub fn holds(&self, slot: u16) -> bool {
-        self.slots.contains(&slot) || self.holds_shard(slot)
-    }
-
-    fn holds_shard(&self, slot: u16) -> bool {
-        self.whole_shards.iter().any(|span| span.contains(&slot))
+    /// The slots of the shard that has this one, if all are held.
+    fn whole_shard(&self, slot: u16) -> Option<&Range<u16>> {
+        self.whole_shards.iter().find(|span| span.contains(&slot))
     }
 
     /// Whether something of a need is left. It is then reduced to that.
     pub fn lacks(&self, need: &mut Need) -> bool {
         match need {
-            Need::Slot(slot) => !self.holds(*slot),
-            Need::Shard(slot) => !self.holds_shard(*slot),
+            Need::Slot(slot) => !self.slots.contains(slot) && self.whole_shard(*slot).is_none(),
+            Need::Shards(slots) => {
+                while slots.start < slots.end
+                    && let Some(held) = self.whole_shard(slots.start)
+                {
+                    slots.start = held.end;
+                }
+                slots.start < slots.end
+            }
             Need::Row(row) => !self.rows.contains_key(row),
             Need::Session(_, write) => self.standing(write).is_none(),
             Need::Watch(watch) => !self.verdicts.contains_key(watch),

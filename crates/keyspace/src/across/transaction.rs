@@ -147,7 +147,8 @@ impl Transaction {
             Work::Settle { .. } => {}
             Work::Moment { databases, .. } => {
                 let own = databases.iter().map(|database| Whole::Database(*database).slot());
-                needs.extend((0..SLOTS).chain(own).map(Need::Shard));
+                needs.push(Need::Shards(0..SLOTS));
+                needs.extend(own.map(|slot| Need::Shards(slot..slot + 1)));
             }
         }
         needs

@@ -195,6 +195,7 @@ impl Batch {
     /// Asks for what the members lack, except from silent shards.
     fn fetch(&mut self, around: &Surroundings<'_>, queue: &Queue, ahead: &mut ReadAhead, out: &mut Outbox) {
         for member in &mut self.members {
+            member.divide_needs(around);
             member.needs.retain_mut(|need| self.draft.fetched.lacks(need));
         }
         let needs = self.members.iter().flat_map(|member| &member.needs);

@@ -1,6 +1,7 @@
 //! The transactions that wait for a batch.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use quorate_keyspace::across::{Need, Transaction};
@@ -74,6 +75,24 @@ impl Member {
             .extend(self.waiter.take().map(|waiter| (waiter, outcome)));
     }
 
+    /// Divides the needs for several shards at their borders, so that all are asked at once.
+    pub(super) fn divide_needs(&mut self, around: &Surroundings<'_>) {
+        let is_wide = |need: &mut Need| matches!(need, Need::Shards(_));
+        for need in Vec::from_iter(self.needs.extract_if(.., is_wide)) {
+            let Need::Shards(Range { mut start, end }) = need else {
+                continue;
+            };
+            while start < end {
+                let shard = (around.shard_of)(start);
+                let border = (start..end)
+                    .find(|slot| (around.shard_of)(*slot) != shard)
+                    .unwrap_or(end);
+                self.needs.push(Need::Shards(start..border));
+                start = border;
+            }
+        }
+    }
+
     pub(super) fn is_answered(&self) -> bool {
         self.waiter.is_none()
     }
@@ -113,10 +132,11 @@ impl Queue {
             && let Some(mut next) = self.waiting.pop_front()
         {
             let may_run = !blocked.contains(&next.origin)
+                && (!next.is_alone || members.is_empty())
                 && self.has_its_shards(around, &mut next)
                 // C10: a repeat waits for a later batch, which finds the answer.
                 && next.transaction.identity().is_none_or(|identity| identities.insert(identity));
-            if may_run && (!next.is_alone || members.is_empty()) {
+            if may_run {
                 needs += next.needs.len();
                 members.push(next);
             } else {
@@ -133,6 +153,7 @@ impl Queue {
             .is_some_and(|shard| self.is_silent(around, shard))
         {
             member.needs = member.transaction.needs();
+            member.divide_needs(around);
             let mut shards = Vec::from_iter(member.needs.iter().map(|need| (around.shard_of)(need.slot())));
             shards.dedup();
             member.waits_for = shards.into_iter().find(|shard| self.is_silent(around, *shard));
