@@ -99,7 +99,10 @@ fn slow((store, command): (StoreId, SlowCommand)) -> Row {
 }
 
 fn hot(key: HotKey, routes: &[ShardRoute]) -> Row {
-    let route = routes.iter().find(|route| route.span.slots().contains(&key.slot));
+    let own = routes
+        .iter()
+        .find(|route| route.span.database() == Some(key.database));
+    let route = own.or_else(|| routes.iter().find(|route| route.span.slots().contains(&key.slot)));
     vec![
         ("key", Field::Text(key.text)),
         ("database", Field::Number(Some(key.database.into()))),

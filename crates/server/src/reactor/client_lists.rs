@@ -243,7 +243,11 @@ impl Reactor {
             return self.end_errand(id, move |writer| reply_about_clients(&query, &lines, writer));
         };
         let view = self.view.view();
-        let listed = survey.list(subject, view.stores.iter().map(|store| store.id), &view.routes);
+        let listed = survey.list(
+            subject,
+            view.stores.iter().map(|store| store.id),
+            self.view.all_routes(),
+        );
         self.end_question(id, Ok(listed))
     }
 

@@ -114,7 +114,7 @@ function drawMap(cluster) {
   };
   const holders = grouped(cluster).flatMap(([, members]) => members).filter((node) => node.holds.length);
   fill($("map"), holders.map((node) => [el("span", null, `Node ${node.id}`), strip(node)]),
-    el("div.axis", null, el("span", null, "slot 0"), el("span", null, shards.some((shard) => shard.keys) ? "16383, then ordered keys" : "16383")));
+    el("div.axis", null, el("span", null, "slot 0"), el("span", null, shards.some((shard) => shard.keys) ? "16383, then the other shards" : "16383")));
 }
 
 function drawShards({ nodes, shards }, shown) {
