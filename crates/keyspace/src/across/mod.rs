@@ -24,7 +24,7 @@ use quorate_proto::Run;
 
 pub use draft::{Draft, Signals};
 pub use fetched::{Fetched, Need};
-pub use transaction::{Transaction, home_slot, question_about};
+pub use transaction::{Transaction, home_slot, question_about, selected_by};
 
 use crate::commands::{self, Reach};
 use crate::layout::slot_of;

@@ -12,13 +12,13 @@ use super::fetched::Need;
 use super::rows::{FETCHED, without_space};
 use super::view::PartialView;
 use crate::collections::Generations;
-use crate::databases::Databases;
+use crate::databases::{DATABASES, Databases};
 use crate::keys::Keys;
 use crate::layout::{DATABASES_SLOT, data_key, slot_of};
 use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
 use crate::sessions::fingerprint;
 use crate::txn::Txn;
-use crate::{apply_to, commands, home};
+use crate::{apply_to, commands, home, integer};
 
 const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
 
@@ -182,7 +182,9 @@ impl Transaction {
                 },
                 None,
             ) => {
-                for database in [*database, *watched_in] {
+                // Behind a SELECT that has failed, the other commands would run in the wrong database.
+                let selected = run.commands.iter().filter_map(|args| selected_by(args));
+                for database in [*database, *watched_in].into_iter().chain(selected) {
                     if database > 0 && !Databases::load(txn, setting.spaces.sessions)?.has(database) {
                         return Ok(Err(crate::apart::REFUSAL));
                     }
@@ -278,6 +280,17 @@ fn all_views(views: &[Answer]) -> Answer {
         }
     }
     Answer::Reply(all.finish())
+}
+
+/// The database that a command selects.
+#[must_use]
+pub fn selected_by(args: &[Bytes]) -> Option<u8> {
+    match args {
+        [name, number] if name.eq_ignore_ascii_case(b"select") => u8::try_from(integer::parse(number)?)
+            .ok()
+            .filter(|database| *database < DATABASES),
+        _ => None,
+    }
 }
 
 fn watches(database: u8, run: &Run) -> impl Iterator<Item = WatchedKey> {

@@ -94,6 +94,11 @@ fn clients_go_on_in_a_database_that_has_left_for_another_node() {
             "{line}: {reply:?}"
         );
     }
+    for line in ["SELECT 2", "MULTI", "SELECT 1", "FLUSHDB"] {
+        say(&mut client, line);
+    }
+    assert!(matches!(ask(&mut client, "EXEC"), Reply::Error(_)));
+    assert_eq!(say(&mut client, "GET other"), bulk("1"));
     assert_eq!(say(&mut client, "SWAPDB 2 3"), ok());
 
     assert_eq!(say(&mut client, "QUORATE ATOMIC"), bulk("on"));

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Token};
 use quorate_store::kv::scripts::ScriptCall;
-use quorate_store::kv::{DATABASES, watches};
+use quorate_store::kv::{across, watches};
 use quorate_store::{ReadFrom, RouteMode};
 
 use super::data::{self, Prepared};
@@ -23,7 +23,7 @@ use super::reply::Shape;
 use super::ring::Entry;
 use super::table::{self, CommandSpec};
 use super::{ClientContext, ClientSession, Handled, Handler, commands, server_info};
-use crate::wire::{Args, parse_i64};
+use crate::wire::Args;
 
 commands! {
     for Handler { group: "transactions", acl: "transaction" }
@@ -413,7 +413,11 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
         }
     }
     let commands = Vec::from_iter(transaction.commands.into_iter().map(|(command, _)| command));
-    let (place, selected) = (session.ring.next(), commands.iter().rev().find_map(selected_by));
+    let place = session.ring.next();
+    let selected = commands
+        .iter()
+        .rev()
+        .find_map(|command| across::selected_by(command.words()));
     session.executing.watched_in = watched_in;
     let handled = session.run_with_libraries(ctx, commands, Some(watched));
     session.executing.watched_in = None;
@@ -424,16 +428,6 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
         session.order.run_alone();
     }
     handled
-}
-
-/// The database that a command selects, as the client counts.
-fn selected_by(command: &Prepared) -> Option<u8> {
-    match command.words() {
-        [name, number] if name.eq_ignore_ascii_case(b"select") => u8::try_from(parse_i64(number)?)
-            .ok()
-            .filter(|shown| *shown < DATABASES),
-        _ => None,
-    }
 }
 
 /// Whether an EXEC with this answer has run its commands.
