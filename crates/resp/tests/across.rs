@@ -1,7 +1,9 @@
 //! What a session sends, and when, for commands and pipelines over several slots (rules Q).
 
+use std::collections::BTreeSet;
+
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, ForwardBody, Query, Reply, UnknownReason,
+    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, ForwardBody, Op, Query, Reply, UnknownReason,
 };
 use quorate_resp::client::PipelineOrder;
 use quorate_store::kv::slot_of;
@@ -246,6 +248,26 @@ fn the_setting_makes_writes_over_slots_one_request() {
             node.view.is_atomic = is_atomic;
             send(&mut node, command);
             assert_eq!(waves(&mut node, |_| OK), expected, "{command}");
+        }
+    }
+}
+
+#[test]
+fn no_two_commands_of_a_connection_draw_the_same_random_numbers() {
+    // The connection is never idle, and has more scripts than a chain has links.
+    for (line, count) in [("SPOP a", 100), ("EVAL x 1 a", 66_000)] {
+        let (mut node, mut seeds) = (session(PipelineOrder::Work), BTreeSet::new());
+        node.line(line);
+        for nth in 0..count {
+            node.wall_ms += u64::from(nth < 100);
+            node.line(line);
+            let request = node.requests.remove(0);
+            let ForwardBody::Write(Op::Run(run)) = &request.body else {
+                panic!("{request:?}")
+            };
+            assert!(seeds.insert(run.seed), "{line}, number {nth}");
+            node.complete(&request, OK);
+            node.output();
         }
     }
 }

@@ -116,12 +116,14 @@ pub fn scripted(op: &Op) -> Option<(u8, &Run)> {
 }
 
 /// The bits of a seed that name its chain.
-const CHAIN: u64 = u64::MAX << 16;
+const CHAIN: u64 = u64::MAX << u16::BITS;
 
 /// Makes scripts part of a chain: those that one connection has under way for one slot. If one of them leaves the slot, the
 /// leader sends back the later ones too (Q3). Two chains with the same number only cost a trip to the coordinator.
-pub fn join_chain(run: &mut Run, chain: u64) {
-    run.seed = chain & CHAIN | run.seed & !CHAIN;
+///
+/// No two of a chain may have the same `link`, or they would draw the same random numbers.
+pub fn join_chain(run: &mut Run, chain: u64, link: u16) {
+    run.seed = chain ^ u64::from(link);
 }
 
 /// The chain of a write with scripts in database 0.

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Library, Publication, Ran, Reply, ReplyWriter, Run};
-use quorate_random::mix;
+use quorate_random::{mix, scatter};
 use quorate_storage::engine::EngineError;
 
 pub(crate) use call::strip;
@@ -275,8 +275,14 @@ pub(crate) fn run_on(
     } else if run.is_transaction {
         reply.array(run.commands.len());
     }
+    // The seeds of a chain differ only in their low bits, which the place of a command could cancel.
+    let has_script = run
+        .commands
+        .iter()
+        .any(|command| ScriptCall::of(command).is_some());
+    let seed = if has_script { scatter(run.seed) } else { run.seed };
     for (at, command) in run.commands.iter().enumerate().filter(|_| may_run) {
-        let seed = mix(run.seed, at as u64);
+        let seed = mix(seed, at as u64);
         let replied = step(
             txn,
             &mut publications,

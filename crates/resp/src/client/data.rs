@@ -237,7 +237,7 @@ impl ClientSession {
     /// Another number for each command.
     pub(super) fn random(&self, ctx: &ClientContext<'_>) -> u64 {
         mix(
-            ctx.node.secret as u64 ^ ctx.wall_ms,
+            mix(ctx.node.secret as u64, ctx.wall_ms),
             self.identity.number() << 32 ^ u64::from(self.ring.next()),
         )
     }

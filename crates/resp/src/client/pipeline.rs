@@ -174,6 +174,13 @@ impl Pipeline {
 
     /// The last place before this one whose request must end first. None of those is held.
     fn obstacle(&self, ring: &Ring, place: u32, trace: Trace) -> Option<u32> {
+        // The links of a chain are the low bits of its places, so it must end before those repeat.
+        if trace.may_leave
+            && let Some((&last, _)) = self.scripts.last_key_value()
+            && last >> u16::BITS != place >> u16::BITS
+        {
+            return Some(last);
+        }
         let mut alike_at = None;
         for (at, earlier) in ring.traces_before(place) {
             if trace.follows(earlier, self.order) {
@@ -211,7 +218,7 @@ impl Pipeline {
             if self.scripts.is_empty() {
                 self.chain = run.seed;
             }
-            scripts::join_chain(run, mix(self.chain, trace.slot.into()));
+            scripts::join_chain(run, mix(self.chain, trace.slot.into()), place as u16);
             self.scripts.insert(place, request.clone());
         }
         out.push(request);
