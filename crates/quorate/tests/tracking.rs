@@ -84,6 +84,8 @@ fn each_mode_invalidates_what_it_should() {
             let line = &mut tracker(&cluster, 0, database, options);
             assert_eq!(run(line, reads), "", "{options}: {reads}");
             run(writer, writes);
+            // A read waits until a write over slots is applied.
+            run(writer, "EXISTS a b");
             assert_eq!(run(line, ""), expected, "{options}: {reads}; {writes}");
         }
     }

@@ -271,3 +271,37 @@ fn no_two_commands_of_a_connection_draw_the_same_random_numbers() {
         }
     }
 }
+
+#[test]
+fn a_write_over_slots_invalidates_the_cache_of_its_own_client_with_the_reply() {
+    for options in ["", "NOLOOP"] {
+        let mut node = session(PipelineOrder::Work);
+        node.view.is_atomic = true;
+        let mut store = FakeStore::new(node.view.routes.clone());
+        node.ask(&mut store, "HELLO 3");
+        node.ask(&mut store, &format!("CLIENT TRACKING ON {options}"));
+        for (commands, expected) in [
+            ("MSET a 1 b 1", "ab"),
+            ("MULTI; INCR a; INCR b; EXEC", "ab"),
+            ("BLPOP a b 0", "ab"),
+            ("FLUSHDB", "_"),
+            ("EVAL_RO y 1 a", ""),
+            ("EVAL x 1 a", "_"),
+            // By now it is known to leave its slot.
+            ("EVAL x 1 a", "_"),
+            ("SUNION a b", ""),
+        ] {
+            node.ask(&mut store, "GET a");
+            send(&mut node, commands);
+            assert!(!node.output().contains("invalidate"), "{commands}");
+            waves(&mut node, |request| match request.body {
+                ForwardBody::Write(Op::Run(_)) => LEFT,
+                _ => OK,
+            });
+            let output = node.output();
+            let told = String::from_iter(output.lines().filter(|line| line.len() == 1));
+            assert!(output.starts_with("+OK"), "{commands}: {output}");
+            assert_eq!(told, if options.is_empty() { expected } else { "" }, "{commands}");
+        }
+    }
+}

@@ -161,6 +161,12 @@ impl ClientSession {
         }
     }
 
+    pub(super) fn blocks_on_slots(&self) -> bool {
+        self.blocking
+            .as_ref()
+            .is_some_and(|blocking| blocking.spread.is_some())
+    }
+
     fn spread(&mut self) -> Option<&mut Spread> {
         self.blocking.as_mut()?.spread.as_mut()
     }

@@ -313,6 +313,8 @@ impl ClientSession {
             .complete(&mut self.ring, id.0 as u32, &outcome, ctx.requests)
         {
             self.take_outcome(id, outcome, ctx);
+        } else {
+            self.invalidate_own_write(id, ctx);
         }
         self.take_refusals(ctx);
         self.advance(ctx);

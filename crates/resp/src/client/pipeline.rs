@@ -128,7 +128,7 @@ impl Pipeline {
             return out.push(request);
         }
         let mut trace = Trace::of(&request, self.crosses);
-        if trace.may_leave && scripts_of(&request).any(|name| self.leaving.contains(&name)) {
+        if trace.may_leave && self.is_known_to_leave(&request) {
             request = for_coordinator(request);
             trace = Trace::of(&request, self.crosses);
         }
@@ -139,6 +139,17 @@ impl Pipeline {
         } else {
             self.hold(request, trace, None);
         }
+    }
+
+    pub(super) fn is_known_to_leave(&self, request: &ClientRequest) -> bool {
+        scripts_of(request).any(|name| self.leaving.contains(&name))
+    }
+
+    pub(super) fn held_request(&self, id: RequestId) -> Option<&ClientRequest> {
+        self.held
+            .iter()
+            .map(|held| &held.request)
+            .find(|request| request.id == id)
     }
 
     fn begin(&mut self, ring: &mut Ring, place: u32, trace: Trace) {

@@ -2,6 +2,7 @@
 
 mod invalidations;
 mod options;
+mod own_writes;
 
 use bytes::Bytes;
 use quorate_access::Login;
@@ -170,9 +171,17 @@ impl ClientSession {
         let place = self.ring.next();
         let handled = self.run_handler(spec, args, ctx);
         if self.is_blocked() {
-            let keys = self.cached_keys(spec, args);
+            let mut keys = self.cached_keys(spec, args);
+            // It will take through the coordinator; see `own_writes`.
+            if self.blocks_on_slots() && spec.has_flag("write") && !self.skips_own_writes() {
+                spec.each_key(args, |at, _| keys.push(args.bytes(at)));
+            }
             self.invalidate_after_block(place, keys);
         } else {
+            // ONCE has come here with its command already.
+            if spec.name != "once" {
+                self.invalidate_own_write(self.request_id(place), ctx);
+            }
             self.track_keys(spec, args);
         }
         if let Some(tracking) = &mut self.tracking {

@@ -109,16 +109,25 @@ impl ClientSession {
         if self.is_clogged() {
             return false;
         }
-        if let Some(tracking) = &mut self.tracking {
-            tracking.held.push(self.ring.next().wrapping_sub(1), invalidation);
-        }
+        self.hold_invalidation(invalidation);
         self.release_invalidations();
         self.output.end_reply();
         true
     }
 
+    /// Keeps it until the commands that have begun have their replies.
+    pub(super) fn hold_invalidation(&mut self, invalidation: Invalidation) {
+        if let Some(tracking) = &mut self.tracking {
+            tracking.held.push(self.ring.next().wrapping_sub(1), invalidation);
+        }
+    }
+
     /// What the client is told of a change, if anything.
-    fn choose_invalidation(&mut self, keys: Option<&[Bytes]>, access: &Access) -> Option<Invalidation> {
+    pub(super) fn choose_invalidation(
+        &mut self,
+        keys: Option<&[Bytes]>,
+        access: &Access,
+    ) -> Option<Invalidation> {
         let tracking = self.tracking.as_mut()?;
         let options = tracking.options.as_ref()?;
         // A slice would keep all that came with the name in memory.
