@@ -305,3 +305,27 @@ fn a_write_over_slots_invalidates_the_cache_of_its_own_client_with_the_reply() {
         }
     }
 }
+
+#[test]
+fn an_mget_that_is_too_long_for_a_transaction_goes_key_by_key_unless_the_cluster_is_atomic() {
+    for (is_atomic, expected) in [
+        (false, "*2\r\n$1\r\n1\r\n$1\r\n2\r\n"),
+        (true, "-ERR too long\r\n"),
+    ] {
+        let mut node = session(PipelineOrder::Work);
+        let mut store = FakeStore::new(node.view.routes.clone());
+        node.ask(&mut store, "MSET a 1 b 2");
+        node.view.is_atomic = is_atomic;
+        send(&mut node, "MGET a b");
+        waves(&mut node, |request| {
+            ClientOutcome::Done(match request.body {
+                ForwardBody::Read(Query::SecondLook(_)) => Answer::Nil,
+                ForwardBody::Read(Query::Across(_)) => {
+                    Answer::Reply(Reply::of(|reply| reply.error(b"ERR too long")))
+                }
+                _ => store.answer(request, 0),
+            })
+        });
+        assert_eq!(node.output(), expected);
+    }
+}

@@ -2,12 +2,15 @@
 //!
 //! The node reads every key, and then asks each shard whether those slots have changed since. If none has, all values were
 //! there together between the two looks. Otherwise the command runs as a transaction.
+//!
+//! The reply of a transaction has a limit, which MGET had not before. So unless the cluster is atomic, the first look answers
+//! one that is too long.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_proto::{
-    Across, Answer, COORDINATOR_SLOT, ForwardBody, Look, LookMark, Looked, Query, SecondLook,
+    Across, Answer, COORDINATOR_SLOT, ForwardBody, Look, LookMark, Looked, Query, SecondLook, Token,
 };
 use quorate_storage::ShardId;
 use quorate_store::Target;
@@ -30,6 +33,10 @@ pub(super) struct Looks {
     /// Whether a shard was read in more than one state.
     has_moved_on: bool,
     has_changed: bool,
+    /// Whether the first look may stand for a transaction that would be too long.
+    has_fallback: bool,
+    /// Of the values of the first look.
+    bytes: usize,
     /// The answer of the transaction.
     pub(super) answer: Option<Answer>,
 }
@@ -57,8 +64,12 @@ fn read(slot: u16, query: Query) -> Part {
     }
 }
 
+fn is_error(answer: &Answer) -> bool {
+    matches!(answer, Answer::Reply(reply) if matches!(reply.tokens().next(), Some(Token::Error(_))))
+}
+
 impl Looks {
-    pub(super) fn new(args: &Args, stream: u64) -> Self {
+    pub(super) fn new(args: &Args, stream: u64, is_atomic: bool) -> Self {
         Self {
             args: args.clone(),
             stream,
@@ -66,6 +77,8 @@ impl Looks {
             seen: BTreeMap::new(),
             has_moved_on: false,
             has_changed: false,
+            has_fallback: !is_atomic,
+            bytes: 0,
             answer: None,
         }
     }
@@ -80,9 +93,13 @@ impl Looks {
             Stage::First => {
                 let found = self.take_first(part, &answer);
                 self.has_changed |= found.is_none();
+                self.has_fallback &= found.is_some();
+                self.bytes += found.as_ref().map_or(0, Answer::bytes);
                 return found;
             }
             Stage::Second => self.has_changed |= answer != Answer::Ok,
+            // These commands have no other errors than those of limits.
+            Stage::Transaction if self.has_fallback && is_error(&answer) => {}
             Stage::Transaction => self.answer = Some(answer),
         }
         None
@@ -100,6 +117,9 @@ impl Looks {
 
     /// The requests that follow when all so far are answered. None if the reply stands.
     pub(super) fn next(&mut self) -> Vec<Part> {
+        if self.has_fallback && self.bytes > kv::VALUE_BYTES_MAX as usize {
+            return Vec::new();
+        }
         if std::mem::take(&mut self.has_changed) {
             self.stage = Stage::Transaction;
             return vec![self.transaction()];

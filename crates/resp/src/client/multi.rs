@@ -105,7 +105,10 @@ fn read_each(
     if (ctx.node.is_atomic || read_from == ReadFrom::Follower) && one_slot(session, args, 1).is_ok() {
         return data::send_whole(session, spec, args, ctx);
     }
-    let (place, looks) = (session.ring.next(), Looks::new(args, session.stream()));
+    let (place, looks) = (
+        session.ring.next(),
+        Looks::new(args, session.stream(), ctx.node.is_atomic),
+    );
     session.send_group(ctx, args, (slot, false, gather), (keys, looks::first));
     session.looked_at.add(place, args);
     if let Some(Entry::Group(group)) = session.ring.get_mut(place) {
