@@ -34,6 +34,10 @@ const KILLED: &str = "ERR Script killed by user with SCRIPT KILL; it has changed
 /// How often the time that a shard has for an answer is doubled, once for each batch that has failed.
 const DOUBLINGS_MAX: u32 = 3;
 
+/// That time grows with the keys, or a busy shard would never be in time for a large MSET.
+const KEYS_PER_MS: usize = 4;
+const KEYS_MS_MAX: usize = 3_000;
+
 pub(super) struct Batch {
     pub(super) id: BatchId,
     /// The first ones are those that the draft has.
@@ -214,7 +218,13 @@ impl Batch {
     /// The time that a shard has for a Hold.
     fn patience_ms(&self, around: &Surroundings<'_>) -> u32 {
         let failures = self.members.iter().map(|member| member.failures).max();
-        ((around.election_us / 2_000) as u32).max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX)
+        let keys: usize = self
+            .members
+            .iter()
+            .map(|member| member.transaction.work().keys().count())
+            .sum();
+        let first_ms = (around.election_us / 2_000) as u32 + (keys / KEYS_PER_MS).min(KEYS_MS_MAX) as u32;
+        first_ms.max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX)
     }
 
     fn begin_pass(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
