@@ -23,7 +23,7 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use quorate_proto::Topic;
-use quorate_resp::client::{ClientSession, Numbering};
+use quorate_resp::client::{ClientSession, Numbering, Output};
 use quorate_store::{RouteMode, Worker};
 use quorate_tls::Stream;
 
@@ -431,7 +431,7 @@ impl Connections {
             // first one breaks the connection.
             let gone = connection.ended && session.idle() && !resumes;
             let done = over && (connection.ended || !session.ended_by_server());
-            if connection.broken || done || gone || may_close && drained {
+            if connection.broken && !session.has_unsent() || done || gone || may_close && drained {
                 self.close(at, registry);
                 continue;
             }
@@ -531,7 +531,13 @@ impl Connection {
                 Err(_) => self.broken = true,
             }
         }
-        if sent > 0 {
+        if self.broken {
+            // The session may live on until it has sent its requests.
+            (self.ended, self.blocked) = (true, false);
+            self.session.hang_up();
+            *self.session.output() = Output::default();
+        }
+        if sent > 0 || self.broken {
             self.stall.clear();
         }
         sent as u64

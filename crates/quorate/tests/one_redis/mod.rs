@@ -178,3 +178,15 @@ fn libraries_for_one_redis_run_unmodified() {
         assert_eq!(code, Some(0), "{script}: {said}");
     }
 }
+
+#[test]
+fn a_pipeline_runs_to_its_end_though_its_client_has_gone() {
+    let cluster = Cluster::alone_with(PATIENT);
+    let scripts = (0..10).map(|key| format!("EVAL \"redis.call('incr', KEYS[1])\" 1 {key}\r\n"));
+    let mut hasty = open(&cluster, 0);
+    // From then on the node takes many commands at once.
+    (0..8).for_each(|_| expect(&mut hasty, "EXISTS q", ":0"));
+    hasty.send(&(String::from_iter(scripts) + "LPUSH q 1"));
+    drop(hasty);
+    expect(&mut open(&cluster, 0), "BLPOP q 50; DBSIZE", "q 1; :10");
+}

@@ -167,6 +167,12 @@ impl ClientSession {
         !self.input.is_empty()
     }
 
+    /// Whether commands wait for their turn, and would be lost with the session. A client may send and go without reading.
+    #[must_use]
+    pub fn has_unsent(&self) -> bool {
+        self.pipeline.has_unsent() || self.order.has_waiting() || self.order.is_sending()
+    }
+
     /// Whether parsing stopped before the end of the input.
     pub(super) fn stopped(&self) -> bool {
         self.flow.stop.is_some()

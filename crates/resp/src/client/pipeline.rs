@@ -351,6 +351,11 @@ impl Pipeline {
         }
     }
 
+    /// Whether a request has yet to be sent, or may have to be sent on.
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.held.is_empty() || !self.scripts.is_empty()
+    }
+
     pub(super) fn free_buffers(&mut self) {
         self.held.shrink_to_fit();
         self.refused.shrink_to_fit();
