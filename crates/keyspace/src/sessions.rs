@@ -29,6 +29,12 @@ fn as_sent(run: &Run) -> Run {
     for command in &mut sent.commands {
         crate::scripts::strip(command);
         crate::commands::unmark(command);
+        if command
+            .first()
+            .is_some_and(|name| name == crate::commands::NODE_TEXT)
+        {
+            command.truncate(1);
+        }
     }
     sent
 }

@@ -1,6 +1,6 @@
 //! Commands without keys that a transaction may have among others.
 
-use quorate_proto::ReplyWriter;
+use quorate_proto::{ReplyWriter, Token};
 
 use super::{Args, Done, Function, commands};
 use crate::keys::Keys;
@@ -11,6 +11,11 @@ commands! {
     /// ECHO in a transaction or a script
     "echo" => echo {
         arity: 2, feature: Databases,
+    }
+
+    /// INFO in a transaction
+    NODE_TEXT => node_text {
+        arity: 2, feature: CrossShard,
     }
 
     /// PING in a transaction or a script
@@ -27,6 +32,14 @@ commands! {
     "unwatch" => unwatch {
         arity: 1, feature: Databases,
     }
+}
+
+/// Replies with a text that the client's node has made. It may differ in a repeat.
+pub const NODE_TEXT: &str = "text of the node";
+
+fn node_text(_keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    reply.token(&Token::Verbatim([&b"txt:"[..], args.get(1)?].concat().into()));
+    Ok(())
 }
 
 fn echo(_keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {

@@ -45,6 +45,7 @@ use quorate_storage::engine::EngineError;
 
 pub(crate) use args::Args;
 pub use blocking::timeout_ms;
+pub use connection::NODE_TEXT;
 pub(crate) use corrected::unmark;
 pub use corrected::{correct, unmarked};
 pub use database::FLUSH_THE_REST;

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Token};
+use quorate_store::kv::commands::NODE_TEXT;
 use quorate_store::kv::scripts::ScriptCall;
 use quorate_store::kv::{across, watches};
 use quorate_store::{ReadFrom, RouteMode};
@@ -197,7 +198,7 @@ impl ClientSession {
             };
             made = Some(Ok(Prepared::own(
                 Vec::new(),
-                vec!["echo".into(), text.into()],
+                vec![NODE_TEXT.into(), text.into()],
                 false,
             )));
         }
