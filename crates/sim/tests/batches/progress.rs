@@ -11,6 +11,7 @@ scenes! {
     a_shard_without_a_majority_stops_only_those_who_need_it
     a_full_disk_takes_the_end_of_a_batch
     a_script_that_loops_leaves_nothing
+    a_deadline_passes_while_the_coordinator_is_paused
     contention_only_delays
     a_node_fails_at_each_step
 }
@@ -68,6 +69,28 @@ fn a_script_that_loops_leaves_nothing(seed: u64) -> Played {
     stage.deliver(hold);
     expect(&stage.reply(script)?, "CUTOFF…")?;
     expect(&stage.reply(other)?, "[1 1]")?;
+    stage.end()
+}
+
+/// The coordinator gave its transactions back only after the tick had ended what was late. So they were sent to the next
+/// one, and could run after their deadline.
+fn a_deadline_passes_while_the_coordinator_is_paused(seed: u64) -> Played {
+    let mut setup = Setup::new(3);
+    setup
+        .plan
+        .transactions
+        .get_or_insert_default()
+        .limits
+        .request_timeout_ms = 1_500;
+    let mut stage = Stage::of(setup, seed)?;
+    let hold = stage.detain(|passing| asks(passing, Hold));
+    let sent = stage.send(COORDINATOR, INCREMENT);
+    stage.reach(&hold)?;
+    stage.world.pause(COORDINATOR, 2 * SECOND);
+    stage.lose(hold);
+    // Another worker cannot know what the coordinator's has done.
+    expect(&stage.reply(sent)?, "NOTAPPLIED… | UNKNOWN…")?;
+    stage.check(A, "mget a b", "[nil nil]")?;
     stage.end()
 }
 

@@ -111,8 +111,19 @@ impl<E: Engine> Store<E> {
         })?)
     }
 
+    pub(super) fn tick_coordinator(&mut self, times: Times) {
+        self.seat_coordinator();
+        self.coordinator
+            .tick(|deadline_us| self.host.deadlines.is_late(deadline_us, times.mono_us));
+        self.answer_transactions();
+    }
+
     pub(super) fn abandon_transactions(&mut self) {
         self.coordinator.send_all_back(UnknownReason::ShuttingDown);
+        self.answer_transactions();
+    }
+
+    fn answer_transactions(&mut self) {
         for (waiter, outcome) in self.coordinator.output().answers.drain(..) {
             self.host.answer(waiter, outcome);
         }

@@ -43,6 +43,7 @@ impl<E: Engine> Store<E> {
             }
             self.shards[at].mark_dirty(&mut self.host);
         }
+        self.tick_coordinator(times);
         // First, so that requests that came back at their deadline are ended below.
         self.run_queues(times)?;
         let (host, shards) = (&mut self.host, &mut self.shards);
@@ -75,8 +76,6 @@ impl<E: Engine> Store<E> {
         }
         self.ask_for_decisions(times)?;
         self.with_pubsub(times, |pubsub, host, here| pubsub.listening.tick(host, here));
-        self.seat_coordinator();
-        self.coordinator.tick();
         self.host.process.end_tick(times.mono_us);
         self.bound_replay();
         Ok(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorate_keyspace::across::{Draft, Signals};
-use quorate_proto::{Answer, BatchId, Held, Outcome, UnknownReason, Work};
+use quorate_proto::{Answer, BatchId, Held, Outcome, Work};
 use quorate_storage::engine::EngineError;
 
 use super::decisions::{self, Decisions};
@@ -345,16 +345,11 @@ impl Batch {
     }
 
     pub(super) fn tick(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
-        let (ticks, outcome) = match self.phase {
-            Phase::Deciding(_) => (0, Outcome::Unknown(UnknownReason::Timeout)),
-            _ => (2, Outcome::Late { silent: None }),
-        };
-        for member in self
-            .members
-            .iter_mut()
-            .filter(|member| member.is_late(around, ticks))
-        {
-            member.answer(outcome.clone(), out);
+        if self.is_deciding() {
+            return;
+        }
+        for member in self.members.iter_mut().filter(|member| member.is_late(around, 2)) {
+            member.answer(Outcome::Late { silent: None }, out);
         }
         // A script may loop for ever on a wrong guess.
         if let Phase::Running { signals, had_missed } = &mut self.phase
@@ -362,9 +357,7 @@ impl Batch {
         {
             self.stop_pass();
         }
-        if !self.is_deciding() {
-            self.participants.tick(around.times.mono_us, out);
-        }
+        self.participants.tick(around.times.mono_us, out);
     }
 
     /// C11: only here does a result leave the batch.

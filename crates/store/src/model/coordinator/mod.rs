@@ -66,7 +66,33 @@ impl Coordinator {
         }
     }
 
-    pub(crate) fn tick(&mut self) {
+    /// Answers the transactions whose deadline has passed. The rest of a tick's work is left to the next step.
+    pub(crate) fn tick(&mut self, has_passed: impl Fn(u64) -> bool) {
+        if let Some(batch) = &mut self.batch {
+            let outcome = if batch.is_deciding() {
+                Outcome::Unknown(UnknownReason::Timeout)
+            } else {
+                Outcome::Late { silent: None }
+            };
+            for member in batch
+                .members
+                .iter_mut()
+                .filter(|member| has_passed(member.deadline_us))
+            {
+                member.answer(outcome.clone(), &mut self.out);
+            }
+        }
+        self.queue.waiting.retain_mut(|member| {
+            if has_passed(member.deadline_us) {
+                member.answer(
+                    Outcome::Late {
+                        silent: member.waits_for,
+                    },
+                    &mut self.out,
+                );
+            }
+            !member.is_answered()
+        });
         self.has_ticked = self.leads.is_some();
         self.is_due |= self.has_ticked;
     }
@@ -233,7 +259,7 @@ impl Coordinator {
         std::mem::take(&mut self.out.output)
     }
 
-    /// The answers alone, for a store that stops.
+    /// The answers alone, for a store that ticks or stops.
     pub(crate) fn output(&mut self) -> &mut Output {
         &mut self.out.output
     }

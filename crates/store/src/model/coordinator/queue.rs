@@ -23,7 +23,7 @@ pub(crate) struct Member {
     /// Its connection: the store that has forwarded it, and the stream there.
     origin: (Option<StoreId>, u64),
     since_us: u64,
-    deadline_us: u64,
+    pub(super) deadline_us: u64,
     /// How long a read's answer may be.
     bytes_max: Option<u32>,
     /// What its batch has yet to fetch for it.
