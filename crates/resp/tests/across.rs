@@ -98,7 +98,14 @@ fn a_pipeline_waits_where_its_order_asks_for_it() {
             ["aabc", "aa b c", "aa b c"],
         ),
         ("SET a 1; EVAL x 1 a; GET a", ["aa a"; 3]),
-        ("GET a; RENAME a b; RENAME b c; GET c", ["a ** c"; 3]),
+        (
+            "GET a; RENAME a b; RENAME b c; GET c",
+            ["a ** c", "a ** c", "a * * c"],
+        ),
+        (
+            "RENAME c d; EVAL x 2 a b; EVAL x 2 a c; EVAL x 2 b c",
+            ["****", "* ** *", "* ** *"],
+        ),
     ] {
         let orders = [PipelineOrder::Slot, PipelineOrder::Work, PipelineOrder::Full];
         for (order, expected) in orders.into_iter().zip(expected) {

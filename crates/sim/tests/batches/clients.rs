@@ -163,6 +163,7 @@ fn work_is_not_announced_after_a_failure(seed: u64) -> Played {
     let majority = stage.detain(|passing| is_raft_of(passing, SHARD_B));
     stage.pass(500)?;
     stage.check(A, "set b 1; rpush a 1", "NOTAPPLIED…")?;
+    stage.check(A, "mset b 1 f 1; multi; rpush a 1; incr c; exec", "NOTAPPLIED…")?;
     stage.check(A, "llen a", "0")?;
     stage.lose(majority);
     stage.end()

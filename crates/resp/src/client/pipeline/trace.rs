@@ -1,6 +1,7 @@
 //! Which requests of a connection must wait for which.
 
 use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, Work};
+use quorate_store::kv::across::home_slot;
 use quorate_store::kv::scripts::ScriptCall;
 use quorate_store::{ClientRequest, Target};
 
@@ -39,6 +40,8 @@ const NO_SLOT: u16 = u16::MAX;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::client) struct Trace {
     pub(super) slot: u16,
+    /// For a script or a transaction at the coordinator, the slot of its first key.
+    home: u16,
     pub(super) writes: bool,
     /// It has a script that may turn out to need other slots.
     pub(super) may_leave: bool,
@@ -59,6 +62,7 @@ enum Role {
 impl Trace {
     pub(super) const ANY_WRITE: Self = Self {
         slot: NO_SLOT,
+        home: NO_SLOT,
         writes: true,
         may_leave: false,
         role: Role::Plain,
@@ -66,12 +70,19 @@ impl Trace {
 
     #[inline]
     pub(super) fn of(request: &ClientRequest, crosses: bool) -> Self {
+        let mut home = NO_SLOT;
         let (role, may_leave) = match &request.body {
             ForwardBody::Read(Query::Look(_)) => (Role::Look, false),
             ForwardBody::Write(Op::Run(run)) => (role_of(run), crosses && has_script(run)),
             ForwardBody::Write(Op::RunIn(run_in)) => (role_of(&run_in.run), false),
             ForwardBody::Write(Op::Across(across)) => match &across.work {
-                Work::Run { run, .. } => (role_of(run), false),
+                Work::Run { run, .. } => {
+                    let role = role_of(run);
+                    if role == Role::Program && !run.keys.is_empty() {
+                        home = home_slot(&across.work);
+                    }
+                    (role, false)
+                }
                 _ => (Role::Plain, false),
             },
             _ => (Role::Plain, false),
@@ -83,6 +94,7 @@ impl Trace {
             },
             writes: matches!(request.body, ForwardBody::Write(_)),
             may_leave,
+            home,
             role,
         }
     }
@@ -109,7 +121,10 @@ impl Trace {
     }
 
     fn shares_slot(self, other: Self) -> bool {
-        self.slot == other.slot && self.slot != NO_SLOT
+        match (self.slot, other.slot) {
+            (COORDINATOR_SLOT, COORDINATOR_SLOT) => self.home == other.home && self.home != NO_SLOT,
+            (slot, other) => slot == other && slot != NO_SLOT,
+        }
     }
 
     /// Whether it must not be sent while an earlier one is under way.
@@ -117,6 +132,10 @@ impl Trace {
         if self.shares_slot(earlier) {
             // Q3: a shard sends back only scripts.
             return earlier.may_leave && !self.may_leave;
+        }
+        if [self.slot, earlier.slot] == [COORDINATOR_SLOT; 2] {
+            // The coordinator keeps their order, but would run this one if a shard of the earlier one is down.
+            return self.builds_on(earlier, order);
         }
         // Q2
         let is_across = [self.slot, earlier.slot].contains(&COORDINATOR_SLOT);
