@@ -183,7 +183,7 @@ impl Node {
             disk: &self.disks.log,
             engine: &self.disks.engine,
             is_formatted: self.disks.is_formatted,
-            is_damaged: self.disks.is_damaged,
+            is_damaged: self.disks.is_damaged || self.disks.has_lost_engine,
         };
         let started = Process::start(&startup, times);
         sim.counts.starts += 1;

@@ -29,6 +29,7 @@ impl Faults {
         if is_down {
             let disks = &mut cluster.nodes[node].disks;
             disks.engine = ModelDisk::new();
+            disks.has_lost_engine = true;
             disks.is_damaged = true;
         }
         is_down

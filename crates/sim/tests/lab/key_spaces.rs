@@ -47,6 +47,7 @@ scenes!(
     a_write_runs_once_across_a_split,
     a_split_keeps_the_safe_point,
     regions_grow_apart_and_are_repaired,
+    a_region_comes_back_after_a_lost_engine,
     a_region_goes_on_without_its_majority,
     timestamps_need_a_quorum_and_can_be_raised
 );
@@ -219,11 +220,10 @@ fn a_scan_crosses_a_split_and_a_move(seed: u64) -> Result<(), Violation> {
     close(world)
 }
 
-/// They are split by size, spread by the schedulers, taken off a draining store, and rebuilt after damage to a log.
+/// They are split by size, spread by the schedulers, taken off a draining store, and rebuilt after damage.
 fn regions_grow_apart_and_are_repaired(seed: u64) -> Result<(), Violation> {
     let mut setup = five(seed).scheduled();
     setup.plan.store.split_bytes = 200;
-    let has_workers = setup.plan.workers != [1];
     let mut world = setup.start();
     fill(&mut world)?;
     world.wait_until("regions are split by size", PATIENCE_US, |world| {
@@ -234,9 +234,33 @@ fn regions_grow_apart_and_are_repaired(seed: u64) -> Result<(), Violation> {
         world.status(4).is_empty()
     })?;
     world.run_for(3 * SECOND)?;
-    // The simulator damages no log of several workers. Such a node only crashes.
-    assert!(world.rot(3) || has_workers);
+    // The simulator damages no log of several workers. Such a node loses its engine.
+    assert!(world.rot(3) || world.lose_engine(3));
     has_all(&mut world, 4)?;
+    close(world)
+}
+
+/// Only the log knows the replica then. Power fails while it is created again.
+fn a_region_comes_back_after_a_lost_engine(seed: u64) -> Result<(), Violation> {
+    let (mut world, mut chance) = (five(seed).start(), Chance::new(seed));
+    fill(&mut world)?;
+    let Region { shard, members, .. } = world.regions(0, Raw).remove(0);
+    let node = members[1].1.0 as usize - 1;
+    world.await_equal(shard.0, PATIENCE_US)?;
+    assert!(world.lose_engine(node));
+    world.wait_until("the replica is made again", PATIENCE_US, |world| {
+        world.is_up(node) && world.replica(node, shard.0).is_some()
+    })?;
+    let replica = world.replica(node, shard.0).expect("it is there");
+    assert!(replica.rebuild.is_some(), "it has no vote yet");
+    world.run_for(chance.below(5 * MILLISECOND))?;
+    world.power_loss_everywhere();
+    world.wait_until("it votes again", PATIENCE_US, |world| {
+        world
+            .replica(node, shard.0)
+            .is_some_and(|replica| replica.rebuild.is_none())
+    })?;
+    has_all(&mut world, node)?;
     close(world)
 }
 

@@ -26,11 +26,11 @@ use crate::host::durability::Next;
 use crate::model::garbage::{Garbage, all_of};
 use crate::records::descriptor::{Applied, Descriptor, removed};
 use crate::records::forced::Forced;
-use crate::records::marks::mark_record;
+use crate::records::marks::{fresh_state, mark_record};
 use crate::records::tombstone::Tombstone;
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
-use crate::replica::stage::Stage;
+use crate::replica::stage::{Stage, Untrusted};
 use crate::shards::Shards;
 use crate::workers::roster::Roster;
 
@@ -62,7 +62,8 @@ impl UnknownShards {
             return Ok(());
         }
         let must_wait = roster.is_being_born(shard) || host.durability.is_erasing(shard);
-        if must_wait || roster.is_orphan(shard, to) || host.is_stopping() {
+        let is_beyond_repair = roster.is_orphan(shard, to) && roster.lost_term(shard, to).is_none();
+        if must_wait || is_beyond_repair || host.is_stopping() {
             return Ok(());
         }
         let body = &envelope.message.body;
@@ -149,9 +150,13 @@ fn create<E: Engine>(
     let applied = Applied::default();
     let records = [descriptor.record(), applied.record(shard)];
     let records = records.into_iter().map(|(key, value)| (key, Some(value)));
-    let batch = host.write(records.collect())?;
+    // P3: an orphan has lost what it acknowledged, so it must not vote until it has caught up.
+    let lost_term = roster.lost_term(shard, own);
+    let mark = lost_term.map(|term| mark_record(shard, Some(term)));
+    let batch = host.write(records.chain(mark).collect())?;
     roster.written(&descriptor);
-    let state = HardState::default();
+    let state = lost_term.map_or_else(HardState::default, |term| fresh_state(term, Index(0)));
+    let untrusted = lost_term.map(Untrusted::since);
     let raft = new_core(
         &host.options,
         &descriptor,
@@ -165,7 +170,7 @@ fn create<E: Engine>(
         had_log: false,
     };
     let mut replica =
-        Replica::new(raft, descriptor, applied, SessionTotals::default()).beginning(stage, None, None);
+        Replica::new(raft, descriptor, applied, SessionTotals::default()).beginning(stage, untrusted, None);
     replica.note_addresses([leader]);
     shards.push(replica);
     shards.refresh();

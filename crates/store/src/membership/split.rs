@@ -236,8 +236,10 @@ pub(crate) fn take_birth<E: Engine>(
     let state = first_state(before);
     let raft = new_core(&host.options, &child, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating { batch, had_log };
-    let mut replica = Replica::new(raft, child, applied, sessions).beginning(stage, None, None);
-    if campaigns {
+    // P3: the first state does not give an orphan back what it has lost.
+    let untrusted = empty.and_then(|at| shards[at].untrusted());
+    let mut replica = Replica::new(raft, child, applied, sessions).beginning(stage, untrusted, None);
+    if campaigns && untrusted.is_none() {
         replica
             .changing
             .campaign_for(CAMPAIGN_TIMEOUTS * u64::from(host.options.election_ticks));

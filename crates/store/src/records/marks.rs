@@ -1,7 +1,7 @@
 //! The mark of a replica that is rebuilt after damage (P3), in the state engine.
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_raft::Term;
+use quorate_raft::{HardState, Index, Term};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
 
@@ -19,6 +19,15 @@ pub(crate) fn load_mark(view: &impl View, shard: ShardId) -> Result<Option<Term>
         return Err(damaged("rebuild mark"));
     }
     Ok(Some(Term(value.get_u64_le())))
+}
+
+/// A hard state in a term in which the replica has done nothing.
+pub(crate) fn fresh_state(lost_term: Term, applied: Index) -> HardState {
+    HardState {
+        term: lost_term.next(),
+        vote: None,
+        commit: applied,
+    }
 }
 
 pub(crate) fn mark_record(shard: ShardId, lost_term: Option<Term>) -> (Bytes, Option<Bytes>) {

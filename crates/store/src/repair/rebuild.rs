@@ -11,20 +11,23 @@
 //! 3. It follows leaders of newer terms, and acknowledges their entries. They were elected without it, so they have
 //!    everything that was ever committed. Once it has applied an entry of a term above `lost_term`, and its engine has
 //!    made that durable, its log has all of that too. The mark is removed, and the replica votes again.
+//!
+//! A replica that only the log knows, an orphan, has no voters to ask. But a sound log has its term, and that is
+//! `lost_term`. It is created again without any state, and begins at step 2.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use quorate_member::first_records;
 use quorate_proto::{PeerMessage, TermAnswer, TermQuery};
-use quorate_raft::{Entry, HardState, Index, Payload, ReplicaId, Term};
+use quorate_raft::{Entry, Payload, ReplicaId, Term};
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::records::marks::{load_mark, mark_record};
+use crate::records::marks::{fresh_state, load_mark, mark_record};
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
 use crate::replica::stage::{Stage, Untrusted, VotersTerm};
@@ -262,13 +265,4 @@ pub(crate) fn trust<E: Engine>(host: &mut Host<E>, replica: &mut Replica) -> Res
     replica.vote_again();
     host.counters.replicas_rebuilt += 1;
     Ok(())
-}
-
-/// A hard state in a term in which the replica has done nothing.
-fn fresh_state(lost_term: Term, applied: Index) -> HardState {
-    HardState {
-        term: lost_term.next(),
-        vote: None,
-        commit: applied,
-    }
 }

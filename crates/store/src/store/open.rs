@@ -25,7 +25,7 @@ use crate::model::rsm::{CONTROLLER, StateMachine};
 use crate::records::atomic;
 use crate::records::descriptor::{self, Applied, Descriptor, FIRST};
 use crate::records::forced::Forced;
-use crate::records::marks::load_mark;
+use crate::records::marks::{fresh_state, load_mark};
 use crate::records::tombstone::Tombstone;
 use crate::repair::rebuild;
 use crate::replica::Replica;
@@ -199,7 +199,8 @@ impl<E: Engine> Store<E> {
         // The engine may have been lost. Such a replica may have given votes and acknowledgements that are lost with it.
         for (shard, log) in recovered {
             if let Some(replica) = log.replica.filter(|replica| log.tombstone < Some(*replica)) {
-                roster.add_orphan(shard, replica);
+                let term = (!log.quarantined).then_some(log.hard_state.term);
+                roster.add_orphan(shard, replica, term);
             }
         }
         self.shards.refresh();
@@ -226,9 +227,9 @@ impl<E: Engine> Store<E> {
                 store: self.host.id(),
             });
         }
-        let mut log = self.write_missing_first_records(&descriptor, applied, log);
-        let at_applied = term_at(&log, applied.index);
         let mark = load_mark(&self.host.engine, shard)?;
+        let mut log = self.write_missing_first_records(&descriptor, applied, mark, log);
+        let at_applied = term_at(&log, applied.index);
         // If the log begins behind what the engine has applied, the engine has lost what it had made durable.
         let is_damaged = log.quarantined || log.base.0 > applied.index;
         let (stage, untrusted) = rebuild::at_open(is_damaged, mark, log.hard_state.term);
@@ -277,19 +278,23 @@ impl<E: Engine> Store<E> {
         &mut self,
         descriptor: &Descriptor,
         applied: Applied,
+        mark: Option<Term>,
         mut log: RecoveredShard,
     ) -> RecoveredShard {
         let (shard, own) = (descriptor.shard, descriptor.replica);
-        if applied.index == Index(0) && (log.replica != Some(own) || log.quarantined) {
-            // The replica has had neither a vote nor an entry, so nothing of it can be lost.
+        let is_of_orphan = mark.is_some_and(|lost_term| log.hard_state.term <= lost_term);
+        if applied.index == Index(0) && (log.replica != Some(own) || log.quarantined || is_of_orphan) {
+            // The replica has had neither a vote nor an entry, except for those that its mark stands for.
             if let Some(replica) = log.replica.filter(|replica| *replica != own) {
                 self.host.turn.log([LogOp::Tombstone { shard, replica }]);
             }
             let base = (Index(0), Term(0));
-            self.host
-                .turn
-                .log(first_records(shard, own, base, HardState::default()));
-            return RecoveredShard::default();
+            let hard_state = mark.map_or_else(HardState::default, |term| fresh_state(term, Index(0)));
+            self.host.turn.log(first_records(shard, own, base, hard_state));
+            return RecoveredShard {
+                hard_state,
+                ..RecoveredShard::default()
+            };
         }
         let is_split_child = descriptor.is_new && (applied.index, applied.term) == FIRST;
         if is_split_child && log.replica.is_none() && !log.quarantined {

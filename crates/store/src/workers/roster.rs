@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_raft::ReplicaId;
+use quorate_raft::{ReplicaId, Term};
 use quorate_request::Span;
 use quorate_storage::ShardId;
 
@@ -28,9 +28,9 @@ pub(crate) struct Roster {
     listed: BTreeMap<ShardId, Listed>,
     /// The newest replica of each shard that was removed from this store (M4).
     removed: BTreeMap<ShardId, ReplicaId>,
-    /// Replicas that the log knows and the engine does not. Such a replica, and those with lower ids, are not created
-    /// again (P4).
-    orphans: BTreeMap<ShardId, ReplicaId>,
+    /// Replicas that the log knows and the engine does not, with their last term unless the log is damaged. Such a replica,
+    /// and those with lower ids, are never created as if they were new (P4).
+    orphans: BTreeMap<ShardId, (ReplicaId, Option<Term>)>,
 }
 
 impl Roster {
@@ -118,12 +118,20 @@ impl Roster {
         self.removed.get(&shard).is_some_and(|left| replica <= *left)
     }
 
-    pub(crate) fn add_orphan(&mut self, shard: ShardId, replica: ReplicaId) {
-        self.orphans.insert(shard, replica);
+    pub(crate) fn add_orphan(&mut self, shard: ShardId, replica: ReplicaId, term: Option<Term>) {
+        self.orphans.insert(shard, (replica, term));
+    }
+
+    /// The highest term in which this replica has voted or acknowledged, if it is an orphan and that is known.
+    pub(crate) fn lost_term(&self, shard: ShardId, replica: ReplicaId) -> Option<Term> {
+        let (orphan, term) = *self.orphans.get(&shard)?;
+        term.filter(|_| orphan == replica)
     }
 
     pub(crate) fn is_orphan(&self, shard: ShardId, replica: ReplicaId) -> bool {
-        self.orphans.get(&shard).is_some_and(|orphan| replica <= *orphan)
+        self.orphans
+            .get(&shard)
+            .is_some_and(|(orphan, _)| replica <= *orphan)
     }
 
     /// Whether this store has had this replica, or may have had it.
