@@ -14,7 +14,8 @@ use crate::layout::Space;
 use crate::scripts::{ScriptCall, ScriptMode};
 use crate::txn::Txn;
 
-pub(crate) const REFUSAL: &str = "ERR one of the databases has a shard of its own, so no command or transaction can use it together with another";
+/// The error for what would use such a database together with another.
+pub const REFUSAL: &str = "ERR one of the databases has a shard of its own, so no command or transaction can use it together with another";
 
 /// The database from 1 on that a write follows.
 #[must_use]

@@ -2,12 +2,16 @@
 
 use bytes::Bytes;
 use quorate_proto::{Across, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Run, Whole, Wholes};
-use quorate_store::kv::DATABASES_SLOT;
-use quorate_store::kv::commands::FLUSH_THE_REST;
+use quorate_store::kv::commands::{FLUSH_THE_REST, databases_of};
+use quorate_store::kv::{DATABASES, DATABASES_SLOT, apart};
 use quorate_store::{ShardRoute, Target};
 
 use super::gather::Part;
 use super::{ClientSession, NodeView};
+use crate::wire::parse_i64;
+
+/// A shard's own text for this says too much, but replicas of all versions must store the same answer.
+const NO_SWAP: &str = "ERR one of the databases is spread over the cluster, so it cannot be swapped";
 
 impl NodeView {
     /// The databases that are known to have a shard of their own, with that shard.
@@ -30,6 +34,35 @@ impl ClientSession {
     /// Whether the selected database lies in the shard that has the texts of scripts and the libraries.
     pub(super) fn lies_with_texts(&self, node: &NodeView) -> bool {
         self.routing.database() > 0 && self.own_shard(node).is_none()
+    }
+
+    /// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks that too, but a forced
+    /// recovery may have taken it back to before a database left.
+    #[cold]
+    pub(super) fn refusal_between_databases(&self, words: &[Bytes], node: &NodeView) -> Option<&'static str> {
+        // A repeat must get the first answer, which only the shard has.
+        if self.executing.once.is_some() {
+            return None;
+        }
+        let real = |word: &Bytes| {
+            let shown = u8::try_from(parse_i64(word)?).ok()?;
+            (shown < DATABASES).then(|| self.routing.numbering().real(shown))
+        };
+        let (pair, swaps) = match &*databases_of(&mut words.to_vec()) {
+            [to] => ([self.routing.database(), real(to)?], false),
+            [one, other] => ([real(one)?, real(other)?], true),
+            _ => return None,
+        };
+        if pair[0] == pair[1] {
+            None
+        } else if node
+            .databases_apart()
+            .any(|(database, _)| pair.contains(&database))
+        {
+            Some(apart::REFUSAL)
+        } else {
+            (swaps && pair.contains(&0)).then_some(NO_SWAP)
+        }
     }
 
     /// Lets a STATUS, or the end of a wait, follow the selected database.

@@ -185,6 +185,11 @@ pub(super) fn send_whole(
         return unknown(session, args);
     }
     let command = Prepared::new(spec, args);
+    if spec.databases.is_some()
+        && let Some(text) = session.refusal_between_databases(command.words(), ctx.node)
+    {
+        return refuse(session, text.as_bytes());
+    }
     let blocks = spec.blocks && !command.keys.is_empty();
     let Some(timeout_ms) = blocks.then(|| Blocked::timeout_ms(&command.args)).flatten() else {
         return session.run(ctx, vec![command], None, Shape::Plain);

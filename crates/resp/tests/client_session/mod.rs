@@ -2,6 +2,7 @@
 
 mod add_replicas;
 mod cluster;
+mod databases;
 mod information;
 mod outcomes;
 mod transactions;

@@ -1,0 +1,30 @@
+//! Commands from one database to another.
+
+use quorate_proto::{Feature, Whole};
+
+use super::harness;
+
+/// The shard of slot 0 may have forgotten that database 3 has left, so it is not asked.
+#[test]
+fn a_node_refuses_what_cannot_go_between_databases() {
+    for (line, refusal) in [
+        ("MOVE k 3", Some("of its own")),
+        ("COPY k l REPLACE DB 3", Some("of its own")),
+        ("SWAPDB 3 2", Some("of its own")),
+        ("SWAPDB 0 2", Some("so it cannot be swapped")),
+        ("SWAPDB 3 3", None),
+        ("MOVE k 2", None),
+        ("MOVE k 255", None),
+        ("COPY k l", None),
+    ] {
+        let (mut node, mut store) = harness();
+        node.view.cluster_version = Feature::CrossShard.since();
+        let mut own = node.view.routes[1].clone();
+        own.span = Whole::Database(3).span();
+        node.view.regions.push(own);
+        assert_eq!(node.ask(&mut store, "SELECT 1"), "+OK\r\n");
+        node.line(line);
+        assert_eq!(node.take().is_empty(), refusal.is_some(), "{line}");
+        assert!(refusal.is_none_or(|text| node.output().contains(text)), "{line}");
+    }
+}
