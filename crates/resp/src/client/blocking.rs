@@ -17,6 +17,7 @@ use super::failure::{self, Failure};
 use super::gather::Part;
 use super::input::Stage;
 use super::numbers::integer;
+use super::pipeline::Trace;
 use super::reply::Shape;
 use super::ring::Entry;
 use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands, table};
@@ -342,6 +343,11 @@ impl ClientSession {
         let Some(&mut Entry::Blocked(protocol)) = self.ring.get_mut(blocking.number) else {
             return;
         };
+        // Q1: the write of a command that was woken has left no trace in the pipeline.
+        if is_write && !matches!(outcome, ClientOutcome::Done(_)) {
+            self.pipeline
+                .note_failure(blocking.number, Trace::ANY_WRITE, &outcome);
+        }
         let has_taken = matches!(&outcome, ClientOutcome::Done(Answer::Reply(reply)) if !reply.is_nil());
         let outcome = if blocking.is_refused && !has_taken {
             ClientOutcome::Done(Answer::Reply(Reply::of(|reply| reply.error(UNBLOCKED))))

@@ -269,7 +269,7 @@ impl Pipeline {
         is_final
     }
 
-    fn note_failure(&mut self, mut place: u32, mut trace: Trace, outcome: &ClientOutcome) {
+    pub(super) fn note_failure(&mut self, mut place: u32, mut trace: Trace, outcome: &ClientOutcome) {
         use Refusal::{KeyTooLong, OtherCommand, SessionFromFuture};
         // As in Redis, a pipeline goes on after a mistake of its client.
         if let ClientOutcome::NotApplied(KeyTooLong | OtherCommand | SessionFromFuture) = outcome {

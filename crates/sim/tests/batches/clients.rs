@@ -17,6 +17,7 @@ scenes! {
     a_repeat_carries_its_watch
     work_is_announced_after_it_is_written
     work_is_not_announced_after_a_failure
+    work_is_not_announced_after_a_pop_that_has_failed
 }
 
 /// The transaction only reads its first key.
@@ -166,5 +167,16 @@ fn work_is_not_announced_after_a_failure(seed: u64) -> Played {
     stage.check(A, "mset b 1 f 1; multi; rpush a 1; incr c; exec", "NOTAPPLIED…")?;
     stage.check(A, "llen a", "0")?;
     stage.lose(majority);
+    stage.end()
+}
+
+/// The pipeline knew only the first request of a blocking command, which is a read.
+fn work_is_not_announced_after_a_pop_that_has_failed(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    stage.check(A, "rpush b 1", "1")?;
+    let answers =
+        stage.detain(|passing| passing.kind() == MessageKind::AppendResponse && is_raft_of(passing, SHARD_B));
+    stage.check(A, "blpop b 0; rpush a 1", "NOTAPPLIED an earlier…")?;
+    stage.lose(answers);
     stage.end()
 }

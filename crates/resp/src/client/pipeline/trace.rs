@@ -60,7 +60,7 @@ enum Role {
 }
 
 impl Trace {
-    pub(super) const ANY_WRITE: Self = Self {
+    pub(in crate::client) const ANY_WRITE: Self = Self {
         slot: NO_SLOT,
         home: NO_SLOT,
         writes: true,
