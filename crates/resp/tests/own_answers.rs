@@ -27,7 +27,8 @@ impl Shard {
 
     fn ask(&mut self, client: &mut Harness, line: &str) -> String {
         client.line(line);
-        for request in client.take() {
+        while !client.requests.is_empty() {
+            let request = client.requests.remove(0);
             let outcome = self.outcome(&request, client.wall_ms);
             client.complete(&request, outcome);
         }
@@ -240,4 +241,31 @@ pub(crate) fn run(seed: u64) {
 #[test]
 fn answers_go_only_to_the_user_who_may_have_them() {
     (0..32).for_each(run);
+}
+
+/// The pop is woken twice for an element that another client takes first. STATUS is asked before or after the third time.
+#[test]
+fn status_tells_how_a_pop_has_ended_that_was_woken_in_vain() {
+    for asks_first in [false, true] {
+        let mut shard = Shard::new();
+        let [mut asker, _] = users(&mut shard, 1);
+        let mut popper = Harness::new(asker.view.clone(), 3);
+        let id = shard.open(&mut popper);
+        popper.line(&format!("ONCE {id} 1 BLPOP cart 0"));
+        let mut wake = |shard: &mut Shard| {
+            let wait = popper.take().remove(0);
+            popper.complete(&wait, ClientOutcome::Done(Answer::Ok));
+            let pop = popper.take().remove(0);
+            popper.complete(&pop, shard.outcome(&pop, popper.wall_ms));
+        };
+        wake(&mut shard);
+        wake(&mut shard);
+        let status = format!("ONCE STATUS {id} 1 cart");
+        let early = asks_first.then(|| shard.ask(&mut asker, &status));
+        shard.ask(&mut asker, "RPUSH cart element");
+        wake(&mut shard);
+        let told = early.unwrap_or_else(|| shard.ask(&mut asker, &status));
+        assert_eq!(told.contains("element"), !asks_first, "{told}");
+        assert_eq!(shard.ask(&mut asker, "LLEN cart") == ":1\r\n", asks_first);
+    }
 }

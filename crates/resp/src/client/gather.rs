@@ -218,10 +218,8 @@ impl Group {
         if let Gather::Statuses(statuses) = &mut self.gather
             && let ClientOutcome::Done(_) | ClientOutcome::Unknown(UnknownReason::Forgotten) = &outcome
         {
-            if let ClientOutcome::Done(answer) = outcome {
-                statuses.answers[part] = Some(answer);
-            }
-            return self.unsent.as_mut().and_then(Unsent::take);
+            let further = statuses.take(part, outcome);
+            return further.or_else(|| self.unsent.as_mut()?.take());
         }
         let outcome = match (&mut self.looks, outcome) {
             (Some(looks), ClientOutcome::Done(answer)) => match looks.take(part, answer) {

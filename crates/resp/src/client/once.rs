@@ -5,8 +5,8 @@ use quorate_access::User;
 use quorate_proto::ordered::Limit;
 use quorate_proto::{Answer, Feature, ForwardBody, Op};
 use quorate_request::{Address, HELD_MAX, KeySpace, opened_ms, raw_session, session_id, session_of_raw};
-use quorate_store::Target;
 use quorate_store::kv::{DATABASES_SLOT, slot_of};
+use quorate_store::{ClientOutcome, Target};
 
 use super::failure::Failure;
 use super::gather::{Gather, MakePart, Part};
@@ -163,6 +163,7 @@ fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     // Not a write for the reply: an error of this command says nothing about the write in question.
     let gather = Gather::Statuses(Statuses {
         answers: vec![None; parts],
+        question: (args.clone(), make),
         shows_answers: owner(session)?.has_kept_its_keys(opened_ms(identity.client)),
     });
     session.executing.once = Some(identity);
@@ -190,12 +191,34 @@ fn settle_raw(key: &[u8]) -> Part {
 #[derive(Debug)]
 pub(super) struct Statuses {
     /// For each key; `None` if it is forgotten.
-    pub(super) answers: Vec<Option<Answer>>,
+    answers: Vec<Option<Answer>>,
+    question: (Args, MakePart),
     /// Shards do not keep the keys of an answer, so it may be of others than those that were named and checked.
     shows_answers: bool,
 }
 
 impl Statuses {
+    /// Takes what is known of a position in the session, and returns the next question if there is one.
+    ///
+    /// A blocking command that was woken and found nothing tries again at the next position (W3). So a null reply is final only
+    /// once that position will never run.
+    pub(super) fn take(&mut self, position: usize, outcome: ClientOutcome) -> Option<(usize, Part)> {
+        let answer = match outcome {
+            ClientOutcome::Done(answer) => Some(answer),
+            _ => None,
+        };
+        let [only] = &mut self.answers[..] else {
+            self.answers[position] = answer;
+            return None;
+        };
+        let goes_on = matches!(&answer, Some(Answer::Reply(reply)) if reply.is_nil());
+        if position == 0 || answer != Some(Answer::NeverRuns) {
+            *only = answer;
+        }
+        let (args, make) = &self.question;
+        goes_on.then(|| (position + 1, make(args, 0)))
+    }
+
     pub(super) fn write(&self, writer: &mut Writer<'_>) {
         writer.array(2 * self.answers.len());
         for answer in &self.answers {

@@ -218,12 +218,7 @@ impl Client {
             .desk
             .draw(|draw| draw.rng.one_in(3).then(|| draw.rng.range_log(100, 50_000)));
         let mut outcome = self.attempt(&lines, patience_us).await?;
-        let repeats = match command {
-            // The manual has it repeated: STATUS knows only what it did when it was first woken.
-            Command::Pop(_) => ATTEMPTS_MAX,
-            _ if may_repeat && self.desk.one_in(2) => 2,
-            _ => 0,
-        };
+        let repeats = if may_repeat && self.desk.one_in(2) { 2 } else { 0 };
         for attempt in 0..ATTEMPTS_MAX {
             if outcome != Outcome::Unknown {
                 break;
