@@ -68,6 +68,7 @@ impl<R> Default for Reads<R> {
 impl<R> Reads<R> {
     /// Adds a read that a quorum must confirm. It then waits until the index that the round returns and `after` are
     /// both applied.
+    #[inline(always)]
     pub fn ask(&mut self, read: R, after: Index) {
         self.new.push(Unconfirmed {
             read,
@@ -77,6 +78,7 @@ impl<R> Reads<R> {
     }
 
     /// Adds a read that needs no round. It waits until `index` is applied.
+    #[inline(always)]
     pub fn wait_for(&mut self, index: Index, read: R) {
         self.confirmed.entry(index).or_default().push(read);
     }

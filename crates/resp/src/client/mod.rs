@@ -329,7 +329,7 @@ impl ClientSession {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn take_outcome(&mut self, id: RequestId, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
         let number = id.0 as u32;
         self.count_transaction(number, &outcome);
@@ -572,6 +572,7 @@ impl ClientSession {
         }
     }
 
+    #[inline(always)]
     fn complete_single(
         &mut self,
         number: u32,

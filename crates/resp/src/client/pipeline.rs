@@ -91,7 +91,7 @@ impl Pipeline {
     }
 
     /// Takes out those of the requests from `first` on that cannot go yet.
-    #[inline]
+    #[inline(always)]
     pub(super) fn admit(&mut self, ring: &mut Ring, requests: &mut Vec<ClientRequest>, first: usize) {
         for at in first..requests.len() {
             let trace = Trace::of(&requests[at], self.crosses);

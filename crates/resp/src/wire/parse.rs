@@ -379,6 +379,7 @@ impl Parser {
     }
 
     /// Reads the header of an argument; see [`Parser::header`].
+    #[inline(always)]
     pub(super) fn header_of_bulk(&mut self, input: &[u8]) -> Result<Option<Option<i64>>, ProtocolError> {
         let first = input.get(self.at).copied();
         match self.header(input, ProtocolError::BulkHeader)? {
@@ -399,6 +400,7 @@ impl Parser {
 
     /// Reads the header line at `at` and steps behind it. The outer `None` means that not all of it has arrived, the
     /// inner one that it has no valid number.
+    #[inline(always)]
     fn header(
         &mut self,
         input: &[u8],
@@ -429,6 +431,15 @@ impl Parser {
             self.searched = self.at;
             return Ok(Some(Some(number)));
         }
+        self.long_header(input, too_long)
+    }
+
+    #[inline(never)]
+    fn long_header(
+        &mut self,
+        input: &[u8],
+        too_long: ProtocolError,
+    ) -> Result<Option<Option<i64>>, ProtocolError> {
         let from = self.searched.max(self.at);
         let found = input[from..]
             .iter()

@@ -341,6 +341,7 @@ impl Replica {
     }
 
     /// Determines the outcome of the writes that were proposed at an entry's index (O1).
+    #[inline(always)]
     pub(crate) fn decide_writes(
         &mut self,
         (index, term): (Index, Term),

@@ -27,7 +27,7 @@ impl Replica {
     }
 
     /// Takes a write, unless the model holds it back.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_in_turn<E: Engine>(
         &mut self,
         host: &mut Host<E>,

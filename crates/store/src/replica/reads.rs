@@ -15,6 +15,7 @@ use crate::time::Times;
 impl Replica {
     /// Takes a read, and returns it if it can be answered now. `in_order` says that earlier requests of its connection
     /// are under way, which it must not overtake.
+    #[inline(always)]
     pub(crate) fn take_read<E: Engine>(
         &mut self,
         host: &mut Host<E>,

@@ -145,6 +145,7 @@ impl Replica {
     }
 
     /// Lets a proposed write wait for the entry at its index, which decides its outcome.
+    #[inline(always)]
     pub(crate) fn await_entry(&mut self, position: (Index, Term), write: NewWrite, times: Times) {
         let pending = PendingWrite {
             waiter: Some(write.waiter),

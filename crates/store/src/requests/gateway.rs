@@ -48,15 +48,16 @@ pub(crate) struct ForLeader {
 }
 
 impl ForLeader {
-    fn new(at: usize, in_order: bool, routed: Routed) -> Self {
+    #[inline(always)]
+    fn new(at: usize, in_order: bool, routed: Box<Routed>) -> Self {
         let ticket = routed.ticket();
         let (deadline_us, session) = (routed.deadline_us, routed.request.session);
         let body = routed.request.body.clone();
         let bytes_max = routed.room.bytes_max();
         let (waiter, request) = if ticket.write && session.is_some() {
-            (Waiter::Session(Box::new(routed)), None)
+            (Waiter::Session(routed), None)
         } else {
-            (Waiter::Client(ticket), Some(Box::new(routed)))
+            (Waiter::Client(ticket), Some(routed))
         };
         Self {
             at,
@@ -164,7 +165,8 @@ impl Requests {
             .filter(|_| is_flush)
             .and_then(|place| shards.epoch_of(place))
             .map(|(_, epoch)| epoch.version);
-        let routed = Routed {
+        // A leader needs it boxed, and each move on the way there would copy it.
+        let routed = Box::new(Routed {
             version,
             deadline_us: times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000),
             since_us: times.mono_us,
@@ -174,13 +176,13 @@ impl Requests {
             in_question: None,
             room,
             request,
-        };
+        });
         let ticket = routed.ticket();
         let to = self.store_to_ask(host, shards, place, &ticket);
         let to = follower_for(host, shards, place, to, &routed.request).or(to);
         match self.lanes.arrive(&ticket, to) {
             Verdict::Wait => {
-                self.lanes.wait(routed);
+                self.lanes.wait(*routed);
                 None
             }
             verdict => self.dispatch(host, shards, times, place, to, (routed, verdict)),
@@ -235,6 +237,7 @@ impl Requests {
     }
 
     /// Sends the next request of its lane to `to`. Returns it if that is this store.
+    #[inline(always)]
     fn dispatch<E: Engine>(
         &mut self,
         host: &mut Host<E>,
@@ -242,11 +245,11 @@ impl Requests {
         times: Times,
         place: Option<Place>,
         to: Option<StoreId>,
-        (mut routed, verdict): (Routed, Verdict),
+        (mut routed, verdict): (Box<Routed>, Verdict),
     ) -> Option<ForLeader> {
         let ticket = routed.ticket();
         if verdict == Verdict::Overtaken && routed.settle() {
-            self.lanes.wait(routed);
+            self.lanes.wait(*routed);
             return None;
         }
         let (Some(to), Some(place), Verdict::Go { in_order }) = (to, place, verdict) else {
@@ -277,7 +280,7 @@ impl Requests {
                 return Some(ForLeader::new(at, in_order, routed));
             }
         } else if follower_for(host, shards, Some(place), Some(to), &routed.request).is_some() {
-            self.send_to_follower(host, shards, (place, to), routed);
+            self.send_to_follower(host, shards, (place, to), *routed);
             return None;
         } else if routed.request.mode == RouteMode::Redirect
             && shards.place_apart(&routed.request.body).is_none()
@@ -293,7 +296,7 @@ impl Requests {
             self.give_session(host, shards, times, place, &mut routed);
             host.counters.forwards += 1;
         }
-        self.forward(host, shards, times, (place, to), in_order, routed);
+        self.forward(host, shards, times, (place, to), in_order, *routed);
         None
     }
 
@@ -400,7 +403,7 @@ impl Requests {
                     let Some((routed, verdict)) = self.lanes.take_first(lane, to) else {
                         break;
                     };
-                    here.extend(self.dispatch(host, shards, times, place, to, (routed, verdict)));
+                    here.extend(self.dispatch(host, shards, times, place, to, (Box::new(routed), verdict)));
                 }
                 self.lanes.examined(lane);
             }

@@ -68,7 +68,7 @@ impl Trace {
         role: Role::Plain,
     };
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn of(request: &ClientRequest, crosses: bool) -> Self {
         let mut home = NO_SLOT;
         let (role, may_leave) = match &request.body {
