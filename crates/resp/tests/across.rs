@@ -336,3 +336,11 @@ fn an_mget_that_is_too_long_for_a_transaction_goes_key_by_key_unless_the_cluster
         assert_eq!(node.output(), expected);
     }
 }
+
+/// Seed 445 of the profile `transactions`. Two reads of other slots had passed the script, and so the third was let go too.
+#[test]
+fn a_read_waits_for_the_script_of_its_slot_although_others_have_passed() {
+    let mut node = session(PipelineOrder::Slot);
+    send(&mut node, "EVAL x 1 a; GET b; GET c; GET a");
+    expect_sent(&waves(&mut node, |_| OK), "abc a");
+}

@@ -192,6 +192,8 @@ impl Pipeline {
         {
             return Some(last);
         }
+        // In this order only the requests of a script's own slot wait for it, so those of other slots prove nothing.
+        let trusts_other_slots = self.order != PipelineOrder::Slot || self.barriers == 0;
         let mut alike_at = None;
         for (at, earlier) in ring.traces_before(place) {
             if trace.follows(earlier, self.order) {
@@ -199,7 +201,8 @@ impl Pipeline {
             }
             // One of its like has waited for the same, except on its own slot. That keeps long pipelines linear.
             if trace.is_like(earlier)
-                && (earlier.slot == trace.slot || *alike_at.get_or_insert(earlier.slot) != earlier.slot)
+                && (earlier.slot == trace.slot
+                    || trusts_other_slots && *alike_at.get_or_insert(earlier.slot) != earlier.slot)
             {
                 break;
             }
