@@ -55,9 +55,13 @@ fn wait_held(cluster: &Cluster, via: usize, stores: &[u64]) {
             let none = serde_json::json!([]);
             row["stores"] == serde_json::json!(stores) && row["learners"] == none && row["joint"] == none
         };
-        let leads = |store: &u64| rows.iter().filter(|row| row["leader"] == *store).count();
+        // The coordinator is there only after a command over slots.
+        let first = rows
+            .iter()
+            .filter(|row| row["shard"].as_u64() <= Some(SHARDS.into()));
+        let leads = |store: &u64| first.clone().filter(|row| row["leader"] == *store).count();
         let (most, least) = (stores.iter().map(leads).max(), stores.iter().map(leads).min());
-        if rows.len() == usize::from(SHARDS) + 1
+        if first.count() == usize::from(SHARDS) + 1
             && rows.iter().all(is_held)
             && most.zip(least).is_some_and(|(most, least)| most - least <= 2)
         {
