@@ -332,16 +332,10 @@ mod tests {
     }
 
     fn from_toml(text: &str) -> Result<ServerConfig, String> {
-        let dir = std::env::temp_dir().join(format!("quorate-config-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
-        let path = dir.join(format!(
-            "{:x}.toml",
-            text.len() * 31 + text.bytes().map(usize::from).sum::<usize>()
-        ));
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("quorate.toml");
         std::fs::write(&path, text).unwrap();
-        let loaded = ServerConfig::load(layer(), Some(&path)).map_err(|e| e.to_string());
-        std::fs::remove_file(&path).unwrap();
-        loaded
+        ServerConfig::load(layer(), Some(&path)).map_err(|e| e.to_string())
     }
 
     #[test]
