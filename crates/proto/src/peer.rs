@@ -154,7 +154,7 @@ wire! {
         TooLong(u32) = 9,
         /// A script needs more than its slot, so it is for the coordinator. Not applied, and not recorded in its session.
         LeavesSlot = 72,
-        /// The coordinator could not run it before its deadline. Not applied.
+        /// The leader or the coordinator could not run it before its deadline. Not applied.
         Late {
             /// The shard that it needs, if that does not answer.
             silent: Option<ShardId>,

@@ -50,6 +50,8 @@ pub(crate) enum Returned {
     Write(NewWrite),
     /// It would not be proposed before its deadline.
     LateWrite(NewWrite),
+    /// It cannot wait here for a held slot, and may come again.
+    Unparked(NewWrite),
 }
 
 /// The writes that a round has decided.

@@ -1,6 +1,6 @@
 //! Lends a replica's model what it needs, and sends back the requests that the model has held.
 
-use quorate_proto::{Op, Outcome, Query, SessionWrite};
+use quorate_proto::{Feature, Op, Outcome, Query, SessionWrite};
 use quorate_raft::ProposeError;
 use quorate_storage::engine::{Engine, EngineError};
 
@@ -151,9 +151,18 @@ impl Replica {
                 Returned::Answered(waiter, answer) => host.answer(waiter, Outcome::Done(answer)),
                 Returned::Read(read) => self.retry_read(host, read),
                 Returned::LateWrite(write) if write.request.is_none() => {
+                    // After Busy it is sent again, and may be on its way at its deadline, which makes it UNKNOWN.
+                    let outcome = if host.knows(Feature::CrossShard) {
+                        Outcome::Late { silent: None }
+                    } else {
+                        Outcome::Busy
+                    };
+                    host.answer(write.waiter, outcome)
+                }
+                Returned::Unparked(write) if write.request.is_none() => {
                     host.answer(write.waiter, Outcome::Busy)
                 }
-                Returned::Write(write) | Returned::LateWrite(write) => {
+                Returned::Write(write) | Returned::LateWrite(write) | Returned::Unparked(write) => {
                     self.refused(host, write, &ProposeError::NotLeader { leader: None });
                 }
             }

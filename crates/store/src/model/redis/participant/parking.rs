@@ -49,7 +49,7 @@ impl Parked {
     pub(super) fn turn_away(self) -> Returned {
         match self {
             Self::Write(queued) if !matches!(queued.write.waiter, Waiter::None) => {
-                Returned::LateWrite(queued.write)
+                Returned::Unparked(queued.write)
             }
             request => request.send_back(),
         }
