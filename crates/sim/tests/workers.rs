@@ -78,6 +78,8 @@ pub(crate) fn send_late() {
             first.handle(TIMES, Input::PeerDown { store: PEER }).unwrap();
             first.handle(TIMES, up.clone()).unwrap();
         }
+        // What a store tells each peer that connects.
+        first.effects().sends.clear();
         pass_mail(&mut second, &mut first);
         let is_answered = matches!(first.effects().sends[..], [(PEER, PeerMessage::ShardInfo(_))]);
         assert!(
