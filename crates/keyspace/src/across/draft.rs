@@ -220,7 +220,11 @@ impl Written {
         let space = flushed_to(flush.and_then(|(_, value)| value.as_ref()));
         self.flushes = flush.is_some();
         if self.flushes {
-            self.changes.retain(|(_, row), _| home::KINDS.contains(&row[0]));
+            // A key that came and went breaks a watch, so its shard must hear of it as a removal.
+            self.changes.retain(|(_, row), value| {
+                value.take_if(|_| row[0] == layout::DATA);
+                row[0] == layout::DATA || home::KINDS.contains(&row[0])
+            });
         }
         for (row, value) in trial.changes {
             if row[0] == layout::GENERATIONS {
@@ -229,6 +233,9 @@ impl Written {
             } else if home::KINDS.contains(&row[0]) || space_of(&row) == space {
                 let row = without_space(&row);
                 self.changes.insert((slot_of(&row), row), value);
+            } else if row[0] == layout::DATA {
+                let row = without_space(&row);
+                self.changes.entry((slot_of(&row), row)).or_default();
             }
         }
         self.counts += trial.counts;

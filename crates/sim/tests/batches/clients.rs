@@ -14,6 +14,7 @@ scenes! {
     an_mget_sees_a_write_that_was_proposed_before_it
     a_watch_sees_a_write_that_was_proposed_before_it
     a_watch_sees_a_write_of_its_own_batch
+    a_watch_sees_a_key_that_a_batch_has_made_and_flushed
     a_repeat_carries_its_watch
     work_is_announced_after_it_is_written
     work_is_not_announced_after_a_failure
@@ -112,6 +113,25 @@ fn a_watch_sees_a_write_of_its_own_batch(seed: u64) -> Played {
     expect(&stage.reply(write)?, "[OK 1 1]")?;
     expect(&stage.reply(broken)?, "nil")?;
     expect(&stage.reply(unbroken)?, "[2]")?;
+    stage.end()
+}
+
+/// Seed 699 of the profile `transactions`. The flush dropped the earlier writes of its batch, so no shard heard of the key.
+fn a_watch_sees_a_key_that_a_batch_has_made_and_flushed(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let watches = ["watch a", "watch b"].map(|watch| stage.send(B, watch));
+    stage.pass(10)?;
+    let (_, hold) = stage.stop_at(Hold, "mset c 1 f 1")?;
+    stage.send(A, "mset a 1 c 2");
+    stage.pass(5)?;
+    let flush = stage.send(A, "multi; set b 1; flushdb; exec");
+    stage.pass(5)?;
+    stage.deliver(hold);
+    expect(&stage.reply(flush)?, "[OK OK]")?;
+    for watch in watches {
+        let exec = stage.send_more(watch, "multi; incr c; exec");
+        expect(&stage.reply(exec)?, "nil")?;
+    }
     stage.end()
 }
 
