@@ -344,3 +344,12 @@ fn a_read_waits_for_the_script_of_its_slot_although_others_have_passed() {
     send(&mut node, "EVAL x 1 a; GET b; GET c; GET a");
     expect_sent(&waves(&mut node, |_| OK), "abc a");
 }
+
+/// Seed 726 of the profile `transactions`. The last push needs only the transaction, whose refusal counted for nothing.
+#[test]
+fn work_is_not_announced_behind_a_write_that_the_pipeline_has_refused() {
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "LPUSH a 1; MULTI; SET b 1; EXEC; LPUSH q b");
+    let mut first = Some(ClientOutcome::NotApplied(Refusal::Busy));
+    expect_sent(&waves(&mut node, |_| first.take().unwrap_or(OK)), "a");
+}

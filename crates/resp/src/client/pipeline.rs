@@ -224,6 +224,10 @@ impl Pipeline {
                 && trace.builds_on(failed.trace, self.order)
         };
         if self.failed.is_some_and(is_doomed) {
+            // What builds on this one must not run either.
+            if let Some(failed) = &mut self.failed {
+                failed.trace = Trace::ANY_WRITE;
+            }
             return self.refuse(ring, &request, Refusal::EarlierFailed);
         }
         if trace.may_leave
@@ -238,7 +242,7 @@ impl Pipeline {
         out.push(request);
     }
 
-    /// It does not count as a failure itself, or a connection that is never idle would be refused for ever.
+    /// It does not prolong a failure, or a connection that is never idle would be refused for ever.
     fn refuse(&mut self, ring: &mut Ring, request: &ClientRequest, refusal: Refusal) {
         self.end(ring, place_of(request));
         self.refused.push_back((request.id, refusal));
