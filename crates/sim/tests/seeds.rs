@@ -175,6 +175,12 @@ fn followers_seeds() {
     simulate(Profile::Followers, 0..2, &Options::short());
 }
 
+/// Store 2 is drained before it has registered. The oracle missed that, and waited for a replica on it.
+#[test]
+fn a_store_is_drained_before_it_has_registered() {
+    quorate_sim::run(1_617_325_146, Profile::Everything, &Options::short()).unwrap();
+}
+
 /// A seed tells its story with the workers that it had.
 fn with_workers(count: u8, options: Options) -> Options {
     Options {

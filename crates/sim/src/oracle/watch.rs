@@ -286,6 +286,13 @@ impl Oracles {
             let detail = format!("on node {}", node + 1);
             return Err(Violation::new("the controller's rows can be read", detail));
         };
+        // A store may be told to drain before it has registered, and nothing may be decided after that.
+        for node in &mut cluster.nodes {
+            let store = node.identity.store;
+            if !controller.stores().contains_key(&store) {
+                node.service = node.service.and(Some(controller.service(store)));
+            }
+        }
         let counts = &mut cluster.sim.counts.placement;
         for (store, service) in self.configs.seen(controller, counts)? {
             if let Some(node) = cluster.nodes.get_mut(node_of(store)) {
