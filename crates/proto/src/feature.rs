@@ -8,7 +8,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest version of a cluster that this build supports. It is also the newest version of the peers' protocol
 /// that this build speaks, which tells other nodes that it supports it.
-pub const CLUSTER_VERSION_MAX: u16 = 10;
+pub const CLUSTER_VERSION_MAX: u16 = 11;
 
 /// A feature that needs a version of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,6 +55,10 @@ pub enum Feature {
     ScriptReads,
     /// Transactions over shards, and key spaces that are one shard.
     CrossShard,
+    /// Large keys are stored in forms whose cost does not grow with their size.
+    LargeKeys,
+    /// Idle shards stop their heartbeats.
+    Sleep,
 }
 
 impl Feature {
@@ -89,6 +93,7 @@ impl Feature {
             | Feature::LimitedReads => 8,
             Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups | Feature::ScriptReads => 9,
             Feature::CrossShard => 10,
+            Feature::LargeKeys | Feature::Sleep => 11,
         }
     }
 }
