@@ -44,7 +44,7 @@ pub struct WriteBatch {
     pub changes: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// Why the engine failed. The store stops.
+/// Why the engine failed. The store stops, unless the read is only [postponed](Self::postponed).
 #[derive(Debug, thiserror::Error)]
 #[error("state engine: {action}: {reason}")]
 pub struct EngineError {
@@ -55,6 +55,22 @@ pub struct EngineError {
 }
 
 impl EngineError {
+    const POSTPONED: &str = "a read that would hold the reactor";
+
+    /// What a view returns instead of waiting for the disk or working long. Nothing has failed: whoever made that view
+    /// undoes the work, and repeats it on another thread.
+    #[cold]
+    #[must_use]
+    pub fn postponed() -> Self {
+        Self::new(Self::POSTPONED, "")
+    }
+
+    /// Whether it was made by [`Self::postponed`].
+    #[must_use]
+    pub fn is_postponed(&self) -> bool {
+        self.action == Self::POSTPONED
+    }
+
     pub(crate) fn new(action: &'static str, reason: impl std::fmt::Display) -> Self {
         EngineError {
             action,
@@ -77,6 +93,18 @@ pub trait View {
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_>;
     /// Keys of `[start, end)` in descending order.
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_>;
+    /// As [`View::get`], but [postponed](EngineError::postponed) if it needs the disk.
+    fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.get(key)
+    }
+    /// As [`View::scan`], but [postponed](EngineError::postponed) where it needs the disk or meets many removed rows.
+    fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.scan(start, end)
+    }
+    /// The same for [`View::scan_reverse`].
+    fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.scan_reverse(start, end)
+    }
 }
 
 /// Makes batches durable, on another thread than the one that writes them.
