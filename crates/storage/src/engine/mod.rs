@@ -22,7 +22,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-pub use self::lsm::{LsmEngine, LsmOptions, LsmSnapshot};
+pub use self::lsm::{LsmEngine, LsmOptions, LsmSnapshot, PreparedBatch};
 pub use self::model::{FailedWrite, ModelDisk, ModelDurability, ModelEngine, ModelSnapshot};
 
 /// The longest key.
@@ -119,9 +119,13 @@ pub trait Durability: Send {
 /// A state engine. Reads through [`View`] see all batches written so far.
 pub trait Engine: View {
     /// A consistent view that later writes do not change.
-    type Snapshot: View + Send + 'static;
+    type Snapshot: View + Clone + Send + Sync + 'static;
     /// Applies a batch. Not durable on return. An empty batch takes a number too.
     fn write(&mut self, batch: WriteBatch) -> Result<BatchSeq, EngineError>;
+    /// Applies `prepared` and then `rest`, as one batch. On a node, the time does not depend on the size of `prepared`.
+    fn write_prepared(&mut self, prepared: PreparedBatch, rest: WriteBatch) -> Result<BatchSeq, EngineError> {
+        self.write(prepared.followed_by(rest))
+    }
     /// The last batch written.
     fn last_batch(&self) -> BatchSeq;
     /// A batch up to which all are durable. It moves on by itself as more is written; an engine that does not tell says 0.
@@ -146,6 +150,10 @@ pub trait Engine: View {
     /// Whether much is waiting in memory because the disk does not keep up. The store pauses loads until that has
     /// passed, but not batches.
     fn is_behind(&self) -> bool {
+        false
+    }
+    /// Whether the disk is so far behind that batches should wait too, as far as they can. It passes by itself.
+    fn is_congested(&self) -> bool {
         false
     }
     /// A handle that makes durable what was written before its call, usable from another thread.

@@ -49,8 +49,11 @@ struct DiskState {
     is_open: bool,
     /// A write or a sync failed since the last open: nothing more is accepted.
     has_failed: bool,
-    /// Fails the write at which the countdown reaches zero.
     is_behind: bool,
+    is_congested: bool,
+    /// One try in so many is postponed, and what decides which.
+    cold: Option<(u64, SplitMix64)>,
+    /// Fails the write at which the countdown reaches zero.
     write_fault: Option<(u64, FailedWrite)>,
     /// Fails the "make durable" at which the countdown reaches zero.
     durable_fault: Option<u64>,
@@ -143,6 +146,38 @@ impl ModelDisk {
     /// Whether engines on it are behind, until the next call.
     pub fn set_behind(&self, is_behind: bool) {
         self.lock().is_behind = is_behind;
+    }
+
+    /// Whether engines on it are congested, until the next call.
+    pub fn set_congested(&self, is_congested: bool) {
+        self.lock().is_congested = is_congested;
+    }
+
+    /// Postpones about one in so many of the reads that must not wait; none for 0. A scan may be postponed halfway.
+    pub fn set_cold(&self, one_in: u64, seed: u64) {
+        self.lock().cold = (one_in > 0).then(|| (one_in, SplitMix64::new(seed)));
+    }
+
+    /// Whether the next try is postponed, and if it is a scan, after how many pairs at the latest.
+    fn next_cold(&self) -> Option<usize> {
+        let mut state = self.lock();
+        let (one_in, dice) = state.cold.as_mut()?;
+        let pairs_max = if *one_in == 1 { 1 } else { 4 };
+        (dice.below(*one_in) == 0).then(|| dice.below(pairs_max) as usize)
+    }
+
+    fn try_get(&self, view: &impl View, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        match self.next_cold() {
+            Some(_) => Err(EngineError::postponed()),
+            None => view.get(key),
+        }
+    }
+
+    fn try_scan<'a>(&self, pairs: Pairs<'a>) -> Pairs<'a> {
+        match self.next_cold() {
+            Some(warm) => Box::new(pairs.take(warm).chain([Err(EngineError::postponed())])),
+            None => pairs,
+        }
     }
 
     /// Fails the `nth` call from now that writes (`write`, `drop_range`, `bulk_load`), counted from 1, and with
@@ -349,6 +384,18 @@ impl View for ModelEngine {
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.pairs(start, end, true)
     }
+
+    fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.disk.try_get(self, key)
+    }
+
+    fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.disk.try_scan(self.scan(start, end))
+    }
+
+    fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.disk.try_scan(self.scan_reverse(start, end))
+    }
 }
 
 impl Engine for ModelEngine {
@@ -370,6 +417,7 @@ impl Engine for ModelEngine {
 
     fn snapshot(&self) -> ModelSnapshot {
         ModelSnapshot {
+            disk: self.disk.clone(),
             map: Arc::clone(&self.content().map),
         }
     }
@@ -398,6 +446,10 @@ impl Engine for ModelEngine {
         self.disk.lock().is_behind
     }
 
+    fn is_congested(&self) -> bool {
+        self.disk.lock().is_congested
+    }
+
     fn durability(&self) -> Box<dyn Durability> {
         Box::new(ModelDurability {
             disk: self.disk.clone(),
@@ -413,6 +465,7 @@ impl Engine for ModelEngine {
 /// The state of a [`ModelEngine`] at one moment. Survives the engine and its disk's crashes.
 #[derive(Clone, Debug)]
 pub struct ModelSnapshot {
+    disk: ModelDisk,
     map: Arc<Map>,
 }
 
@@ -427,6 +480,18 @@ impl View for ModelSnapshot {
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         Box::new(scan(&self.map, start, end).rev())
+    }
+
+    fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.disk.try_get(self, key)
+    }
+
+    fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.disk.try_scan(self.scan(start, end))
+    }
+
+    fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.disk.try_scan(self.scan_reverse(start, end))
     }
 }
 

@@ -32,6 +32,7 @@ mod memtable;
 mod merge;
 mod open;
 mod pace;
+mod prepared;
 mod room;
 mod take_over;
 #[cfg(test)]
@@ -48,6 +49,7 @@ use self::compact::Compactor;
 use self::layers::Shared;
 use self::memtable::Memtable;
 use self::merge::{Changes, Merge};
+pub use self::prepared::PreparedBatch;
 use self::room::Room;
 use self::tree::Tables;
 use super::{

@@ -141,6 +141,7 @@ impl Tree {
         let config = Config::new(path, seqno.clone(), visible.clone())
             .use_cache(Arc::new(Cache::with_capacity_bytes(options.cache_bytes)))
             .use_descriptor_table(Some(Arc::new(DescriptorTable::new(options.open_files.max(10)))))
+            .data_block_compression_policy(lsm_tree::config::CompressionPolicy::disabled())
             .filter_policy(FilterPolicy::new([
                 // Each run of the first level is asked for each key.
                 filter(BloomConstructionPolicy::FalsePositiveRate(0.0001)),
