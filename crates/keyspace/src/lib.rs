@@ -74,7 +74,7 @@ use quorate_shard::{counts, meter, txn};
 
 pub use apply::{apply, apply_to, removal_of, resolve};
 pub use changed_keys::changed_keys;
-pub use collections::{Generations, element_sweeps};
+pub use collections::{Generations, check_tree, element_sweeps};
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
 pub use databases::{DATABASES, database_sweep};

@@ -18,6 +18,7 @@ mod members;
 mod rows;
 mod sorted_set;
 pub(crate) mod stream;
+mod tree;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -33,6 +34,8 @@ pub(crate) use live::Live;
 pub(crate) use members::Members;
 pub(crate) use rows::Rows;
 pub(crate) use sorted_set::{Ordered, Scored, SortedSet, score_of};
+pub(crate) use tree::Tree;
+pub use tree::check_tree;
 
 /// A small collection has at most so many elements,
 pub(crate) const SMALL_ELEMENTS_MAX: usize = 128;

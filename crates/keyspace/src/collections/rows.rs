@@ -103,6 +103,20 @@ impl Rows {
         keys.txn.delete(key);
     }
 
+    /// A number that this collection has not given out before.
+    pub(super) fn new_number(&mut self) -> u64 {
+        self.changes += 1;
+        self.changes
+    }
+
+    /// Sets or removes a page, which holds more than what has changed. The caller tells the meter of that.
+    pub(super) fn change_unmetered(&mut self, keys: &mut Keys<'_, '_>, name: &[u8], value: Option<Bytes>) {
+        self.changes += 1;
+        let (key, meter) = (self.key(keys, name), keys.txn.meter.take());
+        keys.txn.change(key.into(), value);
+        keys.txn.meter = meter;
+    }
+
     /// Names with values from `start` to below `end`, by name; an empty `end` is the end of the collection.
     pub(crate) fn range<'k>(
         &self,

@@ -1,0 +1,190 @@
+//! A counted B+tree in the rows of a collection: keys of any length in order, each with a short value and a rank.
+//!
+//! The engine orders rows too, but it cannot count them, and its scans pass over removed ones. Pages are reached by their
+//! numbers only, so each step costs a logarithm of what the tree holds now, whatever it held before.
+//!
+//! ```text
+//! 254 number:7  ->  a page, or the tail of a long key
+//! ```
+//!
+//! Numbers come from the [`Rows`], so any number of trees can share these. Where pages split and merge is part of the
+//! format, since all replicas must write the same bytes.
+
+mod check;
+mod edit;
+mod page;
+mod search;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_storage::engine::{EngineError, Pairs};
+
+use self::edit::Editor;
+use self::page::{GROWTH_BYTES, cell, damaged};
+use self::search::Reader;
+use super::Rows;
+use crate::keys::Keys;
+use crate::txn::Order;
+
+pub use check::check_tree;
+
+/// The first byte in the names of its rows.
+const TREE: u8 = 254;
+const NUMBER_BYTES: usize = 7;
+const COUNT_BYTES: usize = 5;
+
+/// A tree, or a subtree. Its owner stores it after each change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Tree {
+    /// The number of its top page. An empty tree has none.
+    root: u64,
+    len: u64,
+}
+
+impl Tree {
+    pub(crate) const ENCODED_BYTES: usize = NUMBER_BYTES + COUNT_BYTES;
+
+    /// Reads the first [`Self::ENCODED_BYTES`].
+    #[inline]
+    pub(crate) fn decode(encoded: &[u8]) -> Result<Self, EngineError> {
+        let (root, rest) = encoded.split_first_chunk::<NUMBER_BYTES>().ok_or_else(damaged)?;
+        Ok(Self {
+            root: number_of(root),
+            len: number_of(rest.first_chunk::<COUNT_BYTES>().ok_or_else(damaged)?),
+        })
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.root.to_le_bytes()[..NUMBER_BYTES]);
+        out.extend_from_slice(&self.len.to_le_bytes()[..COUNT_BYTES]);
+    }
+
+    /// Whether a row of a collection is one of a tree.
+    pub(crate) fn has_row(name: &[u8]) -> bool {
+        name.len() == 1 + NUMBER_BYTES && name[0] == TREE
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(crate) fn get(
+        &self,
+        rows: &Rows,
+        keys: &Keys<'_, '_>,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, EngineError> {
+        Ok(Reader { rows, keys }.find(*self, key)?.1)
+    }
+
+    /// How many keys are less than this one.
+    pub(crate) fn rank(&self, rows: &Rows, keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, EngineError> {
+        Reader { rows, keys }.find(*self, key)?.0.rank()
+    }
+
+    /// The entries with these ranks, as far as there are any. They are read as they are taken.
+    pub(crate) fn range<'k>(
+        &self,
+        rows: &Rows,
+        keys: &'k Keys<'_, '_>,
+        ranks: Range<u64>,
+        order: Order,
+    ) -> Pairs<'k> {
+        search::walk(
+            *self,
+            rows.clone(),
+            keys,
+            ranks.start..ranks.end.min(self.len),
+            order,
+        )
+    }
+
+    /// Adds a key, or gives one another value, of at most 64 bytes. Returns the value before.
+    pub(crate) fn insert(
+        &mut self,
+        rows: &mut Rows,
+        keys: &mut Keys<'_, '_>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Bytes>, EngineError> {
+        let mut editor = Editor { rows, keys };
+        let (path, before) = editor.reader().find(*self, key)?;
+        let cell = match before {
+            Some(_) => cell(path.last.page.key(path.last.at), value),
+            None => editor.new_cell(key, value),
+        };
+        *self = editor.splice(path, usize::from(before.is_some()), &cell)?;
+        Ok(before)
+    }
+
+    /// Adds keys that ascend and are above all that it has.
+    pub(crate) fn append(
+        &mut self,
+        rows: &mut Rows,
+        keys: &mut Keys<'_, '_>,
+        entries: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+    ) -> Result<(), EngineError> {
+        let mut editor = Editor { rows, keys };
+        let (mut entries, mut cells) = (entries.into_iter().peekable(), Vec::new());
+        while let Some((key, value)) = entries.next() {
+            let next = entries.peek().map(|(next, _)| next.as_ref());
+            assert!(
+                next.is_none_or(|next| key.as_ref() < next),
+                "appended keys ascend"
+            );
+            cells.append(&mut editor.new_cell(key.as_ref(), value.as_ref()));
+            if cells.len() >= GROWTH_BYTES || next.is_none() {
+                let path = editor.reader().select(*self, self.len)?;
+                *self = editor.splice(path, 0, &cells)?;
+                cells.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a key. Returns its value.
+    pub(crate) fn remove(
+        &mut self,
+        rows: &mut Rows,
+        keys: &mut Keys<'_, '_>,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, EngineError> {
+        let mut editor = Editor { rows, keys };
+        let (path, value) = editor.reader().find(*self, key)?;
+        if value.is_some() {
+            *self = editor.remove(path, 1)?;
+        }
+        Ok(value)
+    }
+
+    /// Removes the entries with these ranks, a leaf at a time.
+    pub(crate) fn remove_range(
+        &mut self,
+        rows: &mut Rows,
+        keys: &mut Keys<'_, '_>,
+        ranks: Range<u64>,
+    ) -> Result<(), EngineError> {
+        let mut editor = Editor { rows, keys };
+        let mut left = ranks.end.min(self.len).saturating_sub(ranks.start);
+        while left > 0 {
+            let path = editor.reader().select(*self, ranks.start)?;
+            let count = left.min((path.last.page.len() - path.last.at) as u64);
+            *self = editor.remove(path, count as usize)?;
+            left -= count;
+        }
+        Ok(())
+    }
+}
+
+fn name_of(number: u64) -> [u8; 1 + NUMBER_BYTES] {
+    let mut name = number.to_be_bytes();
+    name[0] = TREE;
+    name
+}
+
+fn number_of<const N: usize>(bytes: &[u8; N]) -> u64 {
+    let mut number = [0; 8];
+    number[..N].copy_from_slice(bytes);
+    u64::from_le_bytes(number)
+}

@@ -1,0 +1,155 @@
+//! The pages of a tree.
+//!
+//! ```text
+//! page:  height:1  cell...                          a leaf has height 0
+//! cell:  length of key:1  length of value:1  key  value
+//! key:   at most 128 bytes, or the first 128 and the number:7 of the row that has the rest, its tail
+//! ```
+//!
+//! Above the leaves, a cell's value is a [`Tree`], and its key is the least that this may have. The first key is empty.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use super::{NUMBER_BYTES, Tree, number_of};
+use crate::value::malformed;
+
+/// Each change writes a page at every height, so pages are small.
+pub(super) const PAGE_BYTES_MAX: usize = 1024;
+/// Only the root has less.
+pub(super) const PAGE_BYTES_MIN: usize = 256;
+pub(super) const START_BYTES_MAX: usize = 128;
+pub(super) const KEY_BYTES_MAX: usize = START_BYTES_MAX + NUMBER_BYTES;
+const VALUE_BYTES_MAX: usize = 64;
+const CELL_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
+/// A page that grows by less than this and one more cell can be split in two.
+pub(super) const GROWTH_BYTES: usize = 400;
+
+const _: () = assert!(PAGE_BYTES_MIN + CELL_BYTES_MAX < PAGE_BYTES_MAX / 2);
+const _: () = assert!(GROWTH_BYTES + 3 * CELL_BYTES_MAX < PAGE_BYTES_MAX);
+
+/// A page. While it is changed it may have more or fewer bytes than a stored one.
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) bytes: Bytes,
+    /// Where each cell begins, and where the last one ends.
+    starts: Vec<u16>,
+    /// The entries in it or below it.
+    pub(super) entries: u64,
+}
+
+impl Page {
+    pub(super) fn new(height: u8, cells: &[u8]) -> Result<Self, EngineError> {
+        Self::parse([&[height], cells].concat().into())
+    }
+
+    /// The root of a tree, from its row. Its subtrees are smaller than it, so that even damaged pages form no cycle.
+    pub(super) fn root_of(tree: Tree, row: Option<Bytes>) -> Result<Self, EngineError> {
+        let row = row.filter(|row| row.len() <= PAGE_BYTES_MAX);
+        let page = Self::parse(row.ok_or_else(damaged)?)?;
+        let is_whole = page.entries == tree.len && (page.is_leaf() || page.len() > 1);
+        is_whole.then_some(page).ok_or_else(damaged)
+    }
+
+    fn parse(bytes: Bytes) -> Result<Self, EngineError> {
+        let (height, mut rest) = bytes.split_first().ok_or_else(damaged)?;
+        let (mut starts, mut entries) = (Vec::with_capacity(96), 0);
+        starts.push(1);
+        while let [key_bytes, value_bytes, cell @ ..] = rest {
+            let behind_key = cell.get(usize::from(*key_bytes)..).ok_or_else(damaged)?;
+            let parts = behind_key.split_at_checked(usize::from(*value_bytes));
+            let (value, behind) = parts.ok_or_else(damaged)?;
+            let below = if *height == 0 { 1 } else { Tree::decode(value)?.len };
+            if below == 0 {
+                return Err(damaged());
+            }
+            (entries, rest) = (entries + below, behind);
+            starts.push((bytes.len() - rest.len()) as u16);
+        }
+        if !rest.is_empty() {
+            return Err(damaged());
+        }
+        Ok(Self {
+            bytes,
+            starts,
+            entries,
+        })
+    }
+
+    pub(super) fn height(&self) -> u8 {
+        self.bytes[0]
+    }
+
+    pub(super) fn is_leaf(&self) -> bool {
+        self.height() == 0
+    }
+
+    /// The number of cells.
+    pub(super) fn len(&self) -> usize {
+        self.starts.len() - 1
+    }
+
+    fn start(&self, at: usize) -> usize {
+        usize::from(self.starts[at])
+    }
+
+    pub(super) fn cells(&self, places: Range<usize>) -> &[u8] {
+        &self.bytes[self.start(places.start)..self.start(places.end)]
+    }
+
+    fn cell(&self, at: usize) -> (&[u8], &[u8]) {
+        let cell = self.cells(at..at + 1);
+        cell[2..].split_at(usize::from(cell[0]))
+    }
+
+    /// A key as it is stored; see [`split_key`].
+    pub(super) fn key(&self, at: usize) -> &[u8] {
+        self.cell(at).0
+    }
+
+    pub(super) fn value(&self, at: usize) -> Bytes {
+        self.bytes.slice_ref(self.cell(at).1)
+    }
+
+    pub(super) fn child(&self, at: usize) -> Result<Tree, EngineError> {
+        Tree::decode(self.cell(at).1)
+    }
+
+    /// The number of cells that end within so many bytes.
+    pub(super) fn cells_within(&self, bytes: usize) -> usize {
+        self.starts[1..].partition_point(|end| usize::from(*end) <= bytes)
+    }
+
+    /// This page with other cells at some places.
+    pub(super) fn splice(&self, places: Range<usize>, cells: &[u8]) -> Result<Self, EngineError> {
+        let (start, end) = (self.start(places.start), self.start(places.end));
+        Self::parse([&self.bytes[..start], cells, &self.bytes[end..]].concat().into())
+    }
+
+    pub(super) fn with_first_key(&self, key: &[u8]) -> Result<Self, EngineError> {
+        self.splice(0..1, &cell(key, self.cell(0).1))
+    }
+}
+
+pub(super) fn cell(key: &[u8], value: &[u8]) -> Vec<u8> {
+    assert!(
+        key.len() <= KEY_BYTES_MAX && value.len() <= VALUE_BYTES_MAX,
+        "a key of {} bytes and a value of {} fit into a cell",
+        key.len(),
+        value.len()
+    );
+    [&[key.len() as u8, value.len() as u8], key, value].concat()
+}
+
+/// The first bytes of a stored key, and the number of its tail if it has more.
+pub(super) fn split_key(stored: &[u8]) -> (&[u8], Option<u64>) {
+    let (start, tail) = stored.split_at(stored.len().min(START_BYTES_MAX));
+    (start, tail.first_chunk::<NUMBER_BYTES>().map(number_of))
+}
+
+#[cold]
+pub(super) fn damaged() -> EngineError {
+    malformed("page of a tree")
+}

@@ -1,0 +1,216 @@
+//! Finds entries of a tree, by key or by rank.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_storage::engine::{EngineError, Pair, Pairs};
+
+use super::page::{Page, damaged, split_key};
+use super::{Rows, Tree, name_of};
+use crate::keys::Keys;
+use crate::txn::Order;
+
+/// A walk that misses a page at the coordinator asks for so many entries, and so many more for each that it has read.
+const AHEAD_ENTRIES: u64 = 256;
+const AHEAD_FACTOR: u64 = 16;
+
+/// The way from the root to a place in a page.
+pub(super) struct Path {
+    pub(super) above: Vec<Step>,
+    pub(super) last: Step,
+}
+
+/// A page, and the place of a cell. In a leaf that may be behind the last one.
+pub(super) struct Step {
+    pub(super) number: u64,
+    pub(super) page: Page,
+    pub(super) at: usize,
+}
+
+impl Path {
+    /// The number of entries before its place.
+    pub(super) fn rank(&self) -> Result<u64, EngineError> {
+        let mut rank = self.last.at as u64;
+        for step in &self.above {
+            for at in 0..step.at {
+                rank += step.page.child(at)?.len;
+            }
+        }
+        Ok(rank)
+    }
+
+    /// Whether its place is behind all entries.
+    pub(super) fn is_at_end(&self) -> bool {
+        self.last.at == self.last.page.len() && self.above.iter().all(|step| step.at + 1 == step.page.len())
+    }
+}
+
+/// Reads the rows of trees.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'r, 't, 'v> {
+    pub(super) rows: &'r Rows,
+    pub(super) keys: &'r Keys<'t, 'v>,
+}
+
+impl Reader<'_, '_, '_> {
+    /// The place at which a key is or would be, and its value.
+    pub(super) fn find(self, tree: Tree, key: &[u8]) -> Result<(Path, Option<Bytes>), EngineError> {
+        let mut value = None;
+        let path = self.descend(tree, Vec::new(), |page| {
+            let first = usize::from(!page.is_leaf());
+            let (mut low, mut high) = (first, page.len());
+            while low < high {
+                let middle = low.midpoint(high);
+                match self.compare(page.key(middle), key)? {
+                    Ordering::Less => low = middle + 1,
+                    Ordering::Greater => high = middle,
+                    Ordering::Equal => {
+                        value = page.is_leaf().then(|| page.value(middle));
+                        return Ok(middle);
+                    }
+                }
+            }
+            Ok(low - first)
+        })?;
+        Ok((path, value))
+    }
+
+    /// The place with so many entries before it.
+    pub(super) fn select(self, tree: Tree, mut rank: u64) -> Result<Path, EngineError> {
+        self.descend(tree, Vec::new(), |page| {
+            if page.is_leaf() {
+                return Ok(rank as usize);
+            }
+            for at in 0..page.len() - 1 {
+                match rank.checked_sub(page.child(at)?.len) {
+                    Some(rest) => rank = rest,
+                    None => return Ok(at),
+                }
+            }
+            Ok(page.len() - 1)
+        })
+    }
+
+    /// The place of the next entry, which must exist.
+    fn advance(self, Path { mut above, mut last }: Path, order: Order) -> Result<Path, EngineError> {
+        let edge = |page: &Page, order| {
+            if order == Order::Ascending {
+                0
+            } else {
+                page.len() - 1
+            }
+        };
+        while last.at == edge(&last.page, order.reversed()) {
+            last = above.pop().ok_or_else(damaged)?;
+        }
+        match order {
+            Order::Ascending => last.at += 1,
+            Order::Descending => last.at -= 1,
+        }
+        if last.page.is_leaf() {
+            return Ok(Path { above, last });
+        }
+        let child = last.page.child(last.at)?;
+        above.push(last);
+        self.descend(child, above, |page| Ok(edge(page, order)))
+    }
+
+    fn descend(
+        self,
+        mut tree: Tree,
+        mut above: Vec<Step>,
+        mut choose: impl FnMut(&Page) -> Result<usize, EngineError>,
+    ) -> Result<Path, EngineError> {
+        loop {
+            let page = self.root_of(tree)?;
+            let last = Step {
+                number: tree.root,
+                at: choose(&page)?,
+                page,
+            };
+            if last.page.is_leaf() {
+                return Ok(Path { above, last });
+            }
+            tree = last.page.child(last.at)?;
+            above.push(last);
+        }
+    }
+
+    pub(super) fn root_of(self, tree: Tree) -> Result<Page, EngineError> {
+        if tree.len == 0 {
+            return Page::new(0, &[]);
+        }
+        Page::root_of(tree, self.rows.get(self.keys, &name_of(tree.root))?)
+    }
+
+    /// Reads the tail of the stored key only if its start does not decide.
+    fn compare(self, stored: &[u8], key: &[u8]) -> Result<Ordering, EngineError> {
+        let (start, tail) = split_key(stored);
+        match tail.filter(|_| key.starts_with(start)) {
+            Some(tail) => Ok(self.tail(tail)?[..].cmp(&key[start.len()..])),
+            None => Ok(start.cmp(key)),
+        }
+    }
+
+    /// A key with its tail.
+    pub(super) fn key(self, page: &Page, at: usize) -> Result<Bytes, EngineError> {
+        Ok(match split_key(page.key(at)) {
+            (start, Some(tail)) => [start, &self.tail(tail)?[..]].concat().into(),
+            (key, None) => page.bytes.slice_ref(key),
+        })
+    }
+
+    fn tail(self, number: u64) -> Result<Bytes, EngineError> {
+        self.rows.get(self.keys, &name_of(number))?.ok_or_else(damaged)
+    }
+
+    /// Tries to read all rows for some ranks, so that the coordinator fetches them in one pass for each height. The walk has
+    /// failed already, so errors tell nothing new.
+    fn ask_for(self, tree: Tree, mut ranks: Range<u64>) {
+        let Ok(page) = self.root_of(tree) else { return };
+        if page.is_leaf() {
+            return (ranks.start..ranks.end.min(tree.len)).for_each(|at| drop(self.key(&page, at as usize)));
+        }
+        for child in (0..page.len()).flat_map(|at| page.child(at)) {
+            if ranks.start < child.len.min(ranks.end) {
+                self.ask_for(child, ranks.clone());
+            }
+            ranks = ranks.start.saturating_sub(child.len)..ranks.end.saturating_sub(child.len);
+        }
+    }
+}
+
+/// The entries with these ranks, all of which exist. An error is the last item.
+pub(super) fn walk<'k>(
+    tree: Tree,
+    rows: Rows,
+    keys: &'k Keys<'_, '_>,
+    mut ranks: Range<u64>,
+    order: Order,
+) -> Pairs<'k> {
+    let (mut place, mut ahead) = (None, AHEAD_ENTRIES);
+    Box::new(std::iter::from_fn(move || {
+        let reader = Reader { rows: &rows, keys };
+        let rank = match order {
+            Order::Ascending => ranks.next()?,
+            Order::Descending => ranks.next_back()?,
+        };
+        let path = match place.take() {
+            Some(path) => reader.advance(path, order),
+            None => reader.select(tree, rank),
+        };
+        let entry = path.and_then(|path| -> Result<Pair, EngineError> {
+            let Step { page, at, .. } = &place.insert(path).last;
+            Ok((reader.key(page, *at)?, page.value(*at)))
+        });
+        if entry.is_err() {
+            let Range { start, end } = std::mem::take(&mut ranks);
+            if keys.spans_shards {
+                reader.ask_for(tree, start.max(rank.saturating_sub(ahead))..end.min(rank + ahead));
+            }
+        }
+        ahead += AHEAD_FACTOR;
+        Some(entry)
+    }))
+}
