@@ -22,6 +22,7 @@
 //! | `connections` | client sockets with edge-triggered readiness |
 //! | `log_writer` | writes the Raft log, in the reactor or on a thread |
 //! | `engine_worker` | makes the state engine durable on a thread |
+//! | `job_threads`, `script_workers` | run what is long or waits for the disk; run scripts |
 //! | `node_command` | `QUORATE` commands about the node itself |
 //! | `view` | what sessions know of the node: routes, stores, counters |
 //! | `publish`, [`status`], [`metrics`], `http` | the node's status, as JSON and as metrics, and the endpoint that serves it |
@@ -57,6 +58,7 @@ mod exposure;
 mod grpc;
 mod held_store;
 mod http;
+mod job_threads;
 mod log_writer;
 mod memory;
 mod new_store;

@@ -51,6 +51,7 @@ use crate::calls::Calls;
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::{Connections, PLACES};
 use crate::grpc::MapKeeper;
+use crate::job_threads::Jobs;
 use crate::post::{Look, Post};
 use crate::publish::{Publisher, Sources};
 use crate::run::RunError;
@@ -86,6 +87,7 @@ pub(crate) struct Parts {
     pub(crate) users: Users,
     pub(crate) store: Store<LsmEngine>,
     pub(crate) disk: Disk,
+    pub(crate) jobs: Jobs,
     pub(crate) scripts: ScriptWorkers,
     pub(crate) shared: Arc<Shared>,
     pub(crate) shutdown: Arc<AtomicBool>,
@@ -106,6 +108,7 @@ pub(crate) struct Reactor {
     // The shards, and what carries out their effects.
     store: Store<LsmEngine>,
     disk: Disk,
+    jobs: Jobs,
     scripts: ScriptWorkers,
     links: Option<Links>,
     company: Company,
@@ -139,6 +142,7 @@ impl Reactor {
             stop: Stop::new(parts.shutdown),
             store: parts.store,
             disk: parts.disk,
+            jobs: parts.jobs,
             scripts: parts.scripts,
             links: parts.links,
             company: Company::new(worker, parts.post),
@@ -239,6 +243,9 @@ impl Reactor {
         if is_woken {
             self.take_hashes()?;
             self.scripts.take_completed(&mut self.store, self.times)?;
+            for done in self.jobs.take_ended() {
+                self.store.job_ended(self.times, done)?;
+            }
             self.run_calls()?;
         }
         if self.ports.has_more() {
@@ -262,7 +269,7 @@ impl Reactor {
             }
         }
         self.update_view();
-        Ok(())
+        self.begin_jobs()
     }
 
     fn update_view(&mut self) {
@@ -300,7 +307,19 @@ impl Reactor {
         self.post();
         // Before the sync, because finished replies need not wait for it.
         self.connections.flush(self.poller.registry());
-        self.unsubscribe_closed()
+        self.unsubscribe_closed()?;
+        self.begin_jobs()
+    }
+
+    #[inline]
+    fn begin_jobs(&mut self) -> Result<(), RunError> {
+        let jobs = &mut self.store.effects().jobs;
+        if jobs.is_empty() {
+            return Ok(());
+        }
+        self.jobs
+            .begin(jobs)
+            .map_err(RunError::os("starting a thread for jobs"))
     }
 
     /// If several entries wait for the next sync, polls for more that can share it: nodes on the same cores are about

@@ -16,6 +16,7 @@ use crate::calls::Calls;
 use crate::certificates::Certificates;
 use crate::config::{LogSync, ServerConfig};
 use crate::engine_worker::EngineWorker;
+use crate::job_threads::{JobThreads, Jobs};
 use crate::log_writer::LogWriter;
 use crate::post::Post;
 use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, Links, Parts, Ports, WAKE};
@@ -96,6 +97,7 @@ impl Node {
         let mut changes = Changes::new(config, identity.cluster.0);
         let post = Arc::new(Post::new(wakers.clone()));
         let script_threads = ScriptThreads::new(config);
+        let job_threads = JobThreads::new();
         let mut workers = Vec::new();
         let inputs = polls.into_iter().zip(wakers).zip(calls);
         for ((mut store, log), ((poll, waker), calls)) in stores.into_iter().zip(logs).zip(inputs) {
@@ -125,6 +127,7 @@ impl Node {
                 grpc_map: None,
                 users,
                 disk: Disk::new(log, engine),
+                jobs: Jobs::new(Arc::clone(&job_threads), wake.clone()),
                 scripts: ScriptWorkers::new(Arc::clone(&script_threads), wake),
                 view: view.for_worker(&store, random_u128()?),
                 store,

@@ -93,6 +93,16 @@ impl<'a> Txn<'a> {
         }
     }
 
+    /// See [`View::charge`].
+    ///
+    /// # Errors
+    ///
+    /// What the view reports.
+    #[inline]
+    pub fn charge(&self, rows: u64) -> Result<(), EngineError> {
+        self.view.charge(rows)
+    }
+
     /// The latest change of an engine key, if it has one.
     #[inline]
     pub fn change_of(&self, key: &[u8]) -> Option<&Option<Bytes>> {
@@ -321,6 +331,10 @@ impl View for Txn<'_> {
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.range(start, end, Order::Descending)
+    }
+
+    fn charge(&self, rows: u64) -> Result<(), EngineError> {
+        Txn::charge(self, rows)
     }
 }
 

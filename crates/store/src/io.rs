@@ -12,6 +12,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::api::{ClientOutcome, ClientRequest, Deferred, Notice, RequestId};
 use crate::model::Round;
 use crate::model::rsm::Policy;
+use crate::pending::jobs::Job;
 
 /// A driver may send responses with answers from this size on by another connection. All others keep their order.
 pub const BULK_ANSWER_BYTES_MIN: usize = 256 << 10;
@@ -152,6 +153,8 @@ pub struct Effects {
     pub stores: Option<Vec<StoreRecord>>,
     /// Scripts to run. The driver passes the result of each to [`crate::Store::round_ended`].
     pub rounds: Vec<Round>,
+    /// Work for other threads. The driver passes the result of each to [`crate::Store::job_ended`].
+    pub jobs: Vec<Job>,
     /// News for this worker's subscribers, and for its clients that track keys. It comes before the replies, too.
     pub notices: Vec<Notice>,
     /// Messages for this node's subscribers, in order.
@@ -169,6 +172,7 @@ impl Effects {
             && self.make_durable.is_none()
             && self.stores.is_none()
             && self.rounds.is_empty()
+            && self.jobs.is_empty()
             && self.notices.is_empty()
             && self.published.is_empty()
     }
@@ -199,6 +203,8 @@ pub struct StoreOptions {
     pub durable_every_bytes: u64,
     /// Bytes of long answers to writes that a worker makes in one turn. Further ones are dropped.
     pub answers_bytes_max: u64,
+    /// Rows that one read or entry may touch on the store's own thread. If it needs more, it becomes a job.
+    pub work_rows_max: u64,
     /// The most bytes of entries in one append message.
     pub append_bytes_max: u64,
     /// Bytes of one snapshot chunk.
@@ -244,6 +250,7 @@ impl Default for StoreOptions {
             log_compaction: true,
             durable_every_bytes: 32 << 20,
             answers_bytes_max: 128 << 20,
+            work_rows_max: 1024,
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 64 << 10,
             session_ttl_ms: 24 * 3_600_000,
@@ -281,6 +288,13 @@ impl StoreOptions {
             leases: self.leases,
             clock_drift_max: self.clock_drift_max,
         }
+    }
+
+    /// The same as [`Self::work_rows_max`] for all reads of a turn, and for all its entries.
+    #[must_use]
+    #[inline]
+    pub fn turn_rows_max(&self) -> u64 {
+        self.work_rows_max.saturating_mul(4)
     }
 
     /// The election timeout T in microseconds.

@@ -61,6 +61,7 @@ pub use io::{
 pub use model::{
     Audience, Blocked, BlockedStep, Round, Rounded, hold_timeout_ms, is_worth_repeating, kv, rsm,
 };
+pub use pending::jobs::{Job, JobDone, JobKind};
 pub use quorate_member::LogToken;
 pub use quorate_request::SLOTS;
 pub use records::descriptor::{Applied, Descriptor, FIRST};

@@ -75,6 +75,8 @@ pub(crate) enum Due {
     Maintain,
     /// A round of scripts ends.
     Round { worker: usize, number: u64 },
+    /// A job ends.
+    Job { worker: usize, number: u64 },
 }
 
 /// A command that was sent on a connection.

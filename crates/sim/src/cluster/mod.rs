@@ -3,7 +3,7 @@
 //! | file | subject |
 //! | --- | --- |
 //! | `sim`, `event`, `queue` | what all parts share: the plan, virtual time, chance, the trace |
-//! | `node`, `disks`, `clock`, `process`, `worker`, `turn`, `scripts` | a machine and the process on it |
+//! | `node`, `disks`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
 //! | `network`, `message`, `filter`, `batch_step` | connections and messages |
 //! | `views`, `controller` | who leads, who holds a shard, what the controller knows |
 
@@ -13,6 +13,7 @@ mod controller;
 mod disks;
 mod event;
 mod filter;
+mod jobs;
 mod message;
 mod network;
 mod node;

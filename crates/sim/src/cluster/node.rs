@@ -63,6 +63,8 @@ pub(crate) struct Node {
     unmounted: Option<Unmounted>,
     /// Decides about rounds of scripts, and nothing else.
     script_rng: Rng,
+    /// The same for jobs.
+    job_rng: Rng,
 }
 
 /// Processes start, work and die.
@@ -91,6 +93,7 @@ impl Node {
             held_down: false,
             is_gone: false,
             unmounted: None,
+            job_rng: Rng::new(disk_seed ^ 0x10B5),
             script_rng: Rng::new(!disk_seed),
         }
     }
@@ -312,6 +315,12 @@ impl Node {
                 .unwrap_or(self.script_rng.range_log(least_us, most_us));
             self.later(sim, takes_us, Due::Round { worker, number });
         }
+        for &(worker, number) in &turn.jobs {
+            let may_be_slow = !sim.is_healing && !sim.plan.faults.is_empty();
+            let drawn_us = super::jobs::duration_us(&mut self.job_rng, may_be_slow);
+            let takes_us = sim.plan.job_us.unwrap_or(drawn_us);
+            self.later(sim, takes_us, Due::Job { worker, number });
+        }
         if turn.ticked {
             let late_us = sim.rng.below(sim.plan.store.tick_us / 20);
             self.plan_tick(sim, late_us);
@@ -355,6 +364,10 @@ impl Node {
                     u64::MAX
                 };
                 process.workers[worker].rounds.end(number, scripts);
+                self.wake(sim);
+            }
+            Due::Job { worker, number } => {
+                process.workers[worker].jobs.end(number);
                 self.wake(sim);
             }
             Due::Maintain => {

@@ -73,6 +73,8 @@ pub(crate) struct Turn {
     pub(crate) peers: Vec<(StoreId, bool)>,
     /// The rounds of scripts that it began: the worker, and its number for the round.
     pub(crate) rounds: Vec<(usize, u64)>,
+    /// The same for jobs.
+    pub(crate) jobs: Vec<(usize, u64)>,
     pub(crate) published: Vec<Published>,
     pub(crate) notices: Vec<Notice>,
     /// What was given to the log, for the oracles.

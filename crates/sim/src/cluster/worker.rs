@@ -10,6 +10,7 @@ use quorate_storage::engine::{BatchSeq, Engine, ModelEngine};
 use quorate_storage::log::RaftLog;
 use quorate_store::{Input, LogToken, RequestId, Store, Times, WorkerMessage};
 
+use super::jobs::Jobs;
 use super::scripts::Rounds;
 use super::turn::{Stop, Turn};
 
@@ -32,6 +33,7 @@ pub(crate) struct Worker {
     pub(super) inbox: VecDeque<Input>,
     pub(super) mail: VecDeque<WorkerMessage>,
     pub(super) rounds: Rounds,
+    pub(super) jobs: Jobs,
     /// Its thread does not run before this monotonic time.
     pub(super) rests_until_us: u64,
 }
@@ -46,12 +48,17 @@ impl Worker {
             inbox: VecDeque::new(),
             mail: VecDeque::new(),
             rounds: Rounds::default(),
+            jobs: Jobs::default(),
             rests_until_us: 0,
         }
     }
 
     pub(super) fn has_work(&self) -> bool {
-        self.has_mail() || !self.inbox.is_empty() || !self.rounds.ended.is_empty() || self.store.has_work()
+        self.has_mail()
+            || !self.inbox.is_empty()
+            || !self.rounds.ended.is_empty()
+            || !self.jobs.ended.is_empty()
+            || self.store.has_work()
     }
 
     pub(crate) fn has_mail(&self) -> bool {
@@ -83,6 +90,9 @@ impl Worker {
         }
         for rounded in self.rounds.ended.drain(..) {
             self.store.round_ended(times, rounded)?;
+        }
+        for done in self.jobs.ended.drain(..) {
+            self.store.job_ended(times, done)?;
         }
         for _ in 0..ROUNDS_MAX {
             self.store.advance(times)?;
@@ -117,6 +127,9 @@ impl Worker {
         let rounds = effects.rounds.drain(..);
         turn.rounds
             .extend(rounds.map(|round| (worker.number, self.rounds.begin(round))));
+        let jobs = effects.jobs.drain(..);
+        turn.jobs
+            .extend(jobs.map(|job| (worker.number, self.jobs.begin(job))));
         // Nodes find each other here whatever they are told.
         effects.stores = None;
         turn.make_durable

@@ -125,6 +125,7 @@ impl Plan {
             ordered,
             transactions: None,
             round_us: None,
+            job_us: None,
         };
         if profile == Profile::Transactions {
             plan.load_with_transactions(options, apart);
@@ -260,6 +261,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         txn_retention_ms: 0,
         requests_max: if rng.one_in(8) { 2 } else { 1_000 },
         answers_bytes_max: StoreOptions::default().answers_bytes_max,
+        work_rows_max: *Rng::new(seed ^ 0x10B5).pick(&[0, 2, 8, 32, 1024, 1024]),
         low_space_bytes: 64 << 10,
         spread_leaders: rng.one_in(2),
         schedule: None,

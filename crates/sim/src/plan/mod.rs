@@ -189,6 +189,8 @@ pub struct Plan {
     pub transactions: Option<TransactionPlan>,
     /// Virtual microseconds that every round of scripts takes; none: it is left to chance.
     pub round_us: Option<u64>,
+    /// The same for jobs.
+    pub job_us: Option<u64>,
     /// Virtual microseconds of the phase with faults.
     pub fault_us: u64,
     /// Average virtual microseconds between two faults.

@@ -51,6 +51,11 @@ impl World {
         self.cluster.sim.plan.round_us = Some(us);
     }
 
+    /// Jobs that begin from now on take so long.
+    pub fn set_job_us(&mut self, us: u64) {
+        self.cluster.sim.plan.job_us = Some(us);
+    }
+
     /// So many clients of a node subscribe to a topic.
     pub fn subscribe(&mut self, node: usize, topic: Topic, count: u32) {
         self.cluster.input(node, Input::Subscribers { topic, count });

@@ -41,6 +41,7 @@ impl Setup {
         plan.store.sessions_max = 100_000;
         plan.store.session_bytes_max = 64 << 20;
         plan.store.split_bytes = 0;
+        plan.store.work_rows_max = 1024;
         plan.store.append_bytes_max = 1 << 20;
         plan.store.snapshot_chunk_bytes = 4_096;
         plan.store.durable_every_bytes = 1_000;
@@ -105,6 +106,13 @@ impl Setup {
     #[must_use]
     pub fn leases(mut self, leases: bool) -> Self {
         self.plan.store.leases = leases;
+        self
+    }
+
+    /// A read or an entry that touches more rows becomes a job.
+    #[must_use]
+    pub fn work_rows(mut self, rows: u64) -> Self {
+        self.plan.store.work_rows_max = rows;
         self
     }
 

@@ -105,6 +105,11 @@ pub trait View {
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.scan_reverse(start, end)
     }
+    /// Announces work that reads nothing, but takes as long as reading so many rows. A view with a budget may
+    /// [postpone](EngineError::postponed) it.
+    fn charge(&self, _rows: u64) -> Result<(), EngineError> {
+        Ok(())
+    }
 }
 
 /// Makes batches durable, on another thread than the one that writes them.

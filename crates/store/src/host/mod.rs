@@ -6,6 +6,7 @@
 //! | `peers` | the connections to other stores |
 //! | `turn` | the replicas and log records that wait for the end of the turn |
 //! | `errands` | work that one part leaves for another |
+//! | `jobs` | work for other threads |
 //! | `durability` | steps that wait until something is durable |
 //! | `spaces` | fresh spaces, and the removal of data that nothing refers to |
 //! | `health`, `wellness` | full and slow disks (rules H) |
@@ -14,6 +15,7 @@
 pub(crate) mod durability;
 pub(crate) mod errands;
 pub(crate) mod health;
+mod jobs;
 mod peers;
 mod post;
 pub(crate) mod process;

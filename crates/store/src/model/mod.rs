@@ -17,7 +17,7 @@
 //! | `redis` | Redis's model |
 //! | `ordered` | the model of `raw` and `txn` |
 //! | `coordinator` | the coordinator of transactions over shards |
-//! | `jobs` | what the driver runs beside the store |
+//! | `rounds` | what the driver runs beside the store |
 //! | `split_search` | where to split a shard |
 
 mod backup_views;
@@ -27,11 +27,11 @@ pub(crate) mod coordinator;
 mod dispatch;
 mod following;
 pub(crate) mod garbage;
-mod jobs;
 mod ordered;
 mod post;
 mod redis;
 mod requests;
+mod rounds;
 mod rows;
 pub mod rsm;
 mod services;
@@ -42,8 +42,6 @@ pub(crate) mod wholes;
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, bound_memory};
 pub(crate) use following::{serve_as_follower, suits_follower};
-pub(crate) use jobs::{Job, JobDone};
-pub use jobs::{Round, Rounded};
 pub(crate) use post::Post;
 /// Redis's commands, for the crates above the store.
 pub use quorate_keyspace as kv;
@@ -56,6 +54,8 @@ pub(crate) use requests::{
     is_never_recorded, is_ordered, is_step_of_batch, may_be_limited, needs_quorum, needs_session,
     prepare_retry, question_about, slot_of_answer,
 };
+pub use rounds::{Round, Rounded};
+pub(crate) use rounds::{RoundEnd, RoundOf};
 pub use rows::{digest, value};
 pub(crate) use rows::{export, feature_of_pair, import_key};
 pub(crate) use services::Services;

@@ -9,7 +9,7 @@ use crate::error::StoreError;
 use crate::model::coordinator::decisions;
 use crate::model::coordinator::io::Surroundings;
 use crate::model::coordinator::queue::Member;
-use crate::model::{Job, Round};
+use crate::model::{Round, RoundOf};
 use crate::pending::waiters::Waiter;
 use crate::requests::ForLeader;
 use crate::time::Times;
@@ -78,7 +78,7 @@ impl<E: Engine> Store<E> {
             self.shards[at].take_own_write(&mut self.host, times, Op::Decide(Box::new(decide)));
         }
         for pass in output.passes {
-            self.host.out.rounds.push(Round(Job::Batch(Box::new(pass))));
+            self.host.out.rounds.push(Round(RoundOf::Batch(Box::new(pass))));
         }
         for request in output.requests {
             self.client(times, request)?;

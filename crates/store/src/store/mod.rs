@@ -15,6 +15,7 @@
 //! | `lead` | takes requests as a leader |
 //! | `follow`, `follower_reads` | serve reads as a follower |
 //! | `rounds` | takes what a model has held back, and has the driver run its rounds |
+//! | `jobs` | takes what other threads have done |
 //! | `prepared`, `inquiries` | ask the coordinator about batches that stay prepared |
 //! | `coordinate` | drives the coordinator of transactions over shards |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
@@ -30,6 +31,7 @@ mod coordinate;
 mod follow;
 mod follower_reads;
 mod inquiries;
+mod jobs;
 mod lead;
 mod limited_reads;
 mod listeners;

@@ -6,7 +6,7 @@ use quorate_storage::engine::Engine;
 use super::Store;
 use crate::error::StoreError;
 use crate::membership::split_checker::propose_split;
-use crate::model::{self, Job, JobDone, Released, Round, Rounded};
+use crate::model::{self, Released, Round, RoundEnd, RoundOf, Rounded};
 use crate::pending::waiters::QueuedWrite;
 use crate::time::Times;
 
@@ -52,7 +52,7 @@ impl<E: Engine> Store<E> {
         let (number, version) = (self.host.counters.script_rounds, self.host.version.in_force());
         let (model, context) = self.lend(times, at);
         let round = model.begin_round(&context, number, version);
-        self.host.out.rounds.push(Round(Job::Shard(Box::new(round))));
+        self.host.out.rounds.push(Round(RoundOf::Shard(Box::new(round))));
         Ok(())
     }
 
@@ -76,8 +76,8 @@ impl<E: Engine> Store<E> {
     /// As [`Store::handle`].
     pub fn round_ended(&mut self, times: Times, rounded: Rounded) -> Result<(), StoreError> {
         let rounded = match rounded.0 {
-            JobDone::Shard(rounded) => rounded,
-            JobDone::Batch(passed) => {
+            RoundEnd::Shard(rounded) => rounded,
+            RoundEnd::Batch(passed) => {
                 self.coordinator.passed(passed, times.mono_us);
                 return Ok(());
             }

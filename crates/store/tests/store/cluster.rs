@@ -74,6 +74,8 @@ pub(crate) struct Node {
     pub(crate) log: Vec<LogOp>,
     /// While this is set, nothing is written to its log.
     pub(crate) log_stalls: bool,
+    /// Whether jobs stay in the effects.
+    pub(crate) holds_jobs: bool,
     /// Responses to the requests of [`Cluster::forward`].
     pub(crate) answers: Vec<Outcome>,
     /// Outcomes for its own clients.
@@ -395,6 +397,7 @@ impl Node {
             durability,
             log: Vec::new(),
             log_stalls: false,
+            holds_jobs: false,
             answers: Vec::new(),
             replies: Vec::new(),
         }
@@ -420,8 +423,12 @@ impl Node {
                 self.durability.make_durable().unwrap();
                 inputs.push(Input::EngineDurable { up_to });
             }
-            if inputs.is_empty() && !self.store.has_work() {
+            let jobs: Vec<_> = effects.jobs.extract_if(.., |_| !self.holds_jobs).collect();
+            if inputs.is_empty() && jobs.is_empty() && !self.store.has_work() {
                 return sends;
+            }
+            for job in jobs {
+                self.store.job_ended(times, job.run()).unwrap();
             }
             for input in inputs {
                 self.store.handle(times, input).unwrap();

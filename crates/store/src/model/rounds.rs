@@ -12,20 +12,20 @@ use super::redis::round;
 
 /// The scripts of a shard, or a pass over a batch of transactions.
 #[derive(Debug)]
-pub struct Round(pub(crate) Job);
+pub struct Round(pub(crate) RoundOf);
 
 #[derive(Debug)]
-pub(crate) enum Job {
+pub(crate) enum RoundOf {
     Shard(Box<round::Round>),
     Batch(Box<Pass>),
 }
 
 /// What a [`Round`] has done. The driver passes it to [`Store::round_ended`](crate::Store::round_ended).
 #[derive(Debug)]
-pub struct Rounded(pub(crate) JobDone);
+pub struct Rounded(pub(crate) RoundEnd);
 
 #[derive(Debug)]
-pub(crate) enum JobDone {
+pub(crate) enum RoundEnd {
     Shard(round::Rounded),
     Batch(Passed),
 }
@@ -35,8 +35,8 @@ impl Rounded {
     #[must_use]
     pub fn shard(&self) -> ShardId {
         match &self.0 {
-            JobDone::Shard(rounded) => rounded.shard,
-            JobDone::Batch(passed) => passed.batch.coordinator,
+            RoundEnd::Shard(rounded) => rounded.shard,
+            RoundEnd::Batch(passed) => passed.batch.coordinator,
         }
     }
 }
@@ -49,8 +49,8 @@ impl Round {
     #[must_use]
     pub fn cluster_version(&self) -> u16 {
         match &self.0 {
-            Job::Shard(round) => round.cluster_version,
-            Job::Batch(pass) => pass.cluster_version,
+            RoundOf::Shard(round) => round.cluster_version,
+            RoundOf::Batch(pass) => pass.cluster_version,
         }
     }
 
@@ -58,16 +58,16 @@ impl Round {
     #[must_use]
     pub fn is_killed(&self) -> Arc<AtomicBool> {
         match &self.0 {
-            Job::Shard(round) => Arc::clone(&round.is_killed),
-            Job::Batch(pass) => Arc::clone(&pass.signals.is_killed),
+            RoundOf::Shard(round) => Arc::clone(&round.is_killed),
+            RoundOf::Batch(pass) => Arc::clone(&pass.signals.is_killed),
         }
     }
 
     /// Runs at least the first request, and others as long as there is time.
     pub fn run(self, runner: &mut dyn Runner) -> Rounded {
         Rounded(match self.0 {
-            Job::Shard(round) => JobDone::Shard(round.run(runner)),
-            Job::Batch(pass) => JobDone::Batch(pass.run(runner)),
+            RoundOf::Shard(round) => RoundEnd::Shard(round.run(runner)),
+            RoundOf::Batch(pass) => RoundEnd::Batch(pass.run(runner)),
         })
     }
 }

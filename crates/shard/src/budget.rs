@@ -1,0 +1,122 @@
+//! Bounds the work that is done on a view.
+//!
+//! Work is counted in rows, not in time, so that a simulation repeats it. A row stands for about a microsecond.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use quorate_storage::engine::{EngineError, Pairs, View};
+
+/// So many bytes of a value count as one more row.
+pub const BYTES_PER_ROW: usize = 1024;
+
+/// What it costs to find the first row of a range.
+const SEEK_ROWS: u64 = 4;
+
+/// A view whose reads are [postponed](EngineError::postponed) once they pass a budget.
+pub struct Budgeted<'a, V: ?Sized> {
+    view: &'a V,
+    waits: bool,
+    left: Cell<u64>,
+    is_spent: Cell<bool>,
+}
+
+impl<'a, V: View + ?Sized> Budgeted<'a, V> {
+    /// For the reactor: reads that need the disk are postponed too.
+    #[inline]
+    pub fn new(view: &'a V, rows: u64) -> Self {
+        Self {
+            view,
+            waits: false,
+            left: Cell::new(rows),
+            is_spent: Cell::new(false),
+        }
+    }
+
+    /// For a thread that may wait for the disk.
+    #[inline]
+    pub fn waiting(view: &'a V, rows: u64) -> Self {
+        Self {
+            waits: true,
+            ..Self::new(view, rows)
+        }
+    }
+
+    /// The rows that may still be read.
+    #[inline]
+    pub fn left(&self) -> u64 {
+        self.left.get()
+    }
+
+    /// Begins a new budget.
+    #[inline]
+    pub fn allow(&self, rows: u64) {
+        self.left.set(rows);
+        self.is_spent.set(false);
+    }
+
+    /// Whether the budget has postponed something, rather than the engine.
+    #[inline]
+    pub fn is_spent(&self) -> bool {
+        self.is_spent.get()
+    }
+
+    fn counted<'s>(&'s self, open: impl FnOnce() -> Pairs<'s>) -> Pairs<'s> {
+        if let Err(error) = self.charge(SEEK_ROWS) {
+            return Box::new(std::iter::once(Err(error)));
+        }
+        let mut pairs = Some(open());
+        Box::new(std::iter::from_fn(move || {
+            let pair = pairs.as_mut()?.next()?;
+            let pair = pair.and_then(|pair| self.charge(rows_of(pair.0.len() + pair.1.len())).map(|()| pair));
+            if pair.is_err() {
+                pairs = None;
+            }
+            Some(pair)
+        }))
+    }
+}
+
+#[inline]
+fn rows_of(bytes: usize) -> u64 {
+    1 + (bytes / BYTES_PER_ROW) as u64
+}
+
+impl<V: View + ?Sized> View for Budgeted<'_, V> {
+    #[inline]
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let found = if self.waits {
+            self.view.get(key)
+        } else {
+            self.view.try_get(key)
+        };
+        if let Ok(value) = &found {
+            self.charge(rows_of(value.as_ref().map_or(0, Bytes::len)))?;
+        }
+        found
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        let scan = if self.waits { V::scan } else { V::try_scan };
+        self.counted(|| scan(self.view, start, end))
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        let scan = if self.waits {
+            V::scan_reverse
+        } else {
+            V::try_scan_reverse
+        };
+        self.counted(|| scan(self.view, start, end))
+    }
+
+    #[inline]
+    fn charge(&self, rows: u64) -> Result<(), EngineError> {
+        let Some(left) = self.left.get().checked_sub(rows) else {
+            self.is_spent.set(true);
+            return Err(EngineError::postponed());
+        };
+        self.left.set(left);
+        Ok(())
+    }
+}

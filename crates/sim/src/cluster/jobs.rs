@@ -1,0 +1,39 @@
+//! What stands in for the threads that run jobs.
+
+use std::collections::BTreeMap;
+
+use quorate_store::{Job, JobDone};
+
+use crate::rng::Rng;
+
+/// The jobs of a worker. They are lost with its process.
+#[derive(Default)]
+pub(super) struct Jobs {
+    running: BTreeMap<u64, Job>,
+    begun: u64,
+    /// What the next turn takes.
+    pub(super) ended: Vec<JobDone>,
+}
+
+impl Jobs {
+    /// Returns the job's number.
+    pub(super) fn begin(&mut self, job: Job) -> u64 {
+        self.begun += 1;
+        self.running.insert(self.begun, job);
+        self.begun
+    }
+
+    /// Runs a job. That happens at its end, when the engine is farthest from its view.
+    pub(super) fn end(&mut self, number: u64) {
+        self.ended.extend(self.running.remove(&number).map(Job::run));
+    }
+}
+
+/// How long a job takes. A slow one may outlast an election.
+pub(super) fn duration_us(rng: &mut Rng, may_be_slow: bool) -> u64 {
+    if may_be_slow && rng.one_in(200) {
+        rng.range_log(5_000, 1_000_000)
+    } else {
+        rng.range_log(10, 2_000)
+    }
+}

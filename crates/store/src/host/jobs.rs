@@ -1,0 +1,32 @@
+//! Hands jobs to the driver.
+
+use quorate_storage::engine::Engine;
+
+use super::Host;
+use crate::pending::jobs::{Awaited, Job, JobKind, Wake};
+
+impl<E: Engine> Host<E> {
+    /// Has `work` done on another thread.
+    pub(crate) fn begin_job<T: Send + 'static>(
+        &mut self,
+        kind: JobKind,
+        wake: Wake,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Awaited<T> {
+        *match kind {
+            JobKind::Short => &mut self.counters.short_jobs,
+            JobKind::Long => &mut self.counters.long_jobs,
+            JobKind::Apply => &mut self.counters.apply_jobs,
+            JobKind::Background => &mut self.counters.background_jobs,
+        } += 1;
+        self.counters.jobs += 1;
+        let (job, awaited) = Job::new(kind, wake, work);
+        self.out.jobs.push(job);
+        awaited
+    }
+
+    /// Has a value of many parts freed on another thread.
+    pub(crate) fn discard(&mut self, value: impl Send + 'static) {
+        self.begin_job(JobKind::Short, Wake::Nobody, move || drop(value));
+    }
+}

@@ -1,0 +1,28 @@
+//! Takes the jobs that have ended to those who wait for them.
+
+use quorate_storage::engine::Engine;
+
+use super::Store;
+use crate::error::StoreError;
+use crate::pending::jobs::{JobDone, Wake};
+use crate::time::Times;
+
+impl<E: Engine> Store<E> {
+    /// Takes what a job of [`Effects::jobs`](crate::Effects::jobs) has done.
+    ///
+    /// # Errors
+    ///
+    /// As [`Store::handle`].
+    pub fn job_ended(&mut self, times: Times, done: JobDone) -> Result<(), StoreError> {
+        self.host.counters.jobs -= 1;
+        match done.deliver() {
+            Wake::Nobody => {}
+            Wake::Replica(shard) => {
+                if let Some(at) = self.shards.find(shard) {
+                    self.shards[at].mark_dirty(&mut self.host);
+                }
+            }
+        }
+        self.run_queues(times)
+    }
+}
