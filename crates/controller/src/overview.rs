@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    Heartbeat, ORDERS_MAX, Order, Service, ShardLookup, ShardRow, StoreRecord, StoreRow, StoreState,
+    Heartbeat, ORDERS_MAX, Order, Service, ShardHeartbeat, ShardLookup, ShardRow, StoreRecord, StoreRow,
+    StoreState,
 };
 use quorate_raft::Term;
 use quorate_request::Address;
@@ -14,7 +15,7 @@ use quorate_store::rsm::{Leadership, Limits};
 
 use crate::liveness::Liveness;
 use crate::recovery::Survivors;
-use crate::schedule::{self, Cluster, Operators, Task};
+use crate::schedule::{self, Circumstances, Cluster, Operators, Task};
 use crate::shard_map::{Known, ShardMap};
 
 /// Microseconds for which a store must have drained before it can be removed. A replica that was sent to it earlier has
@@ -41,6 +42,8 @@ pub struct Overview {
     draining: BTreeMap<StoreId, u64>,
     /// When the schedulers last ran.
     round_us: Option<u64>,
+    /// Set if they found nothing to do then, and no shard has changed since. Another run would find the same.
+    content_in: Option<Circumstances>,
 }
 
 impl Overview {
@@ -56,6 +59,7 @@ impl Overview {
             since_us: leadership.now_us,
             draining: BTreeMap::new(),
             round_us: None,
+            content_in: None,
         }
     }
 
@@ -76,6 +80,13 @@ impl Overview {
         }
         let mut refused = 0;
         for shard in &heartbeat.shards {
+            if !self
+                .map
+                .get(shard.shard)
+                .is_some_and(|known| is_placed_alike(known, shard))
+            {
+                self.content_in = None;
+            }
             refused += u64::from(self.map.hear(leadership.now_us, shard.clone()).is_err());
         }
         Some(refused)
@@ -135,8 +146,13 @@ impl Overview {
             self.map.gaps()
         );
         self.round_us = Some(now_us);
+        let circumstances = Some(Circumstances::of(now_us, cluster, &self.liveness));
+        if self.content_in == circumstances {
+            return;
+        }
         let view = schedule::seen(now_us, cluster, &self.map, &self.liveness);
         self.operators.round(now_us, view, limits, counters);
+        self.content_in = circumstances.filter(|_| self.operators.is_idle(now_us));
     }
 
     /// What a store is to do with the shards that it leads.
@@ -192,6 +208,13 @@ impl Overview {
         };
         stores.map(row).collect()
     }
+}
+
+/// Whether a report tells the schedulers nothing new. They do not look at sizes.
+fn is_placed_alike(known: &Known, told: &ShardHeartbeat) -> bool {
+    let last = &known.last;
+    (last.epoch, last.leader, &last.members) == (told.epoch, told.leader, &told.members)
+        && told.load.is_none_or(|load| load == known.load)
 }
 
 fn row(now_us: u64, known: &Known) -> ShardRow {

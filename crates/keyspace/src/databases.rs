@@ -199,6 +199,16 @@ pub fn database_sweep(
     }))
 }
 
+/// The earliest deadline in the databases from 1 on, as [`database_sweep`] has found it, or `u64::MAX`. `None` if it has to
+/// search again.
+#[must_use]
+pub fn first_database_deadline(deadlines: &Frontier) -> Option<u64> {
+    match deadlines.first_known() {
+        Some(entry) => Some(home::split_expiry(entry)?.0),
+        None => deadlines.is_exhausted().then_some(u64::MAX),
+    }
+}
+
 /// Removes keys whose deadline has passed by `until_ms` and by the entry's time, from an entry of the expiry index on. A
 /// bounded number of them; returns how many.
 pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> Result<usize, EngineError> {

@@ -39,6 +39,16 @@ impl Frontier {
         }
     }
 
+    /// Whether the range that it was last asked for is known to have no rows.
+    #[must_use]
+    pub fn is_exhausted(&self) -> bool {
+        self.known.is_empty() && self.unread >= self.range.1
+    }
+
+    pub(crate) fn first_known(&self) -> Option<&Bytes> {
+        self.known.first()
+    }
+
     /// The first `count` rows of `[start, end)`, whose keys are of one kind. With another range than before it begins anew.
     pub(crate) fn first(
         &mut self,

@@ -77,7 +77,7 @@ pub use changed_keys::changed_keys;
 pub use collections::{Generations, check_tree, element_sweeps};
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
-pub use databases::{DATABASES, database_sweep};
+pub use databases::{DATABASES, database_sweep, first_database_deadline};
 pub use digest::digest;
 pub use expiry::{Due, due, first_deadline, needs_sweep};
 pub use frontier::Frontier;

@@ -29,6 +29,7 @@ mod peer;
 mod placement;
 mod probes;
 mod pubsub;
+mod pulse;
 mod query;
 mod recovery;
 mod region;
@@ -82,6 +83,7 @@ pub use peer::{
 pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCommand, PlannedMove};
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};
 pub use pubsub::{KeyEventsSetting, PubSubMessage, Publication, Published, Topic, TopicKind};
+pub use pulse::Pulse;
 pub use query::{Query, Rest, ScanIn, ScanPosition, Tally, Wait};
 pub use quorate_request::{COORDINATOR_SLOT, KeySpace, OnDemand, Whole, Wholes};
 pub use recovery::{Left, LossRow, RECOVERY_STRIDE, RUNS_MAX, Recovery, SURVIVORS_MAX, Survivor};

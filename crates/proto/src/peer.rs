@@ -8,8 +8,8 @@ use quorate_storage::{ShardId, StoreId};
 use crate::clients::ClientsMessage;
 use crate::codec::{AtMost, Fixed, wire};
 use crate::{
-    Answer, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, PubSubMessage, Query,
-    Recovery, SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
+    Answer, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, PubSubMessage, Pulse,
+    Query, Recovery, SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
 };
 
 wire! {
@@ -70,6 +70,8 @@ wire! {
         } = 19,
         /// About the connections of clients.
         Clients(Box<ClientsMessage>) = 20,
+        /// Stands in for the heartbeats of shards that sleep.
+        Pulse(Pulse) = 110,
     }
 
     /// A Raft message of one shard.

@@ -131,7 +131,7 @@ impl Publisher {
             return None;
         }
         let replicas = from.store.status(from.times);
-        let rows: Vec<ShardRow> = replicas.iter().map(|row| shard(from, row)).collect();
+        let rows: Vec<ShardRow> = replicas.iter().map(shard).collect();
         // Whoever waits for the node to be ready should not wait for an account as well.
         let is_settled = self.shared.ready().is_ok();
         let pause_us = if is_settled { EVERY_US } else { 0 };
@@ -191,7 +191,11 @@ impl Publisher {
             shards_under_replicated: from.store.under_replicated(),
             shards_without_leader: without_leader(view, replicas),
             shards_behind: account.shards_behind,
-            shards_depending_on_zone: self.dependents.by_zone(from.store, from.times),
+            shards_depending_on_zone: self.dependents.by_zone(
+                from.store,
+                from.times,
+                from.view.all_routes().len(),
+            ),
             engine_stalled_s: account.engine_stalled_us.map(|us| us / 1_000_000),
             slots_without_leader: from.view.slots_without_leader(),
             shards: account.shards,
@@ -258,9 +262,8 @@ fn without_leader(view: &NodeView, replicas: &[ReplicaStatus]) -> u64 {
     leaders.filter(|leader| !leader.is_some_and(is_connected)).count() as u64
 }
 
-fn shard(from: &Sources<'_>, row: &ReplicaStatus) -> ShardRow {
-    let descriptor = from.store.descriptor(row.shard);
-    let span = descriptor.map(|of| &of.span).filter(|span| span.has_hash_slots());
+fn shard(row: &ReplicaStatus) -> ShardRow {
+    let span = Some(&row.span).filter(|span| span.has_hash_slots());
     ShardRow {
         shard: row.shard.0,
         keys: OnDemand::of(&row.span).map(|_| row.span.to_string()),
@@ -315,6 +318,7 @@ fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaSta
     counters.log_written_bytes = log.written_bytes;
     // Unknown while the log is busy: then it stays what it was.
     counters.log_disk_bytes = from.log.bytes_on_disk().unwrap_or(counters.log_disk_bytes);
+    counters.replicas_asleep = sum(|row| row.asleep.into());
     counters.sessions = sum(|row| row.sessions.sessions);
     counters.session_answers = sum(|row| row.sessions.answers);
     counters.session_bytes = sum(|row| row.sessions.bytes);

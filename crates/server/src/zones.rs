@@ -7,8 +7,9 @@ use quorate_proto::{Answer, ControlQuery, decode_shards, decode_store_rows};
 use quorate_storage::engine::LsmEngine;
 use quorate_store::{Store, Times};
 
-/// Microseconds between two counts. Each walks over all shards of the cluster.
+/// Microseconds between two counts, and what each shard adds to that: a count walks over all of them.
 const EVERY_US: u64 = 2_000_000;
+const EVERY_US_PER_SHARD: u64 = 2_000;
 
 /// The last count.
 #[derive(Default)]
@@ -19,9 +20,14 @@ pub(crate) struct Dependents {
 
 impl Dependents {
     /// Empty if this store does not lead the controller, or the cluster has no zones.
-    pub(crate) fn by_zone(&mut self, store: &Store<LsmEngine>, times: Times) -> BTreeMap<String, u64> {
+    pub(crate) fn by_zone(
+        &mut self,
+        store: &Store<LsmEngine>,
+        times: Times,
+        shards: usize,
+    ) -> BTreeMap<String, u64> {
         if times.mono_us >= self.next_us {
-            self.next_us = times.mono_us + EVERY_US;
+            self.next_us = times.mono_us + EVERY_US + EVERY_US_PER_SHARD * shards as u64;
             self.by_zone = count(store, times).unwrap_or_default();
         }
         self.by_zone.clone()

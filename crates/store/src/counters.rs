@@ -95,6 +95,7 @@ counters! {
             holds_timed_out: "Holds that ended because their coordinator was silent.",
             requests_parked: "Requests that waited for held slots.",
             elections: "Elections begun here.",
+            wakes: "Times that a sleeping replica here has woken.",
             orders_taken: "Scheduling operations accepted by shards led here.",
             orders_void: "Scheduling operations rejected here as stale.",
             splits: "Splits of shards applied here.",

@@ -191,6 +191,8 @@ pub struct StoreOptions {
     pub leases: bool,
     /// How far two clocks may drift apart, as a fraction (L1).
     pub clock_drift_max: f64,
+    /// Ticks without requests after which a shard sleeps (rules Z). 0 means never.
+    pub sleep_after_ticks: u64,
     /// Bytes of log entries that a shard keeps for followers that lag. A follower that lags further gets a snapshot.
     pub log_retention_bytes: u64,
     /// The same for all shards of the store together.
@@ -244,6 +246,7 @@ impl Default for StoreOptions {
             election_ticks: 10,
             leases: true,
             clock_drift_max: 0.01,
+            sleep_after_ticks: 100,
             log_retention_bytes: 16 << 20,
             log_retention_store_bytes: 1 << 30,
             log_retention_entries: 1_000_000,

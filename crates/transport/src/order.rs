@@ -49,6 +49,8 @@ pub(crate) fn order_of_peer(message: &PeerMessage) -> Order {
         PeerMessage::Clients(message) if matches!(**message, ClientsMessage::Feed(_)) => {
             Order::Behind(u64::MAX - 1)
         }
+        // One that is overtaken counts as lost, which wakes shards.
+        PeerMessage::Pulse(_) => Order::Behind(u64::MAX - 2),
         _ => Order::Free,
     }
 }

@@ -33,7 +33,7 @@ use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::Limits;
 
 pub use operators::{BEGIN_US, END_US, Operators, REST_US, RETURN_US, Running};
-pub(crate) use seen::is_warm;
+pub(crate) use seen::{Circumstances, is_warm};
 pub use seen::{Cluster, Kept, seen};
 use view::Load;
 pub use view::{ClusterView, Condition, MemberView, ShardView, StoreView, replicas_for};

@@ -132,6 +132,15 @@ impl Operators {
         self.running.values()
     }
 
+    /// Whether nothing is under way, and nothing is put off until later.
+    pub(crate) fn is_idle(&self, now_us: u64) -> bool {
+        self.running.is_empty()
+            && self.resting.is_empty()
+            && self
+                .cut_off_us
+                .is_none_or(|since_us| since_us + RETURN_US <= now_us)
+    }
+
     /// Orders for the store that leads these shards: operators that it has not begun, urgent ones first.
     #[must_use]
     pub fn orders(&self, leads: impl Fn(ShardId) -> bool, most: usize) -> Vec<Order> {

@@ -34,9 +34,29 @@ pub struct Cluster<'a> {
     pub replace_after_us: u64,
 }
 
-/// The cluster by its log and by the heartbeats.
-#[must_use]
-pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liveness) -> ClusterView {
+/// All that [`seen`] depends on beside the shards' reports.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Circumstances {
+    config: u64,
+    stores: BTreeMap<StoreId, StoreView>,
+    states: Vec<StoreState>,
+}
+
+impl Circumstances {
+    pub(crate) fn of(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> Self {
+        Self {
+            config: cluster.config.num,
+            stores: store_views(now_us, cluster, liveness),
+            states: cluster
+                .stores
+                .keys()
+                .map(|store| liveness.state(now_us, *store))
+                .collect(),
+        }
+    }
+}
+
+fn store_views(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> BTreeMap<StoreId, StoreView> {
     let condition = |store: StoreId, kept: &Kept| {
         let is_fit = liveness
             .last(store)
@@ -57,6 +77,12 @@ pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liven
         };
         (*store, view)
     };
+    cluster.stores.iter().map(view).collect()
+}
+
+/// The cluster by its log and by the heartbeats.
+#[must_use]
+pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liveness) -> ClusterView {
     let is_up = |store: StoreId| liveness.state(now_us, store) == StoreState::Up;
     let shards = map.all().filter_map(|known| {
         let last = &known.last;
@@ -67,7 +93,7 @@ pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liven
     ClusterView {
         config: cluster.config.clone(),
         replicas: cluster.replicas,
-        stores: cluster.stores.iter().map(view).collect(),
+        stores: store_views(now_us, cluster, liveness),
         shards: shards.collect::<BTreeMap<_, _>>(),
     }
 }

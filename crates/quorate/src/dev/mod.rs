@@ -49,8 +49,8 @@ pub struct DevArgs {
     /// First port for clients; the ports for peers begin 100 above it, those for HTTP 200, those for gRPC 50 and 150
     #[arg(long, default_value_t = 7001, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=65_000))]
     base_port: u16,
-    /// Number of shards of a new cluster, 1 to 1024 [default: 8]
-    #[arg(long, env = "QUORATE_SHARDS", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    /// Number of shards of a new cluster, 1 to 16384 [default: 8]
+    #[arg(long, env = "QUORATE_SHARDS", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16_384))]
     shards: Option<u32>,
     #[command(flatten)]
     nodes: LayoutArgs,

@@ -391,7 +391,7 @@ mod tests {
     #[test]
     fn values_out_of_range_say_what_would_be_right() {
         for (text, why) in [
-            ("shards = 0", "from 1 to 1024"),
+            ("shards = 0", "from 1 to 16384"),
             ("group = 0", "counted from 1"),
             ("tick_ms = 1", "from 5 to 1000"),
             ("replace_after_s = 5", "from 30 to 2592000"),

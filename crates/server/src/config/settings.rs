@@ -100,7 +100,7 @@ settings! {
         new_cluster: Switch as bool = Switch::Off;
         /// Number of shards of a new cluster; the same on every member.
         #[arg(hide_short_help = true)]
-        shards: Count as u32 = 8, in 1..=1024;
+        shards: Count as u32 = 8, in 1..=16_384;
         /// Number of replicas of each shard of a new cluster, at most one per node; the same on every member.
         ///
         /// The replicas of the controller's shard are on the first three nodes.
@@ -266,6 +266,11 @@ settings! {
         ///
         /// If clocks drift more, reads under a lease may be stale.
         clock_drift_max: Share as f64 = 0.01, in 0.0..=0.5;
+        /// Time without requests after which a shard sleeps: it sends no heartbeats of its own. 0: never.
+        ///
+        /// See [operations.md](operations.md#idle-shards).
+        #[arg(hide_short_help = true)]
+        sleep_after_ticks: Ticks as u32 = 100, in 0..=1_000_000;
     }
 
     "Workers" {

@@ -12,6 +12,7 @@ impl Settings {
             tick_us: u64::from(self.tick_ms) * 1000,
             heartbeat_ticks: self.heartbeat_ticks,
             election_ticks: self.election_ticks,
+            sleep_after_ticks: self.sleep_after_ticks.into(),
             leases: self.leases,
             clock_drift_max: self.clock_drift_max,
             log_retention_bytes: self.log_retention_bytes_per_shard,

@@ -300,6 +300,7 @@ impl Links {
                 | PeerMessage::PubSub(_)
                 | PeerMessage::FirstRegion(_)
                 | PeerMessage::Atomic(_)
+                | PeerMessage::Pulse(_)
                 | PeerMessage::Recover(_) => self.peers.send(to, Channel::Raft, &message),
             };
         }

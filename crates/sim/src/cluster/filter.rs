@@ -45,6 +45,7 @@ impl Passing<'_> {
             | PeerMessage::Clients(_)
             | PeerMessage::Users(_)
             | PeerMessage::Atomic(_)
+            | PeerMessage::Pulse(_)
             | PeerMessage::Survivors(_) => None,
             PeerMessage::FirstRegion(first) => Some(first.shard),
             PeerMessage::Recover(recovery) => Some(recovery.shard),
@@ -124,6 +125,8 @@ pub enum MessageKind {
     Users,
     /// Messages for subscribers, and who subscribes.
     PubSub,
+    /// Stands in for the heartbeats of shards that sleep.
+    Pulse,
 }
 
 impl MessageKind {
@@ -164,6 +167,7 @@ impl MessageKind {
             PeerMessage::HeartbeatAnswer(_) => MessageKind::StoreHeartbeatAnswer,
             PeerMessage::Survivors(_) => MessageKind::Survivors,
             PeerMessage::Atomic(_) => MessageKind::Atomic,
+            PeerMessage::Pulse(_) => MessageKind::Pulse,
             PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
             PeerMessage::Recover(_) => MessageKind::Recover,
             PeerMessage::Users(_) => MessageKind::Users,

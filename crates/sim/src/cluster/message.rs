@@ -68,6 +68,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         },
         PeerMessage::Survivors(survivors) => 14 << 60 ^ survivors.len() as u64,
         PeerMessage::Atomic(is_on) => 15 << 60 ^ 1 << 58 ^ u64::from(*is_on),
+        PeerMessage::Pulse(pulse) => 15 << 60 ^ 1 << 57 ^ pulse.number << 20 ^ pulse.news.len() as u64,
         PeerMessage::FirstRegion(first) => 15 << 60 ^ 1 << 59 ^ first.shard.0,
         PeerMessage::Recover(recovery) => 15 << 60 ^ recovery.shard.0,
         PeerMessage::SnapshotRequest(request) => 12 << 60 ^ request.id,
@@ -140,6 +141,7 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::PubSub(message) => format!("{message:?}"),
         PeerMessage::Survivors(survivors) => format!("{survivors:?}"),
         PeerMessage::Atomic(is_on) => format!("atomic: {is_on}"),
+        PeerMessage::Pulse(pulse) => format!("{pulse:?}"),
         PeerMessage::FirstRegion(first) => format!("{first:?}"),
         PeerMessage::Recover(recovery) => format!("{recovery:?}"),
         PeerMessage::SnapshotAck(ack) => {

@@ -110,6 +110,7 @@ mod tests {
             changing: false,
             sessions: quorate_proto::SessionTotals::default(),
             installing: false,
+            asleep: false,
         }
     }
 

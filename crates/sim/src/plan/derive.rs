@@ -263,6 +263,8 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         answers_bytes_max: StoreOptions::default().answers_bytes_max,
         work_rows_max: *Rng::new(seed ^ 0x10B5).pick(&[0, 2, 8, 32, 1024, 1024]),
         low_space_bytes: 64 << 10,
+        // Short enough for the gaps between requests.
+        sleep_after_ticks: *Rng::new(seed ^ 0x51EE_9E25).pick(&[0, 2, 2, 3, 5, 12]),
         spread_leaders: rng.one_in(2),
         schedule: None,
         seed: 0,

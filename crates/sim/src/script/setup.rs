@@ -1,5 +1,6 @@
 //! The cluster and its surroundings, before the start.
 
+use quorate_store::StoreOptions;
 use quorate_store::rsm::Policy;
 
 use crate::plan::{Delays, Options, Plan, Profile};
@@ -35,6 +36,7 @@ impl Setup {
         plan.store.leases = true;
         plan.store.clock_drift_max = 0.01;
         plan.store.spread_leaders = false;
+        plan.store.sleep_after_ticks = StoreOptions::default().sleep_after_ticks;
         plan.store.schedule = None;
         plan.store.requests_max = 100_000;
         plan.store.session_ttl_ms = 24 * 3_600_000;

@@ -29,12 +29,10 @@ use crate::replica::members::members_of;
 use crate::shards::Shards;
 use crate::time::Times;
 use crate::workers::division::FIRST_WORKER;
-use crate::workers::notes::{Note, REPORT_TICKS_MAX, Report, ShardSummary};
+use crate::workers::notes::{Note, REPORT_TICKS_MAX, Report, ShardNews, ShardSummary};
 
 /// Ticks after which a heartbeat without an answer counts as lost.
 const LOST_TICKS: u64 = 2 * HEARTBEAT_EVERY_TICKS;
-/// Heartbeats after which a shard is reported although it has not changed.
-const REFRESH_BEATS: u64 = 60;
 
 fn heartbeat_of(replica: &Replica) -> ShardHeartbeat {
     let descriptor = replica.descriptor();
@@ -50,10 +48,18 @@ fn heartbeat_of(replica: &Replica) -> ShardHeartbeat {
     }
 }
 
-/// The shards that a worker leads.
-fn led(shards: &Shards) -> Vec<(ShardSummary, ShardHeartbeat)> {
-    let led = shards.iter().filter(|replica| replica.serves());
-    led.map(|replica| (ShardSummary::of(replica), heartbeat_of(replica)))
+fn news_of(replica: &Replica) -> ShardNews {
+    let report = replica
+        .serves()
+        .then(|| (ShardSummary::of(replica), heartbeat_of(replica)));
+    (replica.descriptor().shard, report)
+}
+
+/// The news of replicas that sleep, or were removed.
+fn take_unreported(shards: &mut Shards) -> Vec<ShardNews> {
+    let unreported = shards.take_unreported().into_iter();
+    unreported
+        .map(|shard| shards.get(shard).map_or((shard, None), news_of))
         .collect()
 }
 
@@ -73,7 +79,7 @@ impl Control {
         if is_due {
             beats.beats += 1;
             let passed_us = HEARTBEAT_EVERY_TICKS * host.options.tick_us;
-            for replica in shards.iter_mut().filter(|replica| replica.is_leader()) {
+            for replica in shards.awake_mut().filter(|replica| replica.is_leader()) {
                 let term = replica.raft.term();
                 replica.load.beat(term, passed_us);
             }
@@ -81,13 +87,18 @@ impl Control {
         if !host.worker().is_first() {
             if is_due || ticks == 1 || beats.routes_version != host.routes_version() {
                 beats.routes_version = host.routes_version();
+                let mut news = take_unreported(shards);
+                news.extend(shards.awake().map(news_of));
                 let report = Report {
-                    led: led(shards),
+                    shards: news,
                     survivors: survivors(host, shards, times),
                 };
                 host.team.tell(FIRST_WORKER, Note::Report(Box::new(report)));
             }
-        } else if is_due {
+            return;
+        }
+        self.led.update(take_unreported(shards));
+        if is_due {
             self.send_heartbeat(host, shards, times, true);
         } else if host.is_stopping() && !beats.has_announced_stop && beats.under_way.is_none() {
             // At once, before the controller orders other stores to hand leaderships back to this one.
@@ -99,7 +110,8 @@ impl Control {
         }
     }
 
-    pub(crate) fn take_report<E: Engine>(&mut self, host: &Host<E>, worker: usize, report: Report) {
+    pub(crate) fn take_report<E: Engine>(&mut self, host: &Host<E>, worker: usize, mut report: Report) {
+        self.led.update(std::mem::take(&mut report.shards));
         self.reports.insert(worker, (host.ticks(), report));
         self.heartbeats.has_report = true;
     }
@@ -125,43 +137,29 @@ impl Control {
         }
         self.heartbeats.routes_version = host.routes_version();
         self.heartbeats.has_report = false;
-        let beats = self.heartbeats.beats;
-        let mut leads = 0;
-        let (mut reports, mut summaries) = (Vec::new(), Vec::new());
-        let mut has_more = false;
-        let of_others = self
-            .reports
-            .values()
-            .flat_map(|(_, report)| report.led.iter().cloned());
-        for (summary, report) in led(shards).into_iter().chain(of_others) {
-            leads += 1;
-            let shard = report.shard;
-            let is_refreshed = is_due && (beats + shard.0).is_multiple_of(REFRESH_BEATS);
-            if self.acknowledged.get(&shard) == Some(&summary) && !is_refreshed {
-                continue;
-            }
-            if reports.len() == HEARTBEAT_SHARDS_MAX {
-                // The next heartbeat reports the shards that have changed. The others wait until they are due again.
-                has_more |= self.acknowledged.get(&shard) != Some(&summary);
-                continue;
-            }
-            reports.push(report);
-            summaries.push((shard, summary));
-        }
+        self.led.update(shards.awake().map(news_of));
+        // The next heartbeat reports further shards that have changed. The others wait until they are due again.
+        let has_more = self.led.changed() > HEARTBEAT_SHARDS_MAX;
+        let sent = self.led.to_send(is_due.then_some(self.heartbeats.beats));
+        let (summaries, reports): (Vec<_>, Vec<_>) = sent
+            .take(HEARTBEAT_SHARDS_MAX)
+            .map(|(summary, report)| ((report.shard, summary.clone()), report.clone()))
+            .unzip();
         if reports.is_empty() && !is_due {
             return;
         }
         self.heartbeats.seq += 1;
         let seq = self.heartbeats.seq;
         let health = host.health_status();
+        let replicas = host.roster().lock().len() as u32;
         let beat = Heartbeat {
             seq,
             store: StoreHeartbeat {
                 store: host.id(),
                 incarnation: host.process.identity().incarnation,
                 process: host.process.number(),
-                replicas: host.roster().lock().len() as u32,
-                leads,
+                replicas,
+                leads: self.led.len() as u32,
                 available_bytes: health.available_bytes,
                 is_full: health.is_full,
                 is_slow: health.is_slow,
@@ -207,10 +205,9 @@ impl Control {
         if self.heartbeats.acknowledged_by != Some((from, answer.term)) {
             has_more |= self.heartbeats.acknowledged_by.is_some();
             self.heartbeats.acknowledged_by = Some((from, answer.term));
-            self.acknowledged.clear();
+            self.led.report_all_again();
         }
-        self.acknowledged.extend(sent.shards);
-        self.acknowledged.retain(|shard, _| shards.is_in_store(*shard));
+        self.led.acknowledge(&sent.shards);
         let orders = answer.orders.into_iter().take(ORDERS_MAX);
         orders.for_each(|order| host.errands.instruct(Instruction::Order(order)));
         if has_more {

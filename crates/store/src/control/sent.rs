@@ -1,14 +1,19 @@
 //! The heartbeats that this store has sent, and what they reported.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_proto::ShardHeartbeat;
 use quorate_raft::Term;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::replica::Replica;
 use crate::replica::members::is_pending;
-use crate::workers::notes::ShardSummary;
+use crate::workers::notes::{ShardNews, ShardSummary};
 
 /// Below so many operations per second a change of the load is not reported.
 const LOAD_MIN: u64 = 128;
+/// Heartbeats after which a shard is reported although it has not changed.
+const REFRESH_BEATS: u64 = 60;
 
 /// State of the heartbeats that this store sends.
 #[derive(Debug, Default)]
@@ -34,6 +39,68 @@ pub(super) struct SentHeartbeat {
     pub(super) shards: Vec<(ShardId, ShardSummary)>,
     /// Whether more shards have changed than one message can report.
     pub(super) has_more: bool,
+}
+
+/// The newest reports of the shards that this store leads. They are kept, so that shards which sleep need not make them.
+#[derive(Debug, Default)]
+pub(crate) struct Led {
+    reports: BTreeMap<ShardId, (ShardSummary, ShardHeartbeat)>,
+    /// Those of them that have changed since the controller's leader acknowledged them.
+    changed: BTreeSet<ShardId>,
+}
+
+impl Led {
+    pub(super) fn len(&self) -> usize {
+        self.reports.len()
+    }
+
+    pub(super) fn changed(&self) -> usize {
+        self.changed.len()
+    }
+
+    fn is_as(&self, shard: ShardId, summary: &ShardSummary) -> bool {
+        self.reports
+            .get(&shard)
+            .is_some_and(|(known, _)| known == summary)
+    }
+
+    pub(super) fn update(&mut self, news: impl IntoIterator<Item = ShardNews>) {
+        for (shard, report) in news {
+            if let Some(report) = report {
+                if !self.is_as(shard, &report.0) {
+                    self.changed.insert(shard);
+                }
+                self.reports.insert(shard, report);
+            } else if self.reports.remove(&shard).is_some() {
+                self.changed.remove(&shard);
+            }
+        }
+    }
+
+    /// Those that have changed, and then those whose turn it is in the regular heartbeat with this number.
+    pub(super) fn to_send(&self, beat: Option<u64>) -> impl Iterator<Item = &(ShardSummary, ShardHeartbeat)> {
+        let refreshed = beat.into_iter().flat_map(move |beat| {
+            let is_due = move |shard: &&ShardId| (beat + shard.0).is_multiple_of(REFRESH_BEATS);
+            self.reports.keys().filter(is_due)
+        });
+        let unchanged = refreshed.filter(|shard| !self.changed.contains(shard));
+        self.changed
+            .iter()
+            .chain(unchanged)
+            .map(|shard| &self.reports[shard])
+    }
+
+    pub(super) fn acknowledge(&mut self, sent: &[(ShardId, ShardSummary)]) {
+        for (shard, summary) in sent {
+            if self.is_as(*shard, summary) {
+                self.changed.remove(shard);
+            }
+        }
+    }
+
+    pub(super) fn report_all_again(&mut self) {
+        self.changed = self.reports.keys().copied().collect();
+    }
 }
 
 impl ShardSummary {

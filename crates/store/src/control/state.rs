@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{Answer, ControlQuery};
-use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, Pair};
 
 use super::client::ControllerClient;
 use super::collector::Collector;
 use super::key_spaces::WantedKeySpaces;
-use super::sent::Heartbeats;
+use super::sent::{Heartbeats, Led};
 use crate::model::rsm::{CONTROLLER, Leadership, StateMachine, rows};
 use crate::records::descriptor::{Descriptor, damaged};
-use crate::workers::notes::{Report, ShardSummary};
+use crate::workers::notes::Report;
 
 pub(crate) struct Control {
     /// The state machine. It is in use if this store has a replica of shard 0.
@@ -21,8 +20,7 @@ pub(crate) struct Control {
     pub(crate) key_spaces: WantedKeySpaces,
     pub(crate) collector: Collector,
     pub(super) heartbeats: Heartbeats,
-    /// What the controller's leader has acknowledged of the shards that this store leads.
-    pub(super) acknowledged: BTreeMap<ShardId, ShardSummary>,
+    pub(super) led: Led,
     /// The newest report of each other worker, with the tick in which it came.
     pub(super) reports: BTreeMap<usize, (u64, Report)>,
     /// The tick in which a peer last connected.
@@ -39,7 +37,7 @@ impl Control {
             key_spaces: WantedKeySpaces::default(),
             collector: Collector::default(),
             heartbeats: Heartbeats::default(),
-            acknowledged: BTreeMap::new(),
+            led: Led::default(),
             reports: BTreeMap::new(),
             peer_connected: 0,
             atomic,

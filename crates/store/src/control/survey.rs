@@ -46,7 +46,7 @@ impl Survey {
     pub(crate) fn tick<E: Engine>(&mut self, host: &Host<E>, shards: &mut Shards) -> Result<(), StoreError> {
         let Some(mut count) = self.0.take() else {
             if host.ticks().is_multiple_of(LOOK_TICKS) {
-                self.0 = next_count(shards);
+                self.0 = next_count(shards, host.ticks() / LOOK_TICKS);
             }
             return Ok(());
         };
@@ -85,17 +85,21 @@ impl Survey {
             return Ok(());
         }
         shards[at].size.note_count(count.bytes, count.of, count.written);
+        shards.note_unreported(count.shard);
         Ok(())
     }
 }
 
 /// The shard that has had the most writes since it was counted, of those that are to be counted.
-fn next_count(shards: &Shards) -> Option<Count> {
+fn next_count(shards: &Shards, look: u64) -> Option<Count> {
     let outdated = |replica: &&Replica| match replica.size.counted() {
         Some((bytes, of)) if of == object(replica) => replica.size.written() > WRITTEN_MIN.max(bytes / 2),
         _ => true,
     };
-    let led = shards.iter().filter(|replica| replica.serves());
+    let led = shards
+        .awake()
+        .chain(shards.patrol(look))
+        .filter(|replica| replica.serves());
     let replica = led
         .filter(outdated)
         .max_by_key(|replica| replica.size.written())?;

@@ -6,6 +6,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
 use crate::host::Host;
+use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
 
@@ -92,12 +93,13 @@ pub(crate) fn campaign_early<E: Engine>(
 /// Hands leaderships to the preferred stores, one at a time.
 fn spread<E: Engine>(host: &mut Host<E>, shards: &mut Shards, times: Times) -> Result<(), StoreError> {
     if shards
-        .iter()
+        .awake()
         .any(|replica| replica.raft.transferring_to().is_some())
     {
         return Ok(());
     }
-    for at in 0..shards.len() {
+    let seen = shards.awake().chain(shards.patrol(host.ticks() / SPREAD_TICKS));
+    for at in Vec::from_iter(seen.map(Replica::at)) {
         let preferred = preferred(host, shards, at);
         if preferred != host.id()
             && !host.health.is_peer_unhealthy(preferred)

@@ -50,6 +50,8 @@ pub(crate) fn request_split<E: Engine>(
         (border, None) => match can_split(shards, at, border) {
             Ok(()) => {
                 plan_split(shards, at, border, write);
+                // So that it wakes, if it sleeps.
+                shards[at].mark_dirty(host);
                 return border.map_or(Ok(()), |border| {
                     request_split_ids(host, shards, times, at, border)
                 });

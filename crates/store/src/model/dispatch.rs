@@ -212,6 +212,21 @@ impl Model {
             .map_or(Ok(Vec::new()), |keys| keys.sweeps(view, shard, tick))
     }
 
+    /// Whether it can do without ticks. The controller and the coordinator never can.
+    pub(crate) fn is_idle(&self) -> bool {
+        match self {
+            Self::Redis(keys) => keys.is_idle(),
+            Self::Ordered(_) => true,
+            Self::Controller(_) | Self::Coordinator => false,
+        }
+    }
+
+    /// The steady time of the leader's next background work; `None` while it has some, or does not know.
+    pub(crate) fn next_work_ms(&self, shard: &ShardState<'_>) -> Option<u64> {
+        self.keys()
+            .map_or(Some(u64::MAX), |keys| keys.next_sweep_ms(shard))
+    }
+
     /// The writes that it has asked for may never be applied.
     pub(crate) fn proposals_failed(&mut self) {
         if let Some(keys) = self.keys_mut() {

@@ -34,6 +34,7 @@ use crate::replica::consensus::{self, first_state, new_core, snapshot_meta};
 use crate::replica::members::members_of;
 use crate::replica::stage::Stage;
 use crate::shards::Shards;
+use crate::shards::awake::WAKES_PER_TICK;
 use crate::time::Times;
 use crate::workers::notes::REPORT_TICKS_MAX;
 
@@ -44,7 +45,9 @@ impl Replica {
     /// Whether it has heard no leader for `silent_us`.
     fn is_silent(&self, now_us: u64, silent_us: u64) -> bool {
         let heard_us = self.lease.heard_at_us();
-        !self.is_leader() && heard_us.is_none_or(|heard| now_us >= heard.saturating_add(silent_us))
+        !self.is_leader()
+            && !self.is_asleep()
+            && heard_us.is_none_or(|heard| now_us >= heard.saturating_add(silent_us))
     }
 
     /// Its report, if it has no leader. `known` is the newest epoch of the shard that other stores have reported.
@@ -118,7 +121,9 @@ pub(crate) fn reports_after_ms<E: Engine>(host: &Host<E>) -> u64 {
     } else {
         0
     };
-    (silent_us(host) + (on_the_way + 2 * HEARTBEAT_EVERY_TICKS) * host.options.tick_us).div_ceil(1000)
+    let to_wake = (host.roster().lock().len() / WAKES_PER_TICK) as u64;
+    (silent_us(host) + (on_the_way + to_wake + 2 * HEARTBEAT_EVERY_TICKS) * host.options.tick_us)
+        .div_ceil(1000)
 }
 
 /// The reports of this store's replicas that have no leader.
@@ -131,7 +136,7 @@ pub(crate) fn survivors<E: Engine>(host: &Host<E>, shards: &Shards, times: Times
         let told = shards.reported(replica.descriptor().shard).map(|info| info.epoch);
         replica.survivor(times.mono_us, silent_us, told)
     };
-    shards.iter().filter_map(survivor).collect()
+    shards.awake().filter_map(survivor).collect()
 }
 
 /// Takes the next step of a recovery, which comes again until it is done: a replica here becomes the only member, or

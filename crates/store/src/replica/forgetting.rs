@@ -18,6 +18,18 @@ const EXPIRED_ANSWERS_MAX: usize = 2 * HELD_MAX;
 const SEARCH_AFTER_MS: u64 = 10_000;
 
 impl Replica {
+    /// When the oldest session ends. If that is not known, the next tick looks it up.
+    pub(super) fn next_forgetting_ms(&mut self) -> Option<u64> {
+        match self.forgetting.first_end {
+            _ if self.sessions.sessions == 0 => Some(u64::MAX),
+            Some((index, end_ms)) if index == self.applied.index => Some(end_ms),
+            _ => {
+                self.forgetting.none_due = None;
+                None
+            }
+        }
+    }
+
     /// S3: proposes to forget sessions that are too old, or the oldest ones if there are too many.
     pub(crate) fn expire_sessions<E: Engine>(
         &mut self,
@@ -57,6 +69,7 @@ impl Replica {
                     .saturating_add(1)
                     .min(now_ms.saturating_add(SEARCH_AFTER_MS));
                 self.forgetting.none_due = Some(NothingDue { until_ms, ..now });
+                self.forgetting.first_end = Some((self.applied.index, last_ms.saturating_add(1)));
                 return Ok(());
             }
         }

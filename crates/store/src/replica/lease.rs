@@ -95,6 +95,11 @@ impl Lease {
         });
     }
 
+    /// Ends the lease until a quorum answers again.
+    pub(crate) fn give_up(&mut self) {
+        self.quorum_sent_us = None;
+    }
+
     /// Ends the lease for the rest of `term` (L3).
     pub(crate) fn switch_off(&mut self, term: Term) {
         self.off_in = Some(term);

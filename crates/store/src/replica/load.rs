@@ -14,6 +14,8 @@ pub(crate) struct ShardLoad {
     term: Term,
     /// Requests since the last heartbeat.
     served: u64,
+    /// Requests of this term before that.
+    earlier: u64,
     /// Heartbeats in this term.
     beats: u32,
     /// Requests per second, smoothed: the last interval counts half, the one before a quarter, and so on.
@@ -23,6 +25,19 @@ pub(crate) struct ShardLoad {
 impl ShardLoad {
     pub(crate) fn serve(&mut self, operations: u64) {
         self.served += operations;
+    }
+
+    pub(crate) fn served_in_term(&self) -> u64 {
+        self.earlier + self.served
+    }
+
+    /// The shard falls asleep, so its load is known to be none.
+    pub(crate) fn rest(&mut self, term: Term) {
+        *self = Self {
+            term,
+            beats: BEATS_MIN,
+            ..Self::default()
+        };
     }
 
     /// Ends an interval of `passed_us` in which the replica led in `term`.
@@ -35,6 +50,7 @@ impl ShardLoad {
             };
             return;
         }
+        self.earlier += served;
         let last = served.saturating_mul(1_000_000) / passed_us.max(1);
         self.per_second = match self.beats {
             0 => last,

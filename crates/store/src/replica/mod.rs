@@ -12,6 +12,7 @@
 //! | `steps` | the next step from the present members to the wanted ones (rules M) |
 //! | `lease` | when a leader may answer alone, when a vote must be refused (rules L) |
 //! | `forgetting` | forgets old sessions (S3) |
+//! | `rest` | whether it has anything to do, or may sleep (rules Z) |
 //! | `changing` | splits and changes of members that are under way |
 //! | `consensus` | sets up the consensus core |
 //! | `size`, `load`, `members` | what is reported about the shard |
@@ -26,6 +27,7 @@ pub(crate) mod load;
 pub(crate) mod members;
 mod persist;
 mod reads;
+mod rest;
 pub(crate) mod size;
 pub(crate) mod stage;
 pub(crate) mod steps;
@@ -74,6 +76,8 @@ struct Forgetting {
     /// Whether it has proposed to forget some.
     is_under_way: bool,
     none_due: Option<NothingDue>,
+    /// The applied index at the last search that found none to forget, and when the oldest one ends.
+    first_end: Option<(Index, u64)>,
 }
 
 /// How much of the log the engine no longer needs.
@@ -85,6 +89,24 @@ struct Stored {
     bytes_since_durable: u64,
     /// Ticks since it last applied an entry or lacked a connection to a member.
     idle_ticks: u64,
+}
+
+/// For how long it has had nothing to do (Z1).
+#[derive(Default)]
+struct Rest {
+    /// How the replica stood at its last tick.
+    mark: Mark,
+    /// Ticks for which it has stood so, and was idle.
+    ticks: u64,
+    is_asleep: bool,
+}
+
+/// Each request and each election changes it.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+struct Mark {
+    position: (Term, Index),
+    leader: Option<ReplicaId>,
+    served: u64,
 }
 
 /// What a replica must know if the shard loses its majority.
@@ -124,6 +146,7 @@ pub(crate) struct Replica {
     pub(crate) size: Size,
     pub(crate) load: ShardLoad,
     recovery: RecoveryState,
+    rest: Rest,
     /// Set while no leader of the shard can be reached.
     outage: Option<Outage>,
     /// The leader and role at the end of the last turn.
@@ -167,6 +190,7 @@ impl Replica {
             size: Size::default(),
             load: ShardLoad::default(),
             recovery: RecoveryState::default(),
+            rest: Rest::default(),
             outage: None,
             seen: (None, Role::Follower),
             dirty: false,

@@ -51,6 +51,10 @@ impl Replica {
         self.log.bytes_since_durable
     }
 
+    pub(crate) fn take_bytes_since_durable(&mut self) -> u64 {
+        std::mem::take(&mut self.log.bytes_since_durable)
+    }
+
     /// The engine was asked to become durable up to `batch`, its newest.
     pub(crate) fn durability_requested(&mut self, batch: BatchSeq) {
         self.log.requested = Some((batch, self.applied.index));

@@ -2,15 +2,17 @@
 //!
 //! | file | duty |
 //! | --- | --- |
+//! | `awake` | lists the replicas that do not sleep |
 //! | `router` | finds the shard of an address |
 //! | `shard_map` | reports shards to the stores that do not hold them |
 //! | `no_leader` | finds out whether a shard has a leader that can be reached |
 
+pub(crate) mod awake;
 mod no_leader;
 pub(crate) mod router;
 mod shard_map;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 
 use quorate_proto::{Epoch, ForwardBody, Outcome, ShardInfo};
@@ -30,6 +32,11 @@ use crate::workers::neighbors::{Change, Neighbor};
 #[derive(Default)]
 pub(crate) struct Shards {
     replicas: Vec<Replica>,
+    /// The places of those that do not sleep, ascending.
+    awake: Vec<usize>,
+    /// Bytes that replicas have applied before they fell asleep, and that the engine was not asked to make durable.
+    sleepers_bytes: u64,
+    unreported: BTreeSet<ShardId>,
     router: Router,
     /// Tombstones of removed replicas (M4).
     tombstones: BTreeMap<ShardId, Tombstone>,
@@ -126,12 +133,17 @@ impl Shards {
     /// Adds a replica. The caller then calls [`Shards::refresh`].
     pub(crate) fn push(&mut self, mut replica: Replica) {
         replica.place_at(self.replicas.len());
+        self.awake.push(replica.at());
         self.replicas.push(replica);
     }
 
     /// Replaces a replica by another one of the same shard.
     pub(crate) fn replace(&mut self, at: usize, mut replica: Replica) {
         replica.place_at(at);
+        assert!(
+            !self.replicas[at].is_asleep(),
+            "a replica that sleeps is replaced"
+        );
         replica.set_dirty(self.replicas[at].is_dirty());
         self.replicas[at] = replica;
     }
@@ -141,6 +153,12 @@ impl Shards {
         for (at, replica) in self.replicas.iter_mut().enumerate().skip(at) {
             replica.place_at(at);
         }
+        self.awake = self
+            .iter()
+            .filter(|replica| !replica.is_asleep())
+            .map(Replica::at)
+            .collect();
+        self.note_unreported(removed.descriptor().shard);
         self.refresh();
         removed
     }

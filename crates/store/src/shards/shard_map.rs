@@ -52,12 +52,17 @@ impl Shards {
         }
     }
 
+    /// Repeats a leader's report if that has become due in the last so many ticks.
+    pub(crate) fn repeat_report<E: Engine>(&self, host: &mut Host<E>, at: usize, ticks: u64) {
+        if (host.ticks() + at as u64) % TELL_TICKS < ticks {
+            self.tell_non_members(host, at);
+        }
+    }
+
     /// Repeats a leader's report, or asks for one, when that is due.
     pub(crate) fn map_tick<E: Engine>(&self, host: &mut Host<E>, times: Times, at: usize) {
         let due = host.ticks() + at as u64;
-        if due.is_multiple_of(TELL_TICKS) {
-            self.tell_non_members(host, at);
-        }
+        self.repeat_report(host, at, 1);
         let replica = &self[at];
         if !due.is_multiple_of(ASK_TICKS) || replica.is_leader() {
             return;

@@ -12,7 +12,6 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::{BatchSeq, Engine};
 
 use super::Store;
-use crate::replica::Replica;
 use crate::snapshots::log_bounds;
 
 /// A shard that was idle for so many ticks, 20 seconds at default settings, keeps so many bytes of its log.
@@ -35,9 +34,7 @@ impl<E: Engine> Store<E> {
             return;
         };
         host.out.make_durable = Some(batch);
-        for replica in self.shards.iter_mut() {
-            replica.durability_requested(batch);
-        }
+        self.shards.durability_requested(batch);
     }
 
     pub(super) fn engine_durable(&mut self, up_to: BatchSeq) {
@@ -54,8 +51,7 @@ impl<E: Engine> Store<E> {
     /// Requests durability when enough was applied since the last time. Log GC depends on it, and it bounds what a
     /// restart replays and what the engine holds in memory.
     pub(super) fn bound_replay(&mut self) {
-        let bytes: u64 = self.shards.iter().map(Replica::bytes_since_durable).sum();
-        if bytes > self.host.options.durable_every_bytes {
+        if self.shards.bytes_since_durable() > self.host.options.durable_every_bytes {
             self.host.durability.request();
         }
     }

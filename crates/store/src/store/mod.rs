@@ -23,6 +23,7 @@
 //! | `turn` | sends and stores what the consensus cores ask for |
 //! | `apply` | applies committed entries in one engine batch, then answers |
 //! | `tick` | does what is due as time passes |
+//! | `sleep`, `naps` | let idle shards sleep, and wake them |
 //! | `log_gc` | removes log entries that the engine has made durable |
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 
@@ -36,11 +37,13 @@ mod lead;
 mod limited_reads;
 mod listeners;
 mod log_gc;
+mod naps;
 mod open;
 mod peers;
 mod prepared;
 mod regions;
 mod rounds;
+mod sleep;
 mod status;
 mod telling;
 mod tick;
@@ -83,6 +86,7 @@ use crate::shards::Shards;
 use crate::snapshots::Snapshots;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::inquiries::Inquiries;
+use crate::store::naps::Naps;
 use crate::store::telling::Telling;
 use crate::time::{SteadyClock, Times};
 use crate::users::{self, UserCopy};
@@ -105,6 +109,7 @@ pub struct Store<E: Engine> {
     steady_clock: SteadyClock,
     survey: Survey,
     telling: Telling,
+    naps: Naps,
     /// Committed entries that the cores have handed out in this turn, by the place of the replica.
     to_apply: Vec<(usize, Vec<Entry>)>,
     /// Vectors that the cores reuse.
@@ -223,6 +228,7 @@ impl<E: Engine> Store<E> {
                     if let Some(at) = self.shards.find(shard)
                         && !self.shards[at].owes_answers()
                     {
+                        self.wake(times, shard)?;
                         lifecycle::remove(&mut self.host, &mut self.shards, at, info)?;
                         self.snapshots.forget(&mut self.host, shard);
                         self.requests.retry_parked(&mut self.host, &self.shards, shard);

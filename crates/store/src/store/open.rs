@@ -10,6 +10,7 @@ use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 use super::Store;
 use super::follower_reads::FollowerReads;
 use super::inquiries::Inquiries;
+use super::naps::Naps;
 use super::telling::Telling;
 use crate::control::Control;
 use crate::control::survey::Survey;
@@ -120,6 +121,7 @@ impl<E: Engine> Store<E> {
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),
                 telling: Telling::default(),
+                naps: Naps::default(),
                 coordinator: Default::default(),
                 follower_reads: FollowerReads::default(),
                 inquiries: Inquiries::default(),

@@ -51,6 +51,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn peer_down(&mut self, store: StoreId) {
         self.host.peers.down(store);
         self.users.peer_down(store);
+        self.naps.peer_down(store);
         self.requests.peer_down(&mut self.host, store);
         self.services.pubsub.peer_down(&mut self.host, store);
         for replica in self.shards.iter_mut() {
@@ -105,6 +106,7 @@ impl<E: Engine> Store<E> {
                 })?;
             }
             PeerMessage::Raft(envelope) => return self.step(times, from, envelope),
+            PeerMessage::Pulse(pulse) => return self.take_pulse(times, from, &pulse),
             PeerMessage::Request(request) => return self.forwarded(times, from, request, None),
             PeerMessage::LimitedRead { bytes_max, request } => {
                 return self.forwarded(times, from, request, Some(bytes_max));
@@ -199,6 +201,13 @@ impl<E: Engine> Store<E> {
             misdirected(&mut self.host, &self.shards, from, at, &envelope);
             return Ok(());
         }
+        if matches!(
+            envelope.message.body,
+            MessageBody::Vote { .. } | MessageBody::PreVote { .. }
+        ) {
+            // The answer depends on how long the leader has been silent.
+            self.wake(times, envelope.shard)?;
+        }
         let replica = &mut self.shards[at];
         let message = envelope.message;
         if replica.descriptor().membership.has_removed(message.from) {
@@ -237,7 +246,7 @@ impl<E: Engine> Store<E> {
         }
         // L5: a follower with other timing does not promise what the lease counts on.
         let renews_lease = is_response && self.host.peers.agree_on_timing();
-        if renews_lease && replica.raft.term() == term && replica.is_leader() {
+        if renews_lease && replica.raft.term() == term && replica.is_leader() && !replica.is_asleep() {
             let (raft, own) = (&replica.raft, replica.descriptor().replica);
             replica
                 .lease

@@ -16,7 +16,8 @@ const TIMEOUT_MS: u32 = 2_000;
 impl<E: Engine> Store<E> {
     /// Asks about the batches that have been prepared for a tick.
     pub(super) fn ask_for_decisions(&mut self, times: Times) -> Result<(), StoreError> {
-        for at in 0..self.shards.len() {
+        for nth in 0..self.shards.awake_places().len() {
+            let at = self.shards.awake_places()[nth];
             if let Some(batch) = self.shards[at].model.batch_in_doubt()
                 && !self.host.is_stopping()
                 && let Some(id) = self.inquiries.begin(batch)
@@ -43,7 +44,7 @@ impl<E: Engine> Store<E> {
         else {
             return;
         };
-        for replica in self.shards.iter_mut() {
+        for replica in self.shards.awake_mut() {
             if replica.serves() && replica.model.batch_in_doubt() == Some(batch) {
                 let finish = Finish {
                     at: replica.descriptor().span.start().clone(),
@@ -80,7 +81,7 @@ impl<E: Engine> Store<E> {
 
     fn holds(&self) -> impl Iterator<Item = (u32, u64)> {
         self.shards
-            .iter()
+            .awake()
             .filter_map(|replica| replica.model.held_slots(replica.descriptor()))
     }
 }

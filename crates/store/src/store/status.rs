@@ -69,6 +69,8 @@ pub struct ReplicaStatus {
     pub sessions: SessionTotals,
     /// Whether the engine has a snapshot to which the log is not yet reset (P5).
     pub installing: bool,
+    /// Whether it sleeps (rules Z).
+    pub asleep: bool,
 }
 
 fn stores_of(membership: &Membership) -> Vec<StoreId> {
@@ -148,9 +150,11 @@ impl<E: Engine> Store<E> {
                     conf_ver: replica.descriptor().epoch.conf_ver,
                     version: replica.descriptor().epoch.version,
                     span: replica.descriptor().span.clone(),
-                    changing: !is_settled(&replica.descriptor().conf_state, &replica.descriptor().membership),
+                    changing: !replica.is_asleep()
+                        && !is_settled(&replica.descriptor().conf_state, &replica.descriptor().membership),
                     sessions: replica.sessions(),
                     installing: replica.is_installing(),
+                    asleep: replica.is_asleep(),
                 }
             })
             .collect()

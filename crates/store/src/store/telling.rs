@@ -57,7 +57,8 @@ impl Telling {
             self.times_due = host.ticks() + TIME_TICKS;
         }
         let mut changes = Vec::new();
-        for replica in shards.iter() {
+        for replica in shards.awake().chain(shards.patrol(host.ticks())) {
+            let tells_times = tells_times || replica.is_asleep();
             let of = replica.descriptor();
             let (leader, outage, time_ms) = (replica.leader_store(), replica.outage(), replica.session_ms());
             let gist = (of.replica, of.epoch, replica.raft.term(), leader, outage);

@@ -24,7 +24,9 @@ impl<E: Engine> Store<E> {
     pub(super) fn tick(&mut self, times: Times) -> Result<(), StoreError> {
         self.host.process.begin_tick();
         let now_ms = self.steady_clock.now_ms(times);
-        for at in 0..self.shards.len() {
+        self.sleep_tick(times, now_ms)?;
+        for nth in 0..self.shards.awake_places().len() {
+            let at = self.shards.awake_places()[nth];
             self.tick_core(times, at)?;
             let (host, shards) = (&mut self.host, &mut self.shards);
             shards.outage_tick(host, times, at);
@@ -48,7 +50,7 @@ impl<E: Engine> Store<E> {
         self.run_queues(times)?;
         let (host, shards) = (&mut self.host, &mut self.shards);
         host.health_tick(times);
-        model::bound_memory(shards.iter_mut().map(Replica::lend), host.ticks(), times.mono_us);
+        model::bound_memory(shards.awake_mut().map(Replica::lend), host.ticks(), times.mono_us);
         self.requests
             .awaited_key_spaces()
             .for_each(|space| self.control.key_spaces.want(space));

@@ -48,6 +48,9 @@ impl<E: Engine> Store<E> {
             if self.shards[at].model.has_adopted() {
                 self.shards[at].wake(&mut self.host, times)?;
             }
+            if self.shards[at].is_asleep() {
+                self.wake_if_disturbed(times, at)?;
+            }
         }
         self.host.turn.reuse_list(turn);
         if !writes.is_empty() {
@@ -134,7 +137,8 @@ impl<E: Engine> Store<E> {
 
     pub(super) fn log_written(&mut self, times: Times, token: LogToken) -> Result<(), StoreError> {
         self.host.health.log_written(token);
-        for at in 0..self.shards.len() {
+        for nth in 0..self.shards.awake_places().len() {
+            let at = self.shards.awake_places()[nth];
             if self.shards[at].raft.awaits_log() {
                 self.log_written_of(times, at, token)?;
             }

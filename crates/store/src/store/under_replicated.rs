@@ -85,9 +85,9 @@ impl<E: Engine> Store<E> {
         Some(here.chain(told).filter(lacks).count() as u64)
     }
 
-    /// For each shard that is led here, the newest index that all its voters on connected stores have.
+    /// For each shard that is led here and awake, the newest index that all its voters on connected stores have.
     pub fn matched_by_voters(&self) -> impl Iterator<Item = (ShardId, Index)> {
-        self.shards.iter().filter_map(|replica| {
+        self.shards.awake().filter_map(|replica| {
             let members = replica.descriptor().membership.members.iter();
             let connected = members.filter(|(_, store)| *store != self.id() && self.host.peers.is_up(*store));
             let followers = connected.filter_map(|(id, _)| replica.raft.progress(*id));

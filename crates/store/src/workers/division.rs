@@ -95,7 +95,7 @@ impl Worker {
                     _ => None,
                 };
             }
-            PeerMessage::ShardInfo(_) | PeerMessage::StoreHealth(_) => return None,
+            PeerMessage::ShardInfo(_) | PeerMessage::StoreHealth(_) | PeerMessage::Pulse(_) => return None,
         };
         Some(self.of(shard))
     }

@@ -7,8 +7,8 @@ use quorate_proto::{
     Users,
 };
 use quorate_raft::{ReplicaId, Term};
-use quorate_storage::StoreId;
 use quorate_storage::engine::BatchSeq;
+use quorate_storage::{ShardId, StoreId};
 
 use super::neighbors::Change;
 use crate::api::{ClientOutcome, RequestId};
@@ -94,10 +94,13 @@ pub(crate) struct Condition {
 /// A worker's part of the store's heartbeats.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
-    /// The shards that it leads.
-    pub(crate) led: Vec<(ShardSummary, ShardHeartbeat)>,
+    /// Its shards that may have changed since its last report.
+    pub(crate) shards: Vec<ShardNews>,
     pub(crate) survivors: Vec<Survivor>,
 }
+
+/// A shard, with its report if it is led here.
+pub(crate) type ShardNews = (ShardId, Option<(ShardSummary, ShardHeartbeat)>);
 
 /// The parts of a shard's report whose change causes a new one. Range and members follow from the epoch.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -12,6 +12,7 @@
 //! | `watching` | the keys that clients watch (rules V) |
 //! | `pubsub`, `audience` | messages and changed keys, and who listens to them (rules E) |
 //! | `participant` | holds slots for transactions over shards, and commits them (rules C) |
+//! | `idle` | whether the shard may sleep, and until when (rules Z) |
 //! | `size_scan` | finds the slot at which to split |
 
 mod apply;
@@ -20,6 +21,7 @@ pub(super) mod blocked;
 mod chains;
 mod expiry;
 mod holding;
+mod idle;
 pub(super) mod listings;
 pub(super) mod long_replies;
 pub(super) mod participant;

@@ -1,0 +1,101 @@
+//! Whether a replica has anything to do, and for how long it has had nothing (Z1).
+
+use quorate_raft::{Index, ProgressState, ProgressView, Term};
+
+use super::stage::Stage;
+use super::steps::is_settled;
+use super::{Mark, Replica};
+
+impl Replica {
+    #[inline]
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.rest.is_asleep
+    }
+
+    /// Its term, and the last index of its log.
+    pub(crate) fn position(&self) -> (Term, Index) {
+        (self.raft.term(), self.raft.last_index())
+    }
+
+    fn mark(&self) -> Mark {
+        Mark {
+            position: self.position(),
+            leader: self.raft.leader(),
+            served: self.load.served_in_term(),
+        }
+    }
+
+    /// Whether it has applied its whole log, and nothing waits for a tick or for the disk.
+    fn is_idle(&self) -> bool {
+        let descriptor = &self.descriptor;
+        (self.applied.term, self.applied.index) == (self.raft.term(), self.last_taken())
+            && self.model.is_idle()
+            && !self.is_guarded()
+            && !self.has_writes()
+            && self.raft.reads().is_empty()
+            && !self.raft.awaits_log()
+            && self.raft.transferring_to().is_none()
+            && matches!(self.stage, Stage::Serving)
+            && !self.is_being_rebuilt()
+            && self.outage.is_none()
+            && self.changing.plan().is_none()
+            && is_settled(&descriptor.conf_state, &descriptor.membership)
+    }
+
+    /// Whether it is idle, and nothing has happened since its last tick.
+    pub(crate) fn is_undisturbed(&self) -> bool {
+        self.rest.mark == self.mark() && self.is_idle()
+    }
+
+    /// Counts a tick. Returns for how many it has been undisturbed.
+    pub(crate) fn count_rest(&mut self) -> u64 {
+        self.rest.ticks = if self.is_undisturbed() {
+            self.rest.ticks + 1
+        } else {
+            0
+        };
+        self.rest.mark = self.mark();
+        self.rest.ticks
+    }
+
+    /// Whether it leads, and all followers have acknowledged its whole log. They must also have answered since the core
+    /// last checked its quorum, or the first check after the sleep would fail.
+    pub(crate) fn is_followed_by_all(&self) -> bool {
+        let follows = |of: ProgressView| {
+            of.state == ProgressState::Replicate && of.matched == self.raft.last_index() && of.recent_active
+        };
+        self.is_leader()
+            && self
+                .other_voters()
+                .all(|(id, _)| self.raft.progress(id).is_some_and(follows))
+    }
+
+    /// Z4: the steady time at which a leader has something to remove; `None` while it has, or does not know.
+    pub(crate) fn next_work_ms(&mut self) -> Option<u64> {
+        let sessions_ms = self.next_forgetting_ms()?;
+        let (model, shard) = self.lend();
+        Some(model.next_work_ms(&shard)?.min(sessions_ms))
+    }
+
+    pub(crate) fn fall_asleep(&mut self) {
+        assert!(
+            self.is_undisturbed(),
+            "shard {} sleeps with work to do",
+            self.descriptor.shard
+        );
+        self.lease.give_up();
+        self.load.rest(self.raft.term());
+        self.rest.mark = self.mark();
+        self.rest.is_asleep = true;
+    }
+
+    pub(crate) fn end_rest(&mut self) {
+        self.rest.ticks = 0;
+        self.rest.is_asleep = false;
+    }
+
+    /// Whether it has the term and the leader that it had at its last tick.
+    pub(crate) fn has_same_leader(&self) -> bool {
+        (self.rest.mark.position.0, self.rest.mark.leader) == (self.raft.term(), self.raft.leader())
+    }
+}

@@ -1,0 +1,82 @@
+//! The replicas that are awake. What runs at each tick or turn looks only at those.
+
+use std::collections::BTreeSet;
+
+use quorate_storage::ShardId;
+use quorate_storage::engine::BatchSeq;
+
+use crate::replica::Replica;
+use crate::shards::Shards;
+
+/// Replicas that one tick wakes, so that the loss of a store does not hold up the worker (Z2).
+pub(crate) const WAKES_PER_TICK: usize = 512;
+/// Places that one step of a patrol looks at.
+const PATROL_PLACES: usize = 16;
+
+impl Shards {
+    /// Their places, ascending.
+    #[inline]
+    pub(crate) fn awake_places(&self) -> &[usize] {
+        &self.awake
+    }
+
+    pub(crate) fn awake(&self) -> impl Iterator<Item = &Replica> {
+        self.awake.iter().map(|at| &self.replicas[*at])
+    }
+
+    pub(crate) fn awake_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
+        let (mut rest, mut next) = (self.replicas.iter_mut(), 0);
+        self.awake
+            .iter()
+            .filter_map(move |at| rest.nth(at - std::mem::replace(&mut next, at + 1)))
+    }
+
+    /// The steps in which a patrol gets to every replica.
+    pub(crate) fn patrol_steps(&self) -> u64 {
+        self.len().div_ceil(PATROL_PLACES).max(1) as u64
+    }
+
+    /// A few of those that sleep, others at each step: for work that is in no hurry.
+    pub(crate) fn patrol(&self, step: u64) -> impl Iterator<Item = &Replica> {
+        let first = (step % self.patrol_steps()) as usize * PATROL_PLACES;
+        let visited = self.replicas[first..].iter().take(PATROL_PLACES);
+        visited.filter(|replica| replica.is_asleep())
+    }
+
+    pub(crate) fn put_to_sleep(&mut self, at: usize) {
+        if let Ok(nth) = self.awake.binary_search(&at) {
+            self.awake.remove(nth);
+            self.replicas[at].fall_asleep();
+            self.sleepers_bytes += self.replicas[at].take_bytes_since_durable();
+            self.note_unreported(self.replicas[at].descriptor().shard);
+        }
+    }
+
+    pub(crate) fn wake(&mut self, at: usize) {
+        self.replicas[at].end_rest();
+        if let Err(nth) = self.awake.binary_search(&at) {
+            self.awake.insert(nth, at);
+        }
+    }
+
+    /// Bytes that all replicas have applied since the engine was last asked to become durable.
+    pub(crate) fn bytes_since_durable(&self) -> u64 {
+        self.sleepers_bytes + self.awake().map(Replica::bytes_since_durable).sum::<u64>()
+    }
+
+    /// The engine was asked to become durable up to `batch`, its newest.
+    pub(crate) fn durability_requested(&mut self, batch: BatchSeq) {
+        self.sleepers_bytes = 0;
+        self.iter_mut()
+            .for_each(|replica| replica.durability_requested(batch));
+    }
+
+    /// The controller may lack news of a shard that is not among those awake.
+    pub(crate) fn note_unreported(&mut self, shard: ShardId) {
+        self.unreported.insert(shard);
+    }
+
+    pub(crate) fn take_unreported(&mut self) -> BTreeSet<ShardId> {
+        std::mem::take(&mut self.unreported)
+    }
+}
