@@ -58,6 +58,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::SettleAt(_)
         | Op::Flush
         | Op::Sweep { .. }
+        | Op::CountKeys
         | Op::Noop
         | Op::ExpireSessions { .. }
         | Op::Control(_)
@@ -221,6 +222,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         // The session table keeps this answer, so that the write never runs.
         Op::Settle { .. } | Op::SettleAt(_) => Ok(Answer::NeverRuns),
         Op::Flush
+        | Op::CountKeys
         | Op::Noop
         | Op::ExpireSessions { .. }
         | Op::Control(_)

@@ -7,9 +7,10 @@ use quorate_proto::{FetchedRange, RowRange};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
+use crate::census::Question;
 use crate::home;
 use crate::layout::{
-    BURIED, DATA, DATABASES_SLOT, ELEMENT, EXPIRY, HEADER_BYTES, PREPARED, Space, Spaces, prefix_of,
+    BURIED, COUNT, DATA, DATABASES_SLOT, ELEMENT, EXPIRY, HEADER_BYTES, PREPARED, Space, Spaces, prefix_of,
     range_of, slot_of,
 };
 use crate::value::{Kind, Stored};
@@ -22,7 +23,7 @@ const ROW_BYTES: usize = 64;
 pub fn slot_of_row(row: &[u8]) -> Option<u16> {
     let (kind, body) = row.split_first()?;
     match *kind {
-        DATA | ELEMENT | BURIED => body.first_chunk().copied().map(u16::from_be_bytes),
+        DATA | ELEMENT | BURIED | COUNT => body.first_chunk().copied().map(u16::from_be_bytes),
         EXPIRY => body.get(size_of::<u64>()..).map(slot_of),
         kind => home::KINDS.contains(&kind).then_some(DATABASES_SLOT),
     }
@@ -99,7 +100,10 @@ impl<'a> Fetcher<'a> {
         let mut found = Vec::with_capacity(rows.len());
         for row in rows {
             if slot_of_row(row).is_some_and(|slot| self.slots.contains(&slot)) {
-                let value = self.view.get(&self.engine_key(row[0], row))?;
+                let value = match Question::of(row) {
+                    Some(question) => question.answer(self.view, self.spaces, self.slots.clone())?,
+                    None => self.view.get(&self.engine_key(row[0], row))?,
+                };
                 if !self.takes(row.len() + value.as_ref().map_or(0, Bytes::len)) {
                     break;
                 }

@@ -7,8 +7,8 @@ use siphasher::sip::SipHasher13;
 
 use super::home;
 use super::layout::{
-    BURIED, ELEMENT, GENERATIONS, HEADER_BYTES, PREPARED, Spaces, answer_range, control_range, expiry_range,
-    is_own, own_keys, own_range, range_of, session_range, split_expiry_key,
+    BURIED, COUNT, ELEMENT, GENERATIONS, HEADER_BYTES, PREPARED, Spaces, answer_range, control_range,
+    expiry_range, is_own, own_keys, own_range, range_of, session_range, split_expiry_key,
 };
 
 /// The position of the expiry index among the kinds.
@@ -37,7 +37,7 @@ pub fn digest<V: View + ?Sized>(view: &V, spaces: impl Into<Spaces>) -> Result<u
     ]
     .into_iter()
     .chain(home::KINDS.map(|kind| range_of(kind, sessions)))
-    .chain([range_of(PREPARED, sessions)]);
+    .chain([range_of(PREPARED, sessions), own_range(&spaces, COUNT)]);
     let mut hasher = SipHasher13::new_with_key(b"quorate/digest/1");
     for (kind, (start, end)) in ranges.enumerate() {
         if kind < SILENT_FROM {

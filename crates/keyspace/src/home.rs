@@ -21,11 +21,13 @@ pub(crate) const KEY: u8 = b'D';
 pub(crate) const ELEMENT: u8 = b'E';
 /// First byte of the mark of a generation whose rows are to be removed.
 pub(crate) const BURIED: u8 = b'G';
+/// First byte of the count of a database's keys, and of the row that says which keys of a shard are counted.
+pub(crate) const COUNT: u8 = b'H';
 /// First byte of an entry of their expiry index.
 pub(crate) const EXPIRY: u8 = b'X';
 
 /// The kinds of rows of the databases from 1 on.
-pub(crate) const KINDS: [u8; 5] = [TABLE, KEY, ELEMENT, BURIED, EXPIRY];
+pub(crate) const KINDS: [u8; 6] = [TABLE, KEY, ELEMENT, BURIED, COUNT, EXPIRY];
 
 const NUMBER_BYTES: usize = 8;
 const HASH_BYTES: usize = 4;
@@ -177,7 +179,7 @@ pub(crate) fn due_range(space: Space, until_ms: u64) -> (Vec<u8>, Vec<u8>) {
 
 /// `[start, end)` of each kind of rows.
 pub mod ranges {
-    use super::{BURIED, ELEMENT, EXPIRY, KEY, Space, TABLE, range_of};
+    use super::{BURIED, COUNT, ELEMENT, EXPIRY, KEY, Space, TABLE, range_of};
 
     macro_rules! ranges {
         ($($name:ident $kind:ident $what:literal),+) => {$(
@@ -194,6 +196,7 @@ pub mod ranges {
         keys KEY "Their keys.",
         elements ELEMENT "Elements of their large collections.",
         buried BURIED "The marks of generations that are gone.",
+        counts COUNT "The counts of their keys.",
         expiry EXPIRY "Their expiry index."
     }
 }
@@ -208,6 +211,7 @@ pub(crate) fn is_body(kind: u8, body: &[u8]) -> bool {
         }),
         ELEMENT => body.len() >= NUMBER_BYTES,
         BURIED => body.len() == NUMBER_BYTES,
+        COUNT => body.is_empty() || body.len() == NUMBER_BYTES,
         EXPIRY => body.len() >= 2 * NUMBER_BYTES,
         _ => false,
     }

@@ -154,6 +154,8 @@ pub(super) const EXPIRY: u8 = b'x';
 pub(super) const ELEMENT: u8 = b'e';
 /// First byte of the mark of a large collection that is gone, and whose elements are still to be removed.
 pub(super) const BURIED: u8 = b'g';
+/// First byte of a count of keys.
+pub(super) const COUNT: u8 = b'h';
 /// First byte of the count of generations.
 pub(super) const GENERATIONS: u8 = b'n';
 /// First byte of what a batch over shards has prepared.
@@ -290,8 +292,8 @@ pub fn data_slots(space: Space, start: u16, end: u16) -> (Vec<u8>, Vec<u8>) {
 
 /// The same of everything that lies in the order of slots.
 #[must_use]
-pub fn slot_ranges(space: Space, start: u16, end: u16) -> [(Vec<u8>, Vec<u8>); 3] {
-    [DATA, ELEMENT, BURIED].map(|kind| slots_of(kind, space, start, end))
+pub fn slot_ranges(space: Space, start: u16, end: u16) -> [(Vec<u8>, Vec<u8>); 4] {
+    [DATA, ELEMENT, COUNT, BURIED].map(|kind| slots_of(kind, space, start, end))
 }
 
 fn slots_of(kind: u8, space: Space, start: u16, end: u16) -> (Vec<u8>, Vec<u8>) {
@@ -345,6 +347,7 @@ pub(super) fn split_expiry_key(encoded: &Bytes) -> Option<(u64, Bytes)> {
 pub(super) fn is_body(kind: u8, body: &[u8]) -> bool {
     match kind {
         DATA => split_position(body).is_some_and(|(position, key)| position == scan_position(key)),
+        COUNT => matches!(body, [_, _] | [_, _, 0]),
         CONTROL => !body.is_empty(),
         EXPIRY => body.len() >= DEADLINE_BYTES,
         SESSION | ANSWER => is_session_body(kind, body),

@@ -16,6 +16,7 @@
 //! 'd' space:u32 slot:u16 hash:u32 key   ->  flags:u8 [deadline_ms:u64 LE] [type:u8] payload
 //! 'e' space:u32 slot:u16 generation:u64 name  ->  an element of a large collection
 //! 'g' space:u32 slot:u16 generation:u64       ->  name: a large collection is gone, its rows from this one on are left
+//! 'h' space:u32 slot:u16 [0]            ->  how many keys the slot has [the shard that begins there]
 //! 'n' space:u32                         ->  the last generation that was given out
 //! 'p' space:u32                         ->  what a batch over shards has prepared
 //! 's' space:u32                         ->  totals of the session table
@@ -32,6 +33,7 @@
 //! 'D' space:u32 generation:u64 hash:u32 key  ->  as 'd'
 //! 'E' space:u32 generation:u64 name     ->  an element of a large collection
 //! 'G' space:u32 generation:u64          ->  as 'g', also of a database
+//! 'H' space:u32 generation:u64          ->  as 'h'; without a generation, in any shard: which keys are counted
 //! 'X' space:u32 deadline_ms:u64 generation:u64 key  ->  (empty)
 //! ```
 //!
@@ -45,6 +47,7 @@ pub mod apart;
 mod apply;
 pub mod backup;
 pub mod batches;
+pub mod census;
 mod changed_keys;
 mod collections;
 pub mod commands;

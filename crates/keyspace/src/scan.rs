@@ -1,10 +1,13 @@
 //! A page of SCAN.
 
+use std::iter;
+
 use bytes::Bytes;
 use quorate_proto::{Answer, ScanIn, ScanPosition, Tally};
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::{EngineError, Pairs, View};
 
 use super::{
+    census,
     databases::Databases,
     glob::glob_match,
     home::Home,
@@ -26,7 +29,34 @@ pub(super) fn scan(
         0 => Home::Slots(spaces.data),
         database => Databases::load(&Txn::new(view), spaces.sessions)?.home(database),
     };
-    scan_home(view, home, time, asked)
+    let slots = asked.from.slot..asked.end_slot;
+    // The counts do not have what is not written yet.
+    if slots.is_empty() || view.layer().is_some() {
+        return scan_home(view, home, time, asked);
+    }
+    let counts_all =
+        asked.count_only && asked.from.hash == 0 && asked.kind.is_none() && asked.pattern.is_none();
+    if counts_all && let Some(live) = census::live(view, spaces.sessions, home, slots.clone(), time)? {
+        let page = Page {
+            keys: Vec::new(),
+            count: live.keys as u64,
+            tally: live.tally(time.wall_ms),
+        };
+        return Ok(page.into_answer(None));
+    }
+    let Some(occupied) = census::occupied_slots(view, spaces.sessions, home, slots)? else {
+        return scan_home(view, home, time, asked);
+    };
+    let rows = occupied.flat_map(|slot| match slot {
+        Ok(slot) => rows_of(
+            view,
+            home,
+            asked.from.max(ScanPosition { slot, hash: 0 }),
+            slot + 1,
+        ),
+        Err(error) => Box::new(iter::once(Err(error))),
+    });
+    page_of(Box::new(rows), home, time, asked)
 }
 
 /// The same in the database that lies there.
@@ -36,20 +66,31 @@ pub(crate) fn scan_home(
     time: ReadTime,
     asked: &ScanIn,
 ) -> Result<Answer, EngineError> {
-    // A page promises nothing about keys that come and go meanwhile. So it may hide keys that have only expired by the wall
-    // clock.
+    page_of(rows_of(view, home, asked.from, asked.end_slot), home, time, asked)
+}
+
+/// Whether a key is listed and counted. A page promises nothing about keys that come and go meanwhile. So it may hide
+/// keys that have only expired by the wall clock.
+pub(crate) fn is_listed(stored: &Stored, time: ReadTime) -> bool {
     let time = ReadTime {
         shard_ms: time.shard_ms.max(time.wall_ms),
         wall_ms: time.wall_ms,
     };
-    let mut page = Page::default();
-    let (start, end) = home.scan_range(asked.from, asked.end_slot);
-    if start >= end {
-        return Ok(page.into_answer(None));
+    !stored.has_ended(time) && !stored.has_no_field_left(time.wall_ms)
+}
+
+fn rows_of(view: &dyn View, home: Home, from: ScanPosition, end_slot: u16) -> Pairs<'_> {
+    match home.scan_range(from, end_slot) {
+        (start, end) if start < end => view.scan(&start, &end),
+        _ => Box::new(iter::empty()),
     }
+}
+
+fn page_of(rows: Pairs<'_>, home: Home, time: ReadTime, asked: &ScanIn) -> Result<Answer, EngineError> {
+    let mut page = Page::default();
     let mut looked_at = 0u32;
     let mut last = None;
-    for pair in view.scan(&start, &end) {
+    for pair in rows {
         let (encoded, value) = pair?;
         let (position, key) = home
             .split_key(&encoded)
@@ -60,8 +101,7 @@ pub(crate) fn scan_home(
         looked_at = looked_at.saturating_add(1);
         last = Some(position);
         let stored = Stored::decode(&value)?;
-        let wanted = !stored.has_ended(time)
-            && !stored.has_no_field_left(time.wall_ms)
+        let wanted = is_listed(&stored, time)
             && asked
                 .kind
                 .as_ref()
@@ -78,7 +118,10 @@ pub(crate) fn scan_home(
             page.keys.push(key);
         } else if let Some(deadline_ms) = stored.deadline_ms {
             page.tally.expiring += 1;
-            page.tally.left_ms += deadline_ms.saturating_sub(time.wall_ms);
+            page.tally.left_ms = page
+                .tally
+                .left_ms
+                .saturating_add(deadline_ms.saturating_sub(time.wall_ms));
         }
     }
     Ok(page.into_answer(None))

@@ -9,8 +9,8 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::home;
 use super::layout::{
-    ANSWER, BURIED, CONTROL, DATA, ELEMENT, EXPIRY, GENERATIONS, HEADER_BYTES, PREPARED, SESSION, Space,
-    Spaces, is_body, is_own, own_range, prefix_of, range_of, split_expiry_key,
+    ANSWER, BURIED, CONTROL, COUNT, DATA, ELEMENT, EXPIRY, GENERATIONS, HEADER_BYTES, PREPARED, SESSION,
+    Space, Spaces, is_body, is_own, own_range, prefix_of, range_of, split_expiry_key,
 };
 
 /// Returns pairs behind `after`, with about `max_bytes` together at most, but at least one pair. Skipped pairs of other
@@ -36,6 +36,7 @@ pub fn export<V: View + ?Sized>(
         (DATA, data),
         (ELEMENT, data),
         (BURIED, data),
+        (COUNT, data),
         (GENERATIONS, sessions),
         (PREPARED, sessions),
         (SESSION, sessions),
@@ -43,7 +44,7 @@ pub fn export<V: View + ?Sized>(
         (EXPIRY, data),
     ]) {
         let (mut start, end) = match kind {
-            DATA | ELEMENT | BURIED => own_range(&spaces, kind),
+            DATA | ELEMENT | BURIED | COUNT => own_range(&spaces, kind),
             _ => range_of(kind, space),
         };
         match after.and_then(<[u8]>::split_first) {

@@ -231,6 +231,9 @@ pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
     if kind == PREPARED {
         return Some(Feature::CrossShard);
     }
+    if kind == home::COUNT {
+        return Some(Feature::LargeKeys);
+    }
     if home::KINDS.contains(&kind) {
         return Some(Feature::Databases);
     }
@@ -242,6 +245,12 @@ pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
     } else {
         None
     }
+}
+
+/// Whether a value is a string without a deadline, as far as its first byte tells.
+#[inline]
+pub(crate) fn is_lasting_string(value: &[u8]) -> bool {
+    value.first() == Some(&0)
 }
 
 /// `None` for a string.

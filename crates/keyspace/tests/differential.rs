@@ -173,6 +173,7 @@ impl Model {
             | Op::SettleAt(_)
             | Op::Run(_)
             | Op::RunIn(_)
+            | Op::CountKeys
             | Op::FlushDatabases
             | Op::Load { .. }
             | Op::ForgetSessions { .. }

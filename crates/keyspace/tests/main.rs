@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
 mod across;
+mod census;
 mod costs;
 mod differential;
 mod key_events;

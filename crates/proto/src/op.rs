@@ -186,6 +186,8 @@ wire! {
         /// What commands with scripts have done, which the leader has run. Answers their reply. Proposed by the shard's leader
         /// only.
         Ran(Box<Ran>) = 26,
+        /// Counts some more of the keys that the shard had before it kept counts. Answers Ok.
+        CountKeys = 104,
         /// Puts aside what a batch writes. Answers Ok, or Nil if its hold is broken.
         Prepare(Box<Prepare>) = 64,
         /// Writes or discards what a batch has prepared, if that is still there. Answers Ok.
@@ -303,6 +305,7 @@ impl Op {
     #[inline]
     pub fn feature(&self) -> Option<Feature> {
         match self {
+            Op::CountKeys => Some(Feature::LargeKeys),
             Op::Ordered(_) => Some(Feature::OrderedKeys),
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
@@ -342,6 +345,7 @@ impl Op {
             Op::SetAllIfAbsent { pairs } => (None, pairs, &[]),
             Op::Sweep { due } => (None, &[], due),
             Op::Flush
+            | Op::CountKeys
             | Op::Noop
             | Op::SettleAt(_)
             | Op::ExpireSessions { .. }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Pairs, View, WriteBatch};
+use quorate_storage::engine::{EngineError, Layer, Pairs, View, WriteBatch};
 use siphasher::sip::SipHasher13;
 
 use crate::meter::Meter;
@@ -263,6 +263,13 @@ impl<'a> Txn<'a> {
         self.changes.is_empty()
     }
 
+    /// The view beneath it, and its changes.
+    #[must_use]
+    #[inline]
+    pub fn as_layer(&self) -> Layer<'_> {
+        (self.view, &self.changes)
+    }
+
     /// The number of changes.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -321,6 +328,10 @@ impl<'a> Txn<'a> {
 
 /// So another transaction can lie on top of this one.
 impl View for Txn<'_> {
+    fn layer(&self) -> Option<Layer<'_>> {
+        Some(self.as_layer())
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Txn::get(self, key)
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use quorate_proto::{BatchId, HoldTicket, Outcome, Prepare, Publication, RowRange};
+use quorate_proto::{BatchId, Feature, HoldTicket, Outcome, Prepare, Publication, RowRange};
 use quorate_request::{Address, SLOTS};
 
 use super::fetched::{Fetched, Need};
@@ -98,7 +98,8 @@ impl Draft {
     ) -> Vec<Vec<Need>> {
         setting.spaces = FETCHED.into();
         setting.time.shard_ms = setting.time.shard_ms.max(self.fetched.shard_ms);
-        let view = PartialView::new(&self.fetched, self.written.generation, &signals.has_missed);
+        let mut view = PartialView::new(&self.fetched, self.written.generation, &signals.has_missed);
+        view.may_ask_counts = setting.cluster_version >= Feature::LargeKeys.since();
         let mut txn = Txn::new(&view);
         for ((_, row), value) in &self.written.changes {
             txn.change(with_space(row), value.clone());

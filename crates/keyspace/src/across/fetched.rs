@@ -176,7 +176,7 @@ impl Fetched {
     }
 
     /// The slots of the shard that has this one, if all are held.
-    fn whole_shard(&self, slot: u16) -> Option<&Range<u16>> {
+    pub(super) fn whole_shard(&self, slot: u16) -> Option<&Range<u16>> {
         self.whole_shards.iter().find(|span| span.contains(&slot))
     }
 

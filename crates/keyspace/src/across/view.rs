@@ -16,6 +16,7 @@ use quorate_storage::engine::{EngineError, Pairs, View};
 use super::fetched::{Fetched, Need};
 use super::likeness::Likeness;
 use super::rows::{FETCHED, FLUSHED, collection_of, space_of, with_space, without_space};
+use crate::census::Question;
 use crate::{home, layout};
 
 /// A range that is missed is asked for with so many rows, and so many more for each that the pass has read there.
@@ -41,6 +42,8 @@ pub(super) struct PartialView<'a> {
     pub(super) omits_strings: Cell<bool>,
     /// If it is set, keys are guessed by it and not to be absent.
     pub(super) likeness: RefCell<Option<Likeness>>,
+    /// Whether all stores know a [`Question`].
+    pub(super) may_ask_counts: bool,
     needs: RefCell<Vec<Need>>,
     /// The collections of which an element was guessed. Their ranges could contradict that, which no command expects.
     guessed: RefCell<BTreeSet<Vec<u8>>>,
@@ -56,6 +59,7 @@ impl<'a> PartialView<'a> {
             has_missed,
             omits_strings: Cell::default(),
             likeness: RefCell::default(),
+            may_ask_counts: false,
             needs: RefCell::default(),
             guessed: RefCell::default(),
             guessed_bytes: Cell::default(),
@@ -155,6 +159,27 @@ impl<'a> PartialView<'a> {
             .ok_or_else(unknown)
     }
 
+    /// Puts a [`Question`] to the shards of its database, and adds their answers up.
+    fn count(&self, row: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if !self.may_ask_counts {
+            return Ok(None);
+        }
+        let (mut slot, mut sum, mut miss) = (0, Some(0), None);
+        while slot < SLOTS {
+            let asked = Question::for_slot(row, slot);
+            slot = match self.fetched.whole_shard(slot) {
+                _ if row[0] == home::COUNT => SLOTS,
+                Some(slots) => slots.end,
+                None => return Err(self.miss(Need::Shards(slot..SLOTS))),
+            };
+            match self.fetched.rows.get(&asked) {
+                Some(value) => sum = sum.and_then(|sum| Some(sum + Question::number_in(value.as_ref()?)?)),
+                None => miss = Some(self.miss(Need::Row(asked))),
+            }
+        }
+        miss.map_or(Ok(sum.map(Question::value_of)), Err)
+    }
+
     fn range(&self, start: &[u8], end: &[u8], is_descending: bool) -> Pairs<'_> {
         let is_flushed = space_of(start) != FETCHED;
         let end = match space_of(end) {
@@ -218,6 +243,9 @@ impl View for PartialView<'_> {
         let row = without_space(key);
         if key[0] == FLUSHED || space_of(key) != FETCHED || self.is_new(&row) {
             return Ok(None);
+        }
+        if Question::of(&row).is_some() {
+            return self.count(&row);
         }
         if let Some(value) = self.fetched.rows.get(&row) {
             if let (Some(likeness), Some(value)) = (self.likeness.borrow_mut().as_mut(), value) {

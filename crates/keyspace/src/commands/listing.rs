@@ -5,6 +5,7 @@ use quorate_proto::{Answer, ReplyWriter, ScanIn, ScanPosition};
 use quorate_request::SLOTS;
 
 use super::{Args, Done, Failure, Function, Stop, Words, commands};
+use crate::census;
 use crate::keys::Keys;
 use crate::scan::scan_home;
 
@@ -37,7 +38,7 @@ pub const PAGE_KEYS: u32 = 4096;
 /// The number of keys that SCAN looks at by default, as in Redis.
 pub const SCAN_COUNT: u32 = 10;
 
-/// The most keys that KEYS and DBSIZE look at here. Nothing can cut them off.
+/// The most keys that KEYS looks at here, and DBSIZE where it has no counts. Nothing can cut them off.
 const WALKED_MAX: u32 = 1 << 20;
 
 const TOO_MANY: Failure =
@@ -74,6 +75,12 @@ fn put_keys(reply: &mut ReplyWriter, keys: &[Bytes]) {
 }
 
 fn dbsize(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    if (keys.database > 0 || keys.spans_shards)
+        && let Some(count) = census::in_transaction(keys)?
+    {
+        reply.length(count);
+        return Ok(());
+    }
     let asked = ScanIn {
         count_only: true,
         ..everything()

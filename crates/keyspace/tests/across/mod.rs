@@ -196,6 +196,25 @@ fn many_misses_take_few_passes() {
 }
 
 #[test]
+fn dbsize_fetches_only_the_keys_that_its_batch_has_written() {
+    let mut shards = Shards::new();
+    for database in [0, 1] {
+        ask(
+            &mut shards,
+            &format!("select {database}; mset {}; pexpire n7 1", many(500, "n# 1")),
+        );
+        shards.now_ms += 1;
+        let batch = ["del n1 n2; dbsize", "mset n1 2 n3 2 a 2; dbsize"]
+            .map(|text| parse(&format!("select {database}; {text}")));
+        assert_eq!(
+            Vec::from_iter(shards.run(&batch).iter().map(text_of)),
+            ["+OK :2 :497", "+OK +OK :499"]
+        );
+        assert!(shards.fetched_bytes < 2000, "{}", shards.fetched_bytes);
+    }
+}
+
+#[test]
 fn strings_that_are_only_replaced_or_removed_are_not_fetched() {
     let mut shards = Shards::new();
     ask(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_keyspace::across::{Draft, Need, Signals, Transaction};
 use quorate_keyspace::batches::Fetcher;
 use quorate_keyspace::scripts::{self, Runner, ScriptCall, Setting, Shard};
-use quorate_keyspace::{EntryTime, KeyEvents, Space, Spaces, Txn};
+use quorate_keyspace::{EntryTime, KeyEvents, Space, Spaces, Txn, census};
 use quorate_proto::{
     Across, Answer, BatchId, CLUSTER_VERSION_MAX, Held, Hold, HoldTicket, Library, Outcome, Prepare, Ran,
     Reply, Run, Token,
@@ -75,6 +75,7 @@ pub(super) struct Part {
     spaces: Spaces,
     slots: Range<u16>,
     generation: u64,
+    keeps_counts: bool,
 }
 
 impl Part {
@@ -84,6 +85,7 @@ impl Part {
             spaces: Space(7).into(),
             slots,
             generation: 0,
+            keeps_counts: false,
         }
     }
 
@@ -109,6 +111,10 @@ impl Part {
             },
         )
         .unwrap();
+        if self.keeps_counts {
+            census::step(&mut txn, self.spaces, self.slots.clone(), 1).unwrap();
+            census::settle(&mut txn, 0, self.spaces).unwrap();
+        }
         let batch = txn.into_batch();
         self.engine.write(batch).unwrap();
     }
@@ -181,7 +187,14 @@ pub(super) struct Shards {
 impl Shards {
     pub(super) fn new() -> Self {
         Self {
-            parts: [0..5000, 5000..11000, 11000..16384].map(Part::new),
+            parts: [0..5000, 5000..11000, 11000..16384].map(|slots| {
+                let mut part = Part {
+                    keeps_counts: true,
+                    ..Part::new(slots)
+                };
+                part.write(Vec::new());
+                part
+            }),
             now_ms: 1_700_000_000_000,
             passes: 0,
             fetched_bytes: 0,

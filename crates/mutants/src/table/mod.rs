@@ -4,6 +4,7 @@
 mod batches;
 mod clients;
 mod consensus;
+mod counts;
 mod fields;
 mod followers;
 mod holds;
@@ -95,6 +96,7 @@ pub fn mutants() -> Vec<Mutant> {
         queues::MUTANTS,
         listeners::MUTANTS,
         watches::MUTANTS,
+        counts::MUTANTS,
         fields::MUTANTS,
         followers::MUTANTS,
         holds::MUTANTS,

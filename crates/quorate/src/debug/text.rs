@@ -386,6 +386,7 @@ fn op(of: &Op) -> String {
             ran.changes.len(),
             ran.publications.len()
         ),
+        Op::CountKeys => "(keys are counted)".to_owned(),
         Op::Ordered(write) => format!(
             "(ordered keys: {}, {} keys, {} bytes)",
             write.name(),

@@ -32,7 +32,7 @@ commands! {
     /// Return the number of local keys in the specified hash slot
     "cluster|countkeysinslot" "slot:int" => countkeysinslot {
         arity: 3, flags: "stale", alone: true,
-        since: "3.0.0", complexity: "O(N), N being the number of keys in the slot",
+        since: "3.0.0", complexity: "O(1)",
     }
 
     /// Show helpful text about the different subcommands

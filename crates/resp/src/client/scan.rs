@@ -25,7 +25,7 @@ commands! {
     "dbsize" => dbsize {
         arity: 1, flags: "readonly fast", group: "server", tips: "request_policy:all_shards response_policy:agg_sum",
         alone: true,
-        since: "1.0.0", complexity: "O(N), N being the number of keys in the database",
+        since: "1.0.0", complexity: "O(S), S being the number of shards",
     }
 
     /// Remove all keys from all databases
@@ -102,7 +102,7 @@ fn random_key(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext
     Ok(())
 }
 
-/// DBSIZE: counts the keys, because no exact number of live keys is kept.
+/// DBSIZE. A shard that has its keys counted answers with a single page.
 fn dbsize(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let walk = Walk::new(Aim::Count(0), session, PAGE_KEYS).at_one_moment(session, ctx);
     session.while_leaders_stay(ctx, |session, ctx| session.send_walk(ctx, walk))

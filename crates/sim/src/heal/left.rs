@@ -15,7 +15,7 @@ use crate::violation::Violation;
 
 /// First bytes of what shards keep: rows of the controller, data, expiry index, sessions, answers, elements, marks of
 /// what is gone, the count of generations, a prepared batch, and the rows of the databases from 1 on.
-const KINDS: &[u8] = b"cdxswegnpBDEGX";
+const KINDS: &[u8] = b"cdxsweghnpBDEGHX";
 
 /// The first key on a node that belongs to no replica there.
 pub(super) fn left_behind(cluster: &Cluster) -> Result<Option<String>, Violation> {
@@ -75,7 +75,7 @@ fn left_on(node: &Node, process: &Process) -> Result<Option<String>, Violation> 
         let slot = slot.map_or(SLOTS, u16::from_be_bytes);
         let mut owners = owned.iter().filter(|(of, _)| Some(*of) == space);
         space.is_some_and(|space| spaces.contains(&space))
-            && (!b"deg".contains(&kind) || owners.any(|(_, span)| span.slots().contains(&slot)))
+            && (!b"degh".contains(&kind) || owners.any(|(_, span)| span.slots().contains(&slot)))
     };
     let ranges = owned
         .iter()

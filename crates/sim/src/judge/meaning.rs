@@ -100,7 +100,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::SweepElements { .. }
         // The other databases are judged as a group.
         | Op::RunIn(_)
-        | Op::FlushDatabases
+        | Op::CountKeys | Op::FlushDatabases
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
         | Op::ForgetSessions { .. }

@@ -12,6 +12,7 @@
 //! | leader completeness | Raft 5.4 | `leader_completeness` |
 //! | state machine safety | Raft 5.4.3 | `state_machine` |
 //! | the rows of collections and databases fit together | | `structure` |
+//! | the counts of keys are those of a scan | | `key_counts` |
 //! | a shard's time never goes back | T1 | `shard_time` |
 //! | one lease at a time, and none before the term's first entry | rules L | `leases` |
 //! | no lease while a split is under way | L3 | `split_lease` |
@@ -29,6 +30,7 @@ mod configs;
 pub(crate) mod coverage;
 mod durability;
 mod election_safety;
+mod key_counts;
 mod leader_completeness;
 mod leases;
 mod log_bounds;

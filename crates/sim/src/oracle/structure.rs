@@ -52,7 +52,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
         uses: BTreeMap::new(),
     };
     let (start, end) = spaces.only.unwrap_or((0, SLOTS));
-    let [keys, elements, marks] = kv::slot_ranges(spaces.data, start, end);
+    let [keys, elements, _, marks] = kv::slot_ranges(spaces.data, start, end);
     let space = spaces.sessions;
     survey.each(kv::generations_range(space), |survey, (_, count)| {
         survey.last = u64::from_le_bytes(field(count, 0)?);

@@ -10,7 +10,7 @@ use quorate_store::{ClientOutcome, ReplicaStatus, replicas_wanted};
 use super::configs::decides;
 use super::leases::{Leases, Standing};
 use super::mirror::hash_of;
-use super::{Oracles, coverage, structure};
+use super::{Oracles, coverage, key_counts, structure};
 use crate::cluster::{Cluster, Process, Turn, node_of};
 use crate::plan::{Fault, Plan};
 use crate::violation::Violation;
@@ -389,10 +389,13 @@ impl Oracles {
         if !self.state_machine.has_digest(shard, applied.index)
             && let Some(of) = process.store_of(shard).descriptor(shard)
         {
-            let spread = structure::check(process.first().engine(), of.spaces()).map_err(|violation| {
-                let detail = format!("shard {shard} on node {}: {}", node + 1, violation.detail);
-                Violation::new(violation.property, detail)
-            })?;
+            let engine = process.first().engine();
+            let spread = key_counts::check(engine, of.spaces(), &of.span.slots())
+                .and_then(|()| structure::check(engine, of.spaces()))
+                .map_err(|violation| {
+                    let detail = format!("shard {shard} on node {}: {}", node + 1, violation.detail);
+                    Violation::new(violation.property, detail)
+                })?;
             cluster.sim.counts.spread += spread;
         }
         self.state_machine

@@ -85,8 +85,15 @@ pub type Pair = (Bytes, Bytes);
 /// Iteration over `[start, end)`; an empty `end` is the end of the key space.
 pub type Pairs<'a> = Box<dyn Iterator<Item = Result<Pair, EngineError>> + 'a>;
 
+/// A view, and changes that lie on top of it. A later change to a key wins.
+pub type Layer<'a> = (&'a dyn View, &'a [(Bytes, Option<Bytes>)]);
+
 /// Reads at one moment.
 pub trait View {
+    /// What it consists of, if it shows changes that are not written yet.
+    fn layer(&self) -> Option<Layer<'_>> {
+        None
+    }
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
     /// Keys of `[start, end)` in ascending order.

@@ -120,6 +120,13 @@ impl<'a> Applying<'a> {
         }
     }
 
+    /// Writes what follows from all of a shard's entries in the batch, whose changes begin at `from`. It comes behind the
+    /// last of them, and changes nothing if it fails.
+    #[inline]
+    pub(crate) fn settle(&mut self, from: usize, descriptor: &Descriptor) -> Result<(), EngineError> {
+        kv::census::settle(&mut self.txn, from, descriptor.spaces())
+    }
+
     /// Notes the keys that an entry has changed, for the clients that track them. `rows` are those that it has written, or
     /// `None` if it has emptied its shard.
     pub(crate) fn note_changed_keys(

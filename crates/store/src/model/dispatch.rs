@@ -264,7 +264,7 @@ impl Model {
     ) -> Result<(), EngineError> {
         wholes::split_off(txn, parent, child)?;
         match self.keys_mut() {
-            Some(keys) => keys.split_off(txn, child),
+            Some(keys) => keys.split_off(txn, parent, child),
             None => ordered::split_off(txn, parent, child),
         }
     }

@@ -25,14 +25,15 @@ pub(crate) enum Garbage {
 /// The keys of one kind in a space.
 type Range = fn(Space) -> (Vec<u8>, Vec<u8>);
 
-const DATA: [Range; 4] = [
+const DATA: [Range; 5] = [
     kv::data_range,
     kv::expiry_range,
     kv::element_range,
     kv::buried_range,
+    kv::census::slot_counts_range,
 ];
 const ORDERED: Range = |space| range_of(quorate_ordered::KIND, space);
-const SESSIONS: [Range; 10] = [
+const SESSIONS: [Range; 11] = [
     kv::session_range,
     kv::answer_range,
     kv::control_range,
@@ -42,6 +43,7 @@ const SESSIONS: [Range; 10] = [
     kv::database_ranges::keys,
     kv::database_ranges::elements,
     kv::database_ranges::buried,
+    kv::database_ranges::counts,
     kv::database_ranges::expiry,
 ];
 

@@ -179,6 +179,7 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
         | Op::Split(_)
+        | Op::CountKeys
         | Op::Noop
         // Small, and without it a write that was sent twice could not be told why it is refused.
         | Op::Settle { .. }

@@ -106,6 +106,7 @@ impl<E: Engine> Store<E> {
         };
         for (at, entries) in &mut *work {
             let replica = &mut self.shards[*at];
+            let first_change = batch.state.txn.len();
             let sessions_before = replica.sessions();
             let conf_ver = replica.descriptor().epoch.conf_ver;
             let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
@@ -119,6 +120,7 @@ impl<E: Engine> Store<E> {
                     apply_entry(&mut batch, replica, entry)?;
                 }
             }
+            batch.state.settle(first_change, replica.descriptor())?;
             let changes = replica.descriptor().epoch.conf_ver - conf_ver;
             if changes > 0 {
                 host.counters.memberships_changed += changes;

@@ -1,5 +1,5 @@
-//! The number of keys, for INFO. Each shard counts one page, which is all of a small shard. The rest is estimated from
-//! that, because keys lie in the order of their hashes.
+//! The number of keys, for INFO. Each shard is asked for one page, which has all of its keys if it keeps counts or is
+//! small. Otherwise the rest is estimated from that, because keys lie in the order of their hashes.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,8 @@ const KEYS: usize = 16_384;
 const KEYS_PER_SHARD: std::ops::RangeInclusive<usize> = 256..=4096;
 /// How many shards are asked. The others are asked only if these hold nothing.
 const SHARDS: usize = 64;
+/// The same once shards keep counts. There is still a bound, because a question wakes a shard that sleeps.
+const COUNTED_SHARDS: usize = 1024;
 /// The timeout of the requests. Monitoring needs INFO even if shards do not answer.
 const TIMEOUT_MS: u32 = 500;
 
@@ -73,7 +75,12 @@ impl Keyspace {
             return;
         }
         let slots = asked.iter().map(|(start, end)| u32::from(end - start)).sum();
-        let left = asked.split_off(asked.len().min(SHARDS));
+        let most = if ctx.node.knows(Feature::LargeKeys) {
+            COUNTED_SHARDS
+        } else {
+            SHARDS
+        };
+        let left = asked.split_off(asked.len().min(most));
         let databases = if session.routing.mode() == RouteMode::Proxy && ctx.node.knows(Feature::Databases) {
             1..DATABASES
         } else {

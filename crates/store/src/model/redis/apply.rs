@@ -46,6 +46,14 @@ impl Redis {
                 let mut keys = Keys::for_write(txn, descriptor.space, time, &mut self.generations, 0);
                 return kv::backup::load(&mut keys, &(*slot..descriptor.span.slots().end), records);
             }
+            Op::CountKeys => {
+                kv::census::step(
+                    txn,
+                    descriptor.spaces(),
+                    descriptor.span.slots(),
+                    kv::census::STEP_ROWS,
+                )?;
+            }
             Op::Ran(ran) => return self.apply_effects(batch, descriptor, ran),
             _ => {}
         }

@@ -13,6 +13,9 @@ impl Redis {
 
     /// The earliest deadline of a key or a field, by the leader's last searches; `None` while it has background work.
     pub(crate) fn next_sweep_ms(&self, shard: &ShardState<'_>) -> Option<u64> {
+        if !self.counting.is_complete {
+            return None;
+        }
         let frontiers = &self.expiry.frontiers;
         if !frontiers.marks.is_exhausted() || !frontiers.database_marks.is_exhausted() {
             return None;

@@ -13,12 +13,14 @@
 //! | `pubsub`, `audience` | messages and changed keys, and who listens to them (rules E) |
 //! | `participant` | holds slots for transactions over shards, and commits them (rules C) |
 //! | `idle` | whether the shard may sleep, and until when (rules Z) |
+//! | `counting` | has the keys counted for the first time |
 //! | `size_scan` | finds the slot at which to split |
 
 mod apply;
 pub(super) mod audience;
 pub(super) mod blocked;
 mod chains;
+mod counting;
 mod expiry;
 mod holding;
 mod idle;
@@ -40,14 +42,15 @@ pub(super) mod watching;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_keyspace::Generations;
 use quorate_keyspace::watches::Watches;
+use quorate_keyspace::{Generations, census};
 use quorate_proto::EntryMark;
 use quorate_raft::{Index, Term};
 use quorate_shard::{Space, Txn};
 use quorate_storage::engine::EngineError;
 
 use self::chains::BrokenChains;
+use self::counting::Counting;
 use self::expiry::Expiry;
 use self::participant::holds::Holds;
 use self::participant::looks::Looks;
@@ -63,6 +66,7 @@ pub(crate) struct Redis {
     broken_chains: BrokenChains,
     pub(super) holds: Holds,
     looks: Looks,
+    counting: Counting,
     waits: Waits,
     watches: Watches,
     /// The term in which it led when `watches` was begun.
@@ -88,6 +92,7 @@ impl Redis {
             broken_chains: BrokenChains::default(),
             holds: Holds::default(),
             looks: Looks::default(),
+            counting: Counting::default(),
             waits: Waits::default(),
             watches: Watches::default(),
             watches_term: None,
@@ -105,13 +110,22 @@ impl Redis {
         self.last_published
     }
 
-    pub(super) fn split_off(&mut self, txn: &mut Txn<'_>, child: &Descriptor) -> Result<(), EngineError> {
+    pub(super) fn split_off(
+        &mut self,
+        txn: &mut Txn<'_>,
+        parent: &Descriptor,
+        child: &Descriptor,
+    ) -> Result<(), EngineError> {
         self.generations.copy_to(txn, child.sessions)?;
+        if child.span.as_whole().is_none() {
+            census::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
+        }
         Ok(())
     }
 
     pub(super) fn proposals_failed(&mut self) {
         self.expiry.proposals_failed();
+        self.counting = Counting::default();
         self.removals.keys.clear();
     }
 

@@ -41,6 +41,7 @@ impl Redis {
         if has_databases && !self.expiry.is_sweeping_databases {
             sweeps.extend(self.sweep_databases(view, shard, tick.steady_ms)?);
         }
+        sweeps.extend(self.counting.next_step(view, shard, tick)?);
         Ok(sweeps)
     }
 

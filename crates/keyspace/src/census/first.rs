@@ -1,0 +1,85 @@
+//! The first count of a shard's keys. It goes through the log in steps, between which any writes run.
+
+use std::ops::Range;
+
+use quorate_storage::engine::{EngineError, Pair, View};
+
+use super::keep::added;
+use super::rows::{Count, Progress, sum, total_row};
+use crate::home;
+use crate::layout::{HEADER_BYTES, Spaces, own_keys};
+use crate::txn::Txn;
+
+/// The keys that one entry counts. All replicas must agree on it, so it is part of the format,
+pub const STEP_ROWS: usize = 4096;
+/// as are the bytes behind which a step ends.
+const STEP_BYTES: usize = 4 << 20;
+
+/// Whether all keys of a shard are counted. It then stays so.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn is_complete(view: &dyn View, spaces: Spaces) -> Result<bool, EngineError> {
+    Ok(matches!(
+        Progress::load(view, spaces.sessions)?,
+        Progress::Complete(_)
+    ))
+}
+
+/// Counts up to `rows` further keys of the shard that has these slots. Returns whether all are counted.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn step(txn: &mut Txn<'_>, spaces: Spaces, slots: Range<u16>, rows: usize) -> Result<bool, EngineError> {
+    let Progress::Before(from) = Progress::load(txn, spaces.sessions)? else {
+        return Ok(true);
+    };
+    // The end goes by the state at this entry, which all replicas share. What lies beneath the transaction differs.
+    let (mut progress, mut bytes) = (Progress::Complete(slots), 0);
+    for (passed, pair) in keys_from(txn, spaces, &from).enumerate() {
+        let (row, value) = pair?;
+        if passed == rows || bytes > STEP_BYTES {
+            progress = Progress::Before([&row[..1], &row[HEADER_BYTES..]].concat().into());
+            break;
+        }
+        bytes += row.len() + value.len();
+    }
+    let (beneath, _) = txn.as_layer();
+    let mut found = Vec::new();
+    for pair in keys_from(beneath, spaces, &from) {
+        let (row, value) = pair?;
+        if !progress.covers(&row) {
+            break;
+        }
+        found.push((row, Count::of_row(Some(&value))?));
+    }
+    for (row, count) in added(txn, &found)? {
+        count.save(txn, row);
+    }
+    progress.save(txn, spaces.sessions);
+    let Progress::Complete(slots) = progress else {
+        return Ok(false);
+    };
+    let row = total_row(spaces.data, &slots);
+    sum(txn, spaces.data, slots)?.save(txn, row);
+    Ok(true)
+}
+
+/// The shard's keys of all databases, from a row without its space on.
+fn keys_from<'a>(
+    view: &'a dyn View,
+    spaces: Spaces,
+    from: &'a [u8],
+) -> impl Iterator<Item = Result<Pair, EngineError>> + 'a {
+    let ranges = [home::ranges::keys(spaces.sessions), own_keys(&spaces)].into_iter();
+    let left = ranges.filter_map(move |(start, end)| {
+        let reached = from
+            .split_first()
+            .map(|(kind, body)| [&[*kind], &start[1..HEADER_BYTES], body].concat());
+        let start = start.max(reached.unwrap_or_default());
+        (start < end).then_some((start, end))
+    });
+    left.flat_map(move |(start, end)| view.scan(&start, &end))
+}

@@ -1,0 +1,25 @@
+//! How many keys a shard has: in each slot, in all of them, and in each database from 1 on (docs/adr/0027).
+//!
+//! No command keeps the counts. They follow from the rows that a batch changes, whatever has changed those. So in a
+//! transaction the rows of counts describe the keys *beneath* it, until [`settle`] adds the differences. The result
+//! depends only on the keys, and not on where a replica's batches end.
+//!
+//! | file | what it has |
+//! | --- | --- |
+//! | `rows` | how counts are stored |
+//! | `keep` | what batches and splits do to them |
+//! | `first` | the first count, of the keys that a shard had before it kept any |
+//! | `ask` | answers, which leave out expired keys |
+//! | `question` | how the coordinator asks a shard |
+
+mod ask;
+mod first;
+mod keep;
+mod question;
+mod rows;
+
+pub(crate) use ask::{in_transaction, live, occupied_slots};
+pub use first::{STEP_ROWS, is_complete, step};
+pub use keep::{settle, split};
+pub(crate) use question::Question;
+pub use rows::slot_counts_range;

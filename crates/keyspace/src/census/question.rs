@@ -1,0 +1,78 @@
+//! The coordinator learns of shards only by fetching rows. So it asks for a count by the name of a row that no shard
+//! stores, and which the shard's leader computes.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_storage::engine::{EngineError, View};
+
+use super::ask::live;
+use crate::home::{self, Home};
+use crate::layout::{COUNT, Spaces, prefix_of};
+use crate::times::ReadTime;
+
+/// How many keys of a database live at a time.
+#[derive(Debug)]
+pub(crate) struct Question {
+    /// That of a database from 1 on.
+    generation: Option<u64>,
+    time: ReadTime,
+}
+
+impl Question {
+    /// Asks the coordinator's view.
+    pub(super) fn ask(view: &dyn View, home: Home, time: ReadTime) -> Result<Option<i64>, EngineError> {
+        let (mut row, generation) = match home {
+            Home::Slots(space) => (prefix_of(COUNT, space), 0),
+            Home::Together(space, generation) => (prefix_of(home::COUNT, space), generation),
+        };
+        row.extend(0_u16.to_be_bytes());
+        row.extend(
+            [generation, time.shard_ms, time.wall_ms]
+                .map(u64::to_be_bytes)
+                .as_flattened(),
+        );
+        Ok(view.get(&row)?.as_ref().and_then(Self::number_in))
+    }
+
+    /// The one that a row without its space stands for.
+    pub(crate) fn of(row: &[u8]) -> Option<Self> {
+        let [kind @ (COUNT | home::COUNT), _, _, numbers @ ..] = row else {
+            return None;
+        };
+        let [generation, shard_ms, wall_ms] =
+            numbers.as_chunks().0.first_chunk::<3>()?.map(u64::from_be_bytes);
+        Some(Self {
+            generation: (*kind == home::COUNT).then_some(generation),
+            time: ReadTime { shard_ms, wall_ms },
+        })
+    }
+
+    /// The same row, for the shard that has this slot.
+    pub(crate) fn for_slot(row: &[u8], slot: u16) -> Bytes {
+        [&row[..1], &slot.to_be_bytes(), &row[1 + size_of::<u16>()..]]
+            .concat()
+            .into()
+    }
+
+    /// The value of its row in the shard that has these slots. There is none if the keys have to be scanned.
+    pub(crate) fn answer(
+        &self,
+        view: &dyn View,
+        spaces: Spaces,
+        slots: Range<u16>,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let home = self.generation.map_or(Home::Slots(spaces.data), |generation| {
+            Home::Together(spaces.sessions, generation)
+        });
+        Ok(live(view, spaces.sessions, home, slots, self.time)?.map(|live| Self::value_of(live.keys)))
+    }
+
+    pub(crate) fn value_of(keys: i64) -> Bytes {
+        keys.to_le_bytes().to_vec().into()
+    }
+
+    pub(crate) fn number_in(value: &Bytes) -> Option<i64> {
+        value.first_chunk().copied().map(i64::from_le_bytes)
+    }
+}

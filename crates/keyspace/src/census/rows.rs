@@ -1,0 +1,232 @@
+//! How counts are stored. A count of nothing has no row, so a flush, which switches to an empty space, resets them.
+
+use std::ops::{AddAssign, Range, Sub};
+
+use bytes::Bytes;
+use quorate_proto::Tally;
+use quorate_storage::engine::{EngineError, View};
+
+use crate::home;
+use crate::layout::{COUNT, DATA, HEADER_BYTES, Space, prefix_of, range_of};
+use crate::txn::Txn;
+use crate::value::{Stored, is_lasting_string, malformed};
+
+/// Sums over keys, or the difference of two such.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Count {
+    pub(crate) keys: i64,
+    /// Those in the expiry index: they or their fields have deadlines.
+    pub(super) indexed: i64,
+    /// Those with a deadline of their own, and the sum of these.
+    expiring: i64,
+    deadlines_ms: i128,
+}
+
+impl Count {
+    pub(super) const ZERO: Self = Self {
+        keys: 0,
+        indexed: 0,
+        expiring: 0,
+        deadlines_ms: 0,
+    };
+
+    pub(super) fn of(stored: &Stored) -> Self {
+        Self {
+            keys: 1,
+            indexed: stored.due_ms().is_some().into(),
+            expiring: stored.deadline_ms.is_some().into(),
+            deadlines_ms: stored.deadline_ms.unwrap_or(0).into(),
+        }
+    }
+
+    /// Of the key whose row holds this.
+    #[inline]
+    pub(super) fn of_row(value: Option<&Bytes>) -> Result<Self, EngineError> {
+        match value {
+            None => Ok(Self::ZERO),
+            Some(value) if is_lasting_string(value) => Ok(Self {
+                keys: 1,
+                ..Self::ZERO
+            }),
+            Some(value) => Ok(Self::of(&Stored::decode(value)?)),
+        }
+    }
+
+    pub(crate) fn tally(self, now_ms: u64) -> Tally {
+        let left_ms = self.deadlines_ms - i128::from(self.expiring) * i128::from(now_ms);
+        Tally {
+            expiring: self.expiring as u64,
+            left_ms: left_ms.clamp(0, u64::MAX.into()) as u64,
+        }
+    }
+
+    pub(super) fn load(view: &dyn View, row: &[u8]) -> Result<Self, EngineError> {
+        view.get(row)?
+            .map_or(Ok(Self::ZERO), |value| Self::decode(&value))
+    }
+
+    fn decode(value: &[u8]) -> Result<Self, EngineError> {
+        let number = i64::from_le_bytes;
+        match value.as_chunks() {
+            (&[keys], []) => Ok(Self {
+                keys: number(keys),
+                ..Self::ZERO
+            }),
+            (&[keys, indexed, expiring, low, high], []) => Ok(Self {
+                keys: number(keys),
+                indexed: number(indexed),
+                expiring: number(expiring),
+                deadlines_ms: i128::from(number(high)) << 64 | i128::from(u64::from_le_bytes(low)),
+            }),
+            _ => Err(malformed("count of keys")),
+        }
+    }
+
+    pub(super) fn save(self, txn: &mut Txn<'_>, row: Bytes) {
+        debug_assert!(
+            [0, self.expiring, self.indexed, self.keys].is_sorted(),
+            "the counts of keys are those of a scan, so none is {self:?}"
+        );
+        let [keys, indexed, expiring] = [self.keys, self.indexed, self.expiring].map(i64::to_le_bytes);
+        match (self.keys, self.indexed) {
+            (0, _) => txn.delete(row),
+            (_, 0) => txn.put(row, keys.to_vec()),
+            _ => txn.put(
+                row,
+                [&keys[..], &indexed, &expiring, &self.deadlines_ms.to_le_bytes()].concat(),
+            ),
+        }
+    }
+}
+
+impl AddAssign for Count {
+    fn add_assign(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.indexed += other.indexed;
+        self.expiring += other.expiring;
+        self.deadlines_ms += other.deadlines_ms;
+    }
+}
+
+impl Sub for Count {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self {
+            keys: self.keys - other.keys,
+            indexed: self.indexed - other.indexed,
+            expiring: self.expiring - other.expiring,
+            deadlines_ms: self.deadlines_ms - other.deadlines_ms,
+        }
+    }
+}
+
+/// Which of a shard's keys are counted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Progress {
+    /// Those before this row, which is named without its space. Empty before the first step.
+    Before(Bytes),
+    /// All. The shard has these slots, and a row with their total.
+    Complete(Range<u16>),
+}
+
+impl Progress {
+    const BEFORE: u8 = 0;
+    const COMPLETE: u8 = 1;
+
+    /// That of the shard whose sessions lie in `space`.
+    pub(super) fn load(view: &dyn View, space: Space) -> Result<Self, EngineError> {
+        let Some(value) = view.get(&prefix_of(home::COUNT, space))? else {
+            return Ok(Self::Before(Bytes::new()));
+        };
+        match value[..] {
+            [Self::BEFORE, ..] => Ok(Self::Before(value.slice(1..))),
+            [Self::COMPLETE, a, b, c, d] => Ok(Self::Complete(
+                u16::from_le_bytes([a, b])..u16::from_le_bytes([c, d]),
+            )),
+            _ => Err(malformed("progress of the count of keys")),
+        }
+    }
+
+    pub(super) fn save(&self, txn: &mut Txn<'_>, space: Space) {
+        let value = match self {
+            Self::Before(row) if row.is_empty() => return,
+            Self::Before(row) => [&[Self::BEFORE], &row[..]].concat(),
+            Self::Complete(slots) => [
+                &[Self::COMPLETE][..],
+                &slots.start.to_le_bytes(),
+                &slots.end.to_le_bytes(),
+            ]
+            .concat(),
+        };
+        txn.put(prefix_of(home::COUNT, space), value);
+    }
+
+    pub(super) fn covers(&self, key_row: &[u8]) -> bool {
+        match self {
+            Self::Before(row) => Some((&key_row[0], &key_row[HEADER_BYTES..])) < row.split_first(),
+            Self::Complete(_) => true,
+        }
+    }
+}
+
+/// What the rows of keys that are counted together begin with: kind, space, and slot or generation.
+pub(super) fn group_of(key_row: &[u8]) -> &[u8] {
+    let bytes = if key_row[0] == DATA {
+        size_of::<u16>()
+    } else {
+        size_of::<u64>()
+    };
+    &key_row[..HEADER_BYTES + bytes]
+}
+
+/// The row that counts a key.
+pub(super) fn count_row(key_row: &[u8]) -> Bytes {
+    let mut row = group_of(key_row).to_vec();
+    row[0] = if row[0] == DATA { COUNT } else { home::COUNT };
+    row.into()
+}
+
+fn slot_row(space: Space, slot: u16) -> Vec<u8> {
+    let mut row = prefix_of(COUNT, space);
+    row.extend_from_slice(&slot.to_be_bytes());
+    row
+}
+
+/// The row with the total of the shard that has these slots. Other shards may have theirs in the same space.
+pub(super) fn total_row(space: Space, slots: &Range<u16>) -> Bytes {
+    let mut row = slot_row(space, slots.start);
+    row.push(0);
+    row.into()
+}
+
+/// Those of these slots that have keys, with their counts.
+pub(super) fn by_slot(
+    view: &dyn View,
+    space: Space,
+    slots: Range<u16>,
+) -> impl Iterator<Item = Result<(u16, Count), EngineError>> {
+    let rows = view.scan(&slot_row(space, slots.start), &slot_row(space, slots.end));
+    rows.filter_map(|pair| match pair {
+        Ok((row, value)) => {
+            // A total's row is longer.
+            let slot = u16::from_be_bytes(row[HEADER_BYTES..].try_into().ok()?);
+            Some(Count::decode(&value).map(|count| (slot, count)))
+        }
+        Err(error) => Some(Err(error)),
+    })
+}
+
+pub(super) fn sum(view: &dyn View, space: Space, slots: Range<u16>) -> Result<Count, EngineError> {
+    let mut sum = Count::ZERO;
+    for found in by_slot(view, space, slots) {
+        sum += found?.1;
+    }
+    Ok(sum)
+}
+
+/// `[start, end)` of the counts of database 0.
+#[must_use]
+pub fn slot_counts_range(space: Space) -> (Vec<u8>, Vec<u8>) {
+    range_of(COUNT, space)
+}
