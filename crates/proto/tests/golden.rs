@@ -303,6 +303,24 @@ fn health() {
 }
 
 #[test]
+fn pulses() {
+    let asleep = Some((quorate_raft::Term(5), quorate_raft::Index(6)));
+    let pulse = PeerMessage::Pulse(Pulse {
+        process: 1,
+        worker: 2,
+        number: 3,
+        news: [(4, asleep), (7, None)]
+            .map(|(shard, news)| (quorate_storage::ShardId(shard), news))
+            .into(),
+    });
+    check(
+        "pulse.hex",
+        &peer_cases([("pulse".to_owned(), pulse)].into_iter()),
+        decode_peer,
+    );
+}
+
+#[test]
 fn heartbeats() {
     let mut g = Gen::new(30);
     let cases = peer_cases((0..8u64).map(|kind| (format!("heartbeat {kind}"), g.heartbeat(kind))));

@@ -52,6 +52,7 @@ mod roles;
 mod script_threads;
 mod single;
 mod six_nodes;
+mod sleep;
 mod sockets;
 mod splits;
 mod start;

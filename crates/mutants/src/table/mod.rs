@@ -17,6 +17,7 @@ mod placement;
 mod queues;
 mod recovery;
 mod shards;
+mod sleep;
 mod types;
 mod users;
 mod watches;
@@ -102,6 +103,7 @@ pub fn mutants() -> Vec<Mutant> {
         holds::MUTANTS,
         batches::MUTANTS,
         workers::MUTANTS,
+        sleep::MUTANTS,
         zones::MUTANTS,
     ]
     .concat()

@@ -1,4 +1,4 @@
-//! Races of scripts, waits, messages, watches and deadlines that random runs seldom meet (rules X, W, E, V and T),
+//! Races of scripts, waits, messages, watches, deadlines and sleep that random runs seldom meet (rules X, W, E, V, T and Z),
 //! and generated scripts.
 
 /// A scene takes a seed. An even one plays in database 0, an odd one in database 1.
@@ -29,6 +29,7 @@ mod generated;
 mod messages;
 mod scene;
 mod scripts;
+mod sleep;
 mod subscribers;
 mod waits;
 mod watches;
@@ -44,6 +45,7 @@ pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
         caches::SCENES,
         subscribers::SCENES,
         fields::SCENES,
+        sleep::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

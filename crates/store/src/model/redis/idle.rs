@@ -26,6 +26,6 @@ impl Redis {
             .no_keys_due
             .filter(|known| (known.term, known.space) == valid_for)?;
         let databases_ms = kv::first_database_deadline(&frontiers.database_deadlines)?;
-        Some(keys.until_ms.min(databases_ms))
+        Some(u64::min(keys.until_ms, databases_ms))
     }
 }
