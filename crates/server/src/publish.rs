@@ -22,10 +22,13 @@ use crate::status::{
 use crate::view::ViewKeeper;
 use crate::zones::Dependents;
 
-/// Microseconds between two accounts, and what each replica adds to that: gathering takes about 100 ns for a
-/// replica, so it never takes more than a thousandth of a core.
+/// Microseconds between two accounts, and what each replica adds to that: gathering takes up to a microsecond
+/// for a replica, so it never takes more than a hundredth of a core.
 const EVERY_US: u64 = 250_000;
 const EVERY_US_PER_REPLICA: u64 = 100;
+/// What each sleeping replica adds, and all of them, while none wakes and no route changes.
+const EVERY_US_PER_SLEEPER: u64 = 150;
+const SLEEPERS_US_MAX: u64 = 1_500_000;
 /// A cluster that has had leaders for so long and has not switched its version waits for a store that is older or away.
 const VERSION_PATIENCE_US: u64 = 5_000_000;
 /// A follower is behind if it lacks what was committed so long ago.
@@ -43,6 +46,10 @@ pub(crate) struct Publisher {
     /// Set while a new store waits for the newest version before it is ready.
     awaits_version_since_us: Option<u64>,
     next_us: u64,
+    /// How much later the next account may be while `changes` stay the same.
+    slack_us: u64,
+    /// The version of the routes and the count of wakes at the last account.
+    changes: (u64, u64),
 }
 
 /// What an account is read from.
@@ -107,6 +114,8 @@ impl Publisher {
             dependents: Dependents::default(),
             awaits_version_since_us: new_since_us,
             next_us: 0,
+            slack_us: 0,
+            changes: (0, 0),
         }
     }
 
@@ -127,7 +136,8 @@ impl Publisher {
     /// Gathers an account if it is time for one. Returns it if it has to go to the first worker.
     pub(crate) fn account(&mut self, from: &Sources<'_>, counters: &mut Counters) -> Option<Account> {
         let (now_us, worker) = (from.times.mono_us, from.store.worker());
-        if now_us < self.next_us {
+        let changes = (from.store.routes_version(), from.store.counters().wakes);
+        if now_us < self.next_us || changes == self.changes && now_us < self.next_us + self.slack_us {
             return None;
         }
         let replicas = from.store.status(from.times);
@@ -137,6 +147,8 @@ impl Publisher {
         let pause_us = if is_settled { EVERY_US } else { 0 };
         self.next_us = now_us + pause_us + EVERY_US_PER_REPLICA * rows.len() as u64;
         take_over(counters, from, &replicas);
+        self.changes = changes;
+        self.slack_us = SLEEPERS_US_MAX.min(EVERY_US_PER_SLEEPER * counters.replicas_asleep);
         self.measure_lag(from, &replicas);
         let mut account = Account {
             worker: worker.number,
