@@ -12,6 +12,7 @@ use quorate_storage::engine::EngineError;
 use crate::collections::{Generations, sweep_buried};
 use crate::commands::{self, Stop};
 use crate::databases;
+use crate::forms::Walk;
 use crate::home::Home;
 use crate::key_events::Class;
 use crate::keys::Keys;
@@ -66,6 +67,8 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::SweepElements { .. }
         | Op::RunIn(_)
         | Op::FlushDatabases
+        | Op::Walked { .. }
+        | Op::Convert { .. }
         | Op::SweepDatabases { .. }
         | Op::Load { .. }
         | Op::ForgetSessions { .. }
@@ -136,10 +139,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             expiry,
             condition,
             get: false,
-        } => {
-            let (done, _) = shard.set(key, value, *expiry, *condition)?;
-            Ok(done)
-        }
+        } => shard.set(key, value, *expiry, *condition),
         Op::Set {
             key,
             value,
@@ -219,6 +219,10 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
                 (expired + databases::sweep_gone(shard, buried)?) as i64,
             ))
         }
+        Op::Walked { pass, next } => {
+            Walk::advance(shard.txn, shard.generations, *pass, next.clone()).map(|()| Answer::Ok)
+        }
+        Op::Convert { database, key } => shard.convert_key(*database, key).map(|()| Answer::Ok),
         // The session table keeps this answer, so that the write never runs.
         Op::Settle { .. } | Op::SettleAt(_) => Ok(Answer::NeverRuns),
         Op::Flush

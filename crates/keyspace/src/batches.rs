@@ -147,7 +147,7 @@ impl<'a> Fetcher<'a> {
             }
             if asked.omits_strings && [DATA, home::KEY].contains(&kind) {
                 let stored = Stored::decode(&value)?;
-                if stored.kind == Kind::String {
+                if stored.kind == Kind::String && !stored.is_chunked {
                     value.truncate(value.len() - stored.payload.len());
                 }
             }

@@ -13,6 +13,7 @@ use crate::databases::Databases;
 use crate::home::Home;
 use crate::key_events::KeyEvents;
 use crate::layout::{Space, slot_of};
+use crate::strings::Head;
 use crate::times::{EntryTime, ReadTime};
 use crate::txn::Txn;
 use crate::value::{self, Clock, Kind, Stored};
@@ -50,6 +51,8 @@ pub struct Keys<'t, 'v> {
     pub(crate) counts_lookups: bool,
     /// Whether the rows of all shards are in view, as at the coordinator.
     pub(crate) spans_shards: bool,
+    /// Strings under this generation and later ones were made by the current entry or script.
+    pub(crate) own_strings_from: u64,
 }
 
 /// A collection that a command reads and changes. [`Keys::close`] writes it back.
@@ -90,6 +93,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             counts: KeyCounts::default(),
             counts_lookups: false,
             spans_shards: false,
+            own_strings_from: u64::MAX,
         }
     }
 
@@ -115,6 +119,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             counts: KeyCounts::default(),
             counts_lookups: false,
             spans_shards: false,
+            own_strings_from: u64::MAX,
         }
     }
 
@@ -197,7 +202,8 @@ impl<'t, 'v> Keys<'t, 'v> {
         if let Some(deadline_ms) = stored.due_ms() {
             self.txn.put(self.home.expiry_key(deadline_ms, key), Bytes::new());
         }
-        self.txn.put(at, stored.encode());
+        let encoded = self.adopt(key, stored)?;
+        self.txn.put(at, encoded);
         // For Redis such a key is new even if it replaces one.
         self.notify_new(key);
         Ok(())
@@ -278,6 +284,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             deadline_ms,
             clock,
             kind: T::KIND,
+            is_chunked: false,
             payload: payload.into(),
         };
         if T::KIND == Kind::Hash {
@@ -344,8 +351,21 @@ impl<'t, 'v> Keys<'t, 'v> {
         deadline_ms: Option<u64>,
         encoded: Vec<u8>,
     ) {
-        self.move_deadline(key, old.and_then(Stored::due_ms), deadline_ms);
         self.bury_elements(key, old);
+        self.rewrite(key, at, old, deadline_ms, encoded.into());
+    }
+
+    /// The same, but leaves the rows of the old value as they are.
+    #[inline]
+    pub(crate) fn rewrite(
+        &mut self,
+        key: &[u8],
+        at: Bytes,
+        old: Option<&Stored>,
+        deadline_ms: Option<u64>,
+        encoded: Bytes,
+    ) {
+        self.move_deadline(key, old.and_then(Stored::due_ms), deadline_ms);
         self.txn.put(at, encoded);
         if old.is_none() {
             self.notify_new(key);
@@ -385,9 +405,11 @@ impl<'t, 'v> Keys<'t, 'v> {
         self.txn.delete(at);
     }
 
-    fn bury_elements(&mut self, key: &[u8], old: Option<&Stored>) {
+    pub(crate) fn bury_elements(&mut self, key: &[u8], old: Option<&Stored>) {
         if let Some(old) = old.filter(|old| old.kind != Kind::String) {
             generations_of(old).for_each(|generation| self.bury(slot_of(key), generation));
+        } else if let Some(head) = old.and_then(Head::of) {
+            self.drop_chunks(slot_of(key), &head);
         }
     }
 

@@ -63,6 +63,7 @@ pub fn slot_of_op(op: &Op) -> Option<u16> {
         Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(DATABASES_SLOT),
         Op::Load { slot, .. } | Op::ForgetSessions { slot } => Some(*slot),
         Op::SettleAt(address) if address.key_space().is_none() => Some(DATABASES_SLOT),
+        Op::Convert { database: 1.., .. } => Some(DATABASES_SLOT),
         Op::Ran(ran) => Some(ran.slot),
         Op::Sweep { .. } | Op::SweepElements { .. } => None,
         op => op.keys().next().map(|key| slot_of(key)),
@@ -250,7 +251,7 @@ pub(super) fn split_buried_key(encoded: &[u8]) -> Option<(u16, u64)> {
     Some((u16::from_be_bytes(*slot), u64::from_be_bytes(generation)))
 }
 
-/// `[start, end)` of the count of generations.
+/// `[start, end)` of the count of generations, and of the state of the conversion.
 #[must_use]
 pub fn generations_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(GENERATIONS, space)
@@ -353,7 +354,8 @@ pub(super) fn is_body(kind: u8, body: &[u8]) -> bool {
         SESSION | ANSWER => is_session_body(kind, body),
         ELEMENT => body.len() >= COLLECTION_BYTES,
         BURIED => body.len() == COLLECTION_BYTES,
-        GENERATIONS | PREPARED => body.is_empty(),
+        GENERATIONS => body.is_empty() || body == crate::forms::WALK,
+        PREPARED => body.is_empty(),
         kind => home::is_body(kind, body),
     }
 }

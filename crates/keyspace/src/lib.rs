@@ -14,10 +14,11 @@
 //! ```text
 //! 'c' space:u32 row                     ->  the controller's
 //! 'd' space:u32 slot:u16 hash:u32 key   ->  flags:u8 [deadline_ms:u64 LE] [type:u8] payload
-//! 'e' space:u32 slot:u16 generation:u64 name  ->  an element of a large collection
+//! 'e' space:u32 slot:u16 generation:u64 name  ->  an element of a large collection, or a chunk of a long string
 //! 'g' space:u32 slot:u16 generation:u64       ->  name: a large collection is gone, its rows from this one on are left
 //! 'h' space:u32 slot:u16 [0]            ->  how many keys the slot has [the shard that begins there]
 //! 'n' space:u32                         ->  the last generation that was given out
+//! 'n' space:u32 'f'                     ->  how far large keys are converted to their new forms
 //! 'p' space:u32                         ->  what a batch over shards has prepared
 //! 's' space:u32                         ->  totals of the session table
 //! 's' space:u32 client:u128             ->  lowest number wanted, the answers held
@@ -56,6 +57,7 @@ mod decimal;
 mod digest;
 mod expiry;
 mod field_expiry;
+pub mod forms;
 mod frontier;
 mod glob;
 mod home;
@@ -67,6 +69,7 @@ mod query;
 mod scan;
 pub mod scripts;
 pub mod sessions;
+mod strings;
 mod times;
 mod transfer;
 mod value;
@@ -96,6 +99,7 @@ pub use layout::{
 pub use query::{Read, query, query_counting};
 pub use quorate_proto::KeyEvents;
 pub use quorate_shard::Exported;
+pub use strings::whole_value;
 pub use times::{EntryTime, ReadTime};
 pub use transfer::{export, import_key};
 pub use txn::{Order, Savepoint, Txn};

@@ -1,5 +1,7 @@
 //! Answers reads.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Query, Run, ScanIn};
 use quorate_storage::engine::{EngineError, View};
@@ -7,7 +9,9 @@ use quorate_storage::engine::{EngineError, View};
 use crate::collections::Generations;
 use crate::commands::{self, Stop};
 use crate::counts::KeyCounts;
+use crate::home::Home;
 use crate::keys::Keys;
+use crate::strings;
 use crate::txn::Txn;
 
 use super::{
@@ -61,20 +65,25 @@ pub fn query_counting(
 ) -> Result<Read, EngineError> {
     let space = spaces.data;
     match query {
-        Query::Get { key } => string(view, space, time, key, counts, |value| {
-            value.map_or(Answer::Nil, Answer::Bulk)
+        Query::Get { key } => string(view, space, time, key, counts, |stored| match stored {
+            None => Ok(Answer::Nil),
+            Some(stored) if stored.is_chunked => get_range(view, space, key, &stored, (0, -1)),
+            Some(stored) => Ok(Answer::Bulk(stored.payload)),
         }),
         Query::Exists { key } => one_key(view, space, time, key, counts, |stored| {
-            Answer::Int(i64::from(stored.is_some()))
+            Ok(Answer::Int(i64::from(stored.is_some())))
         }),
-        Query::StrLen { key } => string(view, space, time, key, counts, |value| {
-            Answer::Int(value.map_or(0, |value| value.len() as i64))
+        Query::StrLen { key } => string(view, space, time, key, counts, |stored| {
+            Ok(Answer::Int(stored.map_or(0, |stored| stored.string_len() as i64)))
         }),
-        Query::GetRange { key, start, end } => string(view, space, time, key, counts, |value| {
-            Answer::Bulk(value.map_or_else(Bytes::new, |value| sub_range(&value, *start, *end)))
-        }),
+        Query::GetRange { key, start, end } => {
+            string(view, space, time, key, counts, |stored| match stored {
+                None => Ok(Answer::Bulk(Bytes::new())),
+                Some(stored) => get_range(view, space, key, &stored, (*start, *end)),
+            })
+        }
         Query::Deadline { key } => one_key(view, space, time, key, counts, |stored| {
-            Answer::Int(deadline(stored))
+            Ok(Answer::Int(deadline(stored)))
         }),
         Query::Scan {
             from,
@@ -154,11 +163,11 @@ fn string(
     time: ReadTime,
     key: &[u8],
     counts: &mut KeyCounts,
-    answer: impl FnOnce(Option<Bytes>) -> Answer,
+    answer: impl FnOnce(Option<Stored>) -> Result<Answer, EngineError>,
 ) -> Result<Read, EngineError> {
     one_key(view, space, time, key, counts, |stored| match stored {
-        Some(stored) if stored.kind != Kind::String => Answer::Error(CommandError::WrongType),
-        stored => answer(stored.map(|stored| stored.payload)),
+        Some(stored) if stored.kind != Kind::String => Ok(Answer::Error(CommandError::WrongType)),
+        stored => answer(stored),
     })
 }
 
@@ -168,7 +177,7 @@ fn one_key(
     time: ReadTime,
     key: &[u8],
     counts: &mut KeyCounts,
-    answer: impl FnOnce(Option<Stored>) -> Answer,
+    answer: impl FnOnce(Option<Stored>) -> Result<Answer, EngineError>,
 ) -> Result<Read, EngineError> {
     let stored = match view.get(&data_key(space, key))? {
         Some(bytes) => Some(Stored::decode(&bytes)?),
@@ -183,8 +192,22 @@ fn one_key(
         let key = Bytes::copy_from_slice(key);
         return Ok(Read::ExpiredByWall { database: 0, key });
     }
-    counts.look_up(live.is_some());
-    Ok(Read::Answer(answer(live)))
+    let is_hit = live.is_some();
+    let answer = answer(live)?;
+    counts.look_up(is_hit);
+    Ok(Read::Answer(answer))
+}
+
+#[inline(never)]
+fn get_range(
+    view: &dyn View,
+    space: Space,
+    key: &[u8],
+    stored: &Stored,
+    (start, end): (i64, i64),
+) -> Result<Answer, EngineError> {
+    let range = sub_range(stored.string_len(), start, end);
+    strings::read(view, Home::Slots(space), key, stored, range).map(Answer::Bulk)
 }
 
 /// PEXPIRETIME: -2 without the key, -1 without a deadline.
@@ -199,10 +222,10 @@ fn deadline(stored: Option<Stored>) -> i64 {
 
 /// GETRANGE: both ends inclusive, negative ones count from the end, and an end before the first byte means the
 /// first byte, except when both are negative and in the wrong order.
-pub(crate) fn sub_range(payload: &Bytes, start: i64, end: i64) -> Bytes {
-    let length = payload.len() as i64;
+pub(crate) fn sub_range(length: usize, start: i64, end: i64) -> Range<usize> {
+    let length = length as i64;
     if length == 0 || (start < 0 && end < 0 && start > end) {
-        return Bytes::new();
+        return 0..0;
     }
     let from_end = |position: i64| {
         if position < 0 {
@@ -213,9 +236,9 @@ pub(crate) fn sub_range(payload: &Bytes, start: i64, end: i64) -> Bytes {
     };
     let (start, end) = (from_end(start), from_end(end).min(length - 1));
     if start > end {
-        Bytes::new()
+        0..0
     } else {
-        payload.slice(start as usize..=end as usize)
+        start as usize..end as usize + 1
     }
 }
 
@@ -243,8 +266,12 @@ mod tests {
         ];
         let payload = Bytes::from_static(b"This is");
         for (start, end, part) in table {
-            assert_eq!(sub_range(&payload, start, end), part, "{start}..={end}");
-            assert_eq!(sub_range(&Bytes::new(), start, end), "");
+            assert_eq!(
+                payload.slice(sub_range(payload.len(), start, end)),
+                part,
+                "{start}..={end}"
+            );
+            assert_eq!(sub_range(0, start, end), 0..0);
         }
     }
 }

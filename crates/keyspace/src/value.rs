@@ -1,5 +1,6 @@
 //! How values are stored: `[flags u8][deadline_ms u64 LE, if flag bit 0][type u8, if flag bit 2][payload]`. Flag bit 1
 //! says that the deadline goes by the leader's wall clock, not by the shard's time. A value without a type is a string.
+//! Flag bit 3 says that the string lies in chunks.
 
 use bytes::Bytes;
 use quorate_proto::Feature;
@@ -8,8 +9,9 @@ use quorate_storage::engine::EngineError;
 
 use super::collections::{FieldTimes, WITH_DEADLINES};
 use super::{
-    home,
-    layout::{DATA, PREPARED},
+    forms, home,
+    layout::{DATA, GENERATIONS, PREPARED},
+    strings::Head,
     times::ReadTime,
 };
 
@@ -20,6 +22,7 @@ pub const VALUE_BYTES_MAX: u64 = 64 << 20;
 const HAS_DEADLINE: u8 = 1;
 const BY_WALL_CLOCK: u8 = 2;
 const HAS_TYPE: u8 = 4;
+const IS_CHUNKED: u8 = 8;
 const FLAGS_BYTES: usize = 1;
 const DEADLINE_BYTES: usize = 8;
 
@@ -85,7 +88,9 @@ pub struct Stored {
     pub clock: Clock,
     /// The type.
     pub kind: Kind,
-    /// The string that the client stored, or the encoded collection. It shares the engine's buffer.
+    /// Whether it is a string that lies in chunks.
+    pub is_chunked: bool,
+    /// The string that the client stored, the head of its chunks, or the encoded collection. It shares the engine's buffer.
     pub payload: Bytes,
 }
 
@@ -104,9 +109,6 @@ impl Stored {
             0 | HAS_DEADLINE => Clock::Shard,
             _ => Clock::Wall,
         };
-        if flags & !(HAS_DEADLINE | BY_WALL_CLOCK | HAS_TYPE) != 0 {
-            return Err(malformed("value has unknown flags"));
-        }
         let mut payload_at = FLAGS_BYTES;
         let mut deadline_ms = None;
         if flags & HAS_DEADLINE != 0 {
@@ -115,6 +117,10 @@ impl Stored {
                 .ok_or_else(|| malformed("value is shorter than its deadline"))?;
             deadline_ms = Some(u64::from_le_bytes(*deadline));
             payload_at += DEADLINE_BYTES;
+        }
+        let is_chunked = *flags >= IS_CHUNKED;
+        if is_chunked && (*flags >= IS_CHUNKED | HAS_TYPE || Head::decode(&bytes[payload_at..]).is_none()) {
+            return Err(malformed("value has unknown flags"));
         }
         let mut kind = Kind::String;
         if flags & HAS_TYPE != 0 {
@@ -129,6 +135,7 @@ impl Stored {
             deadline_ms,
             clock,
             kind,
+            is_chunked,
             payload: bytes.slice(payload_at..),
         })
     }
@@ -140,9 +147,17 @@ impl Stored {
         if self.kind != Kind::String {
             encoded[0] |= HAS_TYPE;
             encoded.push(self.kind as u8);
+        } else if self.is_chunked {
+            encoded[0] |= IS_CHUNKED;
         }
         encoded.extend_from_slice(&self.payload);
         encoded.into()
+    }
+
+    /// The length of a string, in either form.
+    #[inline]
+    pub(crate) fn string_len(&self) -> usize {
+        Head::of(self).map_or(self.payload.len(), |head| head.length)
     }
 
     /// Whether the deadline has passed at this time.
@@ -219,9 +234,16 @@ pub(super) fn encode_header(clock: Clock, deadline_ms: Option<u64>, payload_byte
 
 /// The feature that a cluster must have switched to if it holds this pair.
 #[must_use]
-pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
+pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     let kind = *key.first()?;
+    // The other row of this kind is one number.
+    if kind == GENERATIONS && value.len() > size_of::<u64>() {
+        return Some(Feature::LargeKeys);
+    }
     if [DATA, home::KEY].contains(&kind) {
+        if Stored::decode(value).is_ok_and(|stored| forms::is_new(&stored)) {
+            return Some(Feature::LargeKeys);
+        }
         match type_and_payload(value) {
             Some([of, ..]) if *of == Kind::Stream as u8 => return Some(Feature::Queues),
             Some([_, WITH_DEADLINES, ..]) => return Some(Feature::FieldDeadlines),
@@ -311,6 +333,7 @@ mod tests {
             deadline_ms: Some(10),
             clock: Clock::Shard,
             kind: Kind::String,
+            is_chunked: false,
             payload: Bytes::new(),
         };
         assert!(!stored.is_expired(9) && stored.is_expired(10));
@@ -319,6 +342,7 @@ mod tests {
                 deadline_ms: None,
                 clock: Clock::Shard,
                 kind: Kind::String,
+                is_chunked: false,
                 payload: Bytes::new()
             }
             .is_expired(u64::MAX)

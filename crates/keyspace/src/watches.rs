@@ -19,6 +19,7 @@ use crate::home::{self, Home};
 use crate::integer;
 use crate::layout::{self, HEADER_BYTES, Space, Spaces};
 use crate::txn::Txn;
+use crate::value::{Kind, Stored};
 use crate::waits::{Changed, changed};
 
 /// Neither a mark nor the fingerprint of any key. A transaction that has it runs nothing.
@@ -51,6 +52,8 @@ struct Watch {
     fingerprint: u128,
     /// No proposed entry behind this index can write the key.
     in_doubt_until: u64,
+    /// An index behind which, of the entries that name the key, only conversions were proposed.
+    converted_behind: Option<u64>,
     asked_us: u64,
 }
 
@@ -110,6 +113,7 @@ impl Watches {
             fingerprint,
             // V2: nobody has looked at what the entries under way write.
             in_doubt_until: origin.proposed,
+            converted_behind: None,
             asked_us: origin.now_us,
         });
         self.bytes += WATCH_BYTES + key.len();
@@ -179,6 +183,10 @@ impl Watches {
             (Op::Flush | Op::FlushDatabases | Op::Load { .. } | Op::Finish(_), _) => {
                 self.all_in_doubt_until = index
             }
+            (Op::Convert { key, .. }, _) => {
+                let watches = self.keys.get_mut(key).into_iter().flatten();
+                watches.for_each(|watch| watch.in_doubt_until = index);
+            }
             _ => op.keys().for_each(|key| self.doubt(key, index)),
         }
     }
@@ -186,7 +194,39 @@ impl Watches {
     fn doubt(&mut self, key: &[u8], index: u64) {
         for watch in self.keys.get_mut(key).into_iter().flatten() {
             watch.in_doubt_until = index;
+            watch.converted_behind = None;
         }
+    }
+
+    /// A conversion of a key is about to be [proposed](Self::proposed). It breaks no watch, unless another write of the key is
+    /// under way: the rows of a batch do not tell who wrote them.
+    pub fn converting(&mut self, key: &[u8], applied: u64) {
+        for watch in self.keys.get_mut(key).into_iter().flatten() {
+            if watch.in_doubt_until <= applied {
+                watch.converted_behind = Some(applied);
+            }
+        }
+    }
+
+    /// The row of a key is written. `is_its` tells the watch of that row from those of other databases.
+    fn written(&mut self, key: &[u8], value: Option<&Bytes>, is_its: impl Fn(&Watch) -> bool) {
+        let Some(watches) = self.keys.get_mut(key) else {
+            return;
+        };
+        let all_in_doubt_until = self.all_in_doubt_until;
+        // The fields of a hash can expire by entries that do not name it.
+        let is_converted = |watch: &Watch| {
+            watch.converted_behind >= Some(all_in_doubt_until)
+                && value
+                    .is_some_and(|value| Stored::decode(value).is_ok_and(|stored| stored.kind != Kind::Hash))
+        };
+        for watch in watches
+            .iter_mut()
+            .filter(|watch| is_its(watch) && is_converted(watch))
+        {
+            watch.fingerprint = value.map_or(ABSENT, |value| SipHasher13::new().hash(value).into());
+        }
+        self.forget(key, |watch| is_its(watch) && !is_converted(watch));
     }
 
     /// A write is applied. This notes what the rows of its batch will not show: two swaps may undo each other.
@@ -222,17 +262,19 @@ impl Watches {
         changes: &[(Bytes, Option<Bytes>)],
     ) -> Result<(), EngineError> {
         let replaced = self.replace_databases(before, space, changes)?;
-        for (row, _) in changes {
+        for (row, value) in changes {
             match changed(row) {
                 Some(Changed::Key(key)) if row[0] == layout::DATA => {
-                    self.forget(&key, |watch| watch.database == 0);
+                    self.written(&key, value.as_ref(), |watch| watch.database == 0);
                 }
                 Some(Changed::Key(key)) if self.keys.contains_key(&key) => {
                     let databases = Databases::load(&Txn::new(before), space)?;
                     // Of a database that was replaced it is not known where it lay when the row was written.
                     let has_row =
                         |database| has(replaced, database) || databases.home(database).data_key(&key) == *row;
-                    self.forget(&key, |watch| watch.database > 0 && has_row(watch.database));
+                    self.written(&key, value.as_ref(), |watch| {
+                        watch.database > 0 && has_row(watch.database)
+                    });
                 }
                 _ => {}
             }

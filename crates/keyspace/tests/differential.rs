@@ -184,6 +184,8 @@ impl Model {
             | Op::Across(_)
             | Op::Decide(_)
             | Op::Ran(_)
+            | Op::Walked { .. }
+            | Op::Convert { .. }
             | Op::SweepDatabases { .. } => unreachable!("not generated"),
         }
     }

@@ -200,6 +200,20 @@ wire! {
         Split(Box<Split>) = TAG_SPLIT,
         /// [`Op::Settle`] for a write at this address of an ordered key space, or of a database.
         SettleAt(Address) = 56,
+        /// Records how far the shard has converted its large keys. From the first one on it creates their new forms. Answers Ok.
+        Walked {
+            /// The pass over the keys that this is about.
+            pass: u64,
+            /// The row, without its space, at which the pass goes on; `None` at its end.
+            next: Option<Bytes>,
+        } = 100,
+        /// Converts a large key, or a part of it, if it has an old form. Answers Ok.
+        Convert {
+            /// Its database.
+            database: u8,
+            /// The key.
+            key: Bytes,
+        } = 101,
     }
 
     /// Commands as clients send them, which run one behind the other with nothing between them.
@@ -312,6 +326,7 @@ impl Op {
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
             Op::ForgetSessions { .. } => Some(Feature::Backups),
             Op::Ran(_) => Some(Feature::Queues),
+            Op::Walked { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
             Op::Prepare(_) | Op::Finish(_) | Op::Across(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Control(command) => command.feature(),
             Op::Split(split) if Whole::at(split.border.slot()).is_some() => Some(Feature::CrossShard),
@@ -341,6 +356,7 @@ impl Op {
             | Op::Expire { key, .. }
             | Op::Persist { key }
             | Op::CompareAndSet { key, .. }
+            | Op::Convert { key, .. }
             | Op::Settle { key } => (Some(key), &[], &[]),
             Op::SetAllIfAbsent { pairs } => (None, pairs, &[]),
             Op::Sweep { due } => (None, &[], due),
@@ -356,6 +372,7 @@ impl Op {
             | Op::FlushDatabases
             | Op::SweepDatabases { .. }
             | Op::SweepElements { .. }
+            | Op::Walked { .. }
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
             | Op::ForgetSessionsAt(_)

@@ -308,6 +308,7 @@ fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaSta
     counters.connections_open = from.connections.open() as u64;
     counters.handshakes_failed = from.connections.handshakes_failed;
     counters.workers = 1;
+    counters.unconverted_shards = from.store.unconverted_shards();
     counters.held_slots = from.store.held_slots().into();
     counters.longest_hold_us = from.store.longest_hold_ms() * 1000;
     let keys = from.store.key_counts();

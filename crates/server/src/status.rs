@@ -111,6 +111,7 @@ counters! {
             session_answers as "quorate_store_session_answers": "Answers kept for sessions.",
             session_bytes as "quorate_store_session_bytes": "Rows of the session tables, keys and values.",
             replicas_asleep as "quorate_store_replicas_asleep": "Local replicas of idle shards that sleep.",
+            unconverted_shards as "quorate_store_unconverted_shards": "Shards led here that may still have large keys in the forms of older releases.",
             held_slots as "quorate_store_held_slots": "Slots of shards led here that a batch over shards holds now.",
             longest_hold_us as "quorate_store_longest_hold_seconds": "For how long the oldest of these batches has held them.",
         }

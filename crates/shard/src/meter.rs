@@ -26,6 +26,11 @@ impl Meter {
         }
     }
 
+    /// A long value that was counted is no longer held.
+    pub fn forget(&mut self, key: &[u8]) {
+        self.bytes -= self.long.remove(key).unwrap_or(0);
+    }
+
     /// The bytes so far.
     #[must_use]
     pub fn bytes(&self) -> usize {

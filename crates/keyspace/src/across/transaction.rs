@@ -246,7 +246,8 @@ impl Transaction {
                 Some(refusal) => return Ok(refusal.into()),
             });
         }
-        let mut generations = Generations::new(FETCHED);
+        let mut generations = Generations::new(FETCHED)
+            .with_new_forms(setting.cluster_version >= quorate_proto::Feature::LargeKeys.since());
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
         let (mut answers, mut deleted) = (Vec::new(), None);

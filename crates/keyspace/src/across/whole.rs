@@ -48,6 +48,7 @@ impl Keys<'_, '_> {
                 .range(&start, &end, Order::Ascending)
                 .collect::<Result<_, _>>()?;
             let new = self.generations.next(self.txn)?;
+            self.own_strings_from = self.own_strings_from.min(new);
             for (row, value) in rows {
                 self.txn
                     .put(self.home.element_key(slot, new, &row[start.len()..]), value);

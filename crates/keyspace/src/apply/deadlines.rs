@@ -37,8 +37,9 @@ impl Keys<'_, '_> {
         if stored.kind != Kind::String {
             return Ok(WRONG_TYPE);
         }
+        let value = self.whole(key, &stored)?;
         self.set_deadline(key, at, &stored, expiry);
-        Ok(Answer::Bulk(stored.payload))
+        Ok(Answer::Bulk(value))
     }
 
     pub(super) fn persist(&mut self, key: &[u8]) -> Result<Answer, EngineError> {
@@ -58,7 +59,9 @@ impl Keys<'_, '_> {
             Some(stored) if stored.deadline_ms.is_some() => self.remove_deadline(key, at, stored),
             _ => {}
         }
-        Ok(bulk_or_nil(stored.map(|stored| stored.payload)))
+        Ok(bulk_or_nil(
+            stored.map(|stored| self.whole(key, &stored)).transpose()?,
+        ))
     }
 
     /// Removes the keys of `due` that have expired, and their entries in the expiry index, which may be stale (T3).

@@ -21,6 +21,7 @@ impl Keys<'_, '_> {
         let old = self.load(key, &at)?;
         let (value, deadline_ms) = match &old {
             Some(stored) if stored.kind != Kind::String => return Ok(WRONG_TYPE),
+            Some(stored) if stored.is_chunked => (None, None),
             Some(stored) => (integer::parse(&stored.payload), stored.deadline_ms),
             None => (Some(0), None),
         };
@@ -43,6 +44,7 @@ impl Keys<'_, '_> {
         let old = self.load(key, &at)?;
         let (text, deadline_ms) = match &old {
             Some(stored) if stored.kind != Kind::String => return Ok(WRONG_TYPE),
+            Some(stored) if stored.is_chunked => return Ok(Answer::Error(CommandError::NotAFloat)),
             Some(stored) => (&stored.payload[..], stored.deadline_ms),
             None => (&b"0"[..], None),
         };

@@ -7,25 +7,24 @@ use quorate_storage::engine::EngineError;
 use super::{WRONG_TYPE, bulk_or_nil};
 use crate::key_events::Class;
 use crate::keys::Keys;
+use crate::strings::{Edit, WHOLE_BYTES_MAX};
 use crate::value::{Kind, Stored, VALUE_BYTES_MAX};
 
 const TOO_LONG: Answer = Answer::Error(CommandError::TooLong);
 
 impl Keys<'_, '_> {
     /// SET without conditions. It reads nothing, so it leaves a stale entry in the expiry index to the sweep. But if
-    /// the shard may have large collections, it must check whether it overwrites one.
+    /// the shard may have large keys, it must check whether it overwrites one.
     pub(super) fn set_unread(
         &mut self,
         key: &[u8],
-        value: &[u8],
+        value: &Bytes,
         expiry: Option<Expiry>,
     ) -> Result<Answer, EngineError> {
-        if !fits(value.len() as u64) {
-            return Ok(TOO_LONG);
-        }
-        if self.generations.any(self.txn)? {
+        let is_long = value.len() > WHOLE_BYTES_MAX && (!fits(value.len() as u64) || self.has_new_forms()?);
+        if is_long || self.generations.any(self.txn)? {
             let expiry = expiry.map_or(SetExpiry::Clear, SetExpiry::Set);
-            return Ok(self.set(key, value, expiry, SetCondition::Always)?.0);
+            return self.set(key, value, expiry, SetCondition::Always);
         }
         self.notify_unread(key)?;
         let at = self.home.data_key(key);
@@ -48,16 +47,16 @@ impl Keys<'_, '_> {
         Ok(Answer::Ok)
     }
 
-    /// SET that depends on the old value. Returns the old value too, whether or not the condition held.
+    /// SET that depends on the old value.
     pub(super) fn set(
         &mut self,
         key: &[u8],
-        value: &[u8],
+        value: &Bytes,
         expiry: SetExpiry,
         condition: SetCondition,
-    ) -> Result<(Answer, Option<Stored>), EngineError> {
+    ) -> Result<Answer, EngineError> {
         if !fits(value.len() as u64) {
-            return Ok((TOO_LONG, None));
+            return Ok(TOO_LONG);
         }
         let at = self.at(key);
         let old = self.load(key, &at)?;
@@ -67,47 +66,55 @@ impl Keys<'_, '_> {
             SetCondition::IfPresent => old.is_some(),
         };
         if !holds {
-            return Ok((Answer::Nil, old));
+            return Ok(Answer::Nil);
         }
-        self.overwrite(key, at, old.as_ref(), value, expiry);
-        Ok((Answer::Ok, old))
+        self.overwrite(key, at, old.as_ref(), value, expiry)?;
+        Ok(Answer::Ok)
     }
 
     /// SET with GET. An error if the key does not hold a string.
     pub(super) fn get_set(
         &mut self,
         key: &[u8],
-        value: &[u8],
+        value: &Bytes,
         expiry: SetExpiry,
         condition: SetCondition,
     ) -> Result<Answer, EngineError> {
         let held = self.load(key, &self.at(key))?;
-        if held.is_some_and(|held| held.kind != Kind::String) {
+        if held.as_ref().is_some_and(|held| held.kind != Kind::String) {
             return Ok(WRONG_TYPE);
         }
-        let (done, old) = self.set(key, value, expiry, condition)?;
+        let old = held.map(|held| self.whole(key, &held)).transpose()?;
+        let done = self.set(key, value, expiry, condition)?;
         Ok(match done {
             Answer::Error(_) => done,
-            _ => bulk_or_nil(old.map(|old| old.payload)),
+            _ => bulk_or_nil(old),
         })
     }
 
     pub(super) fn get_delete(&mut self, key: &[u8]) -> Result<Answer, EngineError> {
         let at = self.at(key);
-        let found = self.load(key, &at)?;
-        match &found {
-            Some(stored) if stored.kind != Kind::String => return Ok(WRONG_TYPE),
-            Some(stored) => {
-                self.erase(key, at, stored);
-                self.notify(Class::Generic, "del", key);
-            }
-            None => {}
+        let Some(stored) = self.load(key, &at)? else {
+            return Ok(Answer::Nil);
+        };
+        if stored.kind != Kind::String {
+            return Ok(WRONG_TYPE);
         }
-        Ok(bulk_or_nil(found.map(|stored| stored.payload)))
+        let value = self.whole(key, &stored)?;
+        self.erase(key, at, &stored);
+        self.notify(Class::Generic, "del", key);
+        Ok(Answer::Bulk(value))
     }
 
     /// Overwrites a value that was read.
-    fn overwrite(&mut self, key: &[u8], at: Bytes, old: Option<&Stored>, value: &[u8], expiry: SetExpiry) {
+    fn overwrite(
+        &mut self,
+        key: &[u8],
+        at: Bytes,
+        old: Option<&Stored>,
+        value: &Bytes,
+        expiry: SetExpiry,
+    ) -> Result<(), EngineError> {
         let deadline_ms = match expiry {
             SetExpiry::Clear => None,
             SetExpiry::Keep => old.and_then(|old| old.deadline_ms),
@@ -124,13 +131,13 @@ impl Keys<'_, '_> {
                     }
                     self.notify_set(key, true);
                     self.notify_expired(key);
-                    return;
+                    return Ok(());
                 }
             },
         };
-        let encoded = self.encode(deadline_ms, value);
-        self.replace(key, at, old, deadline_ms, encoded);
+        self.put_string(key, at, old, deadline_ms, value)?;
         self.notify_set(key, matches!(expiry, SetExpiry::Set(_)));
+        Ok(())
     }
 
     fn notify_set(&mut self, key: &[u8], gives_deadline: bool) {
@@ -144,7 +151,7 @@ impl Keys<'_, '_> {
         &mut self,
         key: &[u8],
         expected: &[u8],
-        value: &[u8],
+        value: &Bytes,
         expiry: SetExpiry,
     ) -> Result<Answer, EngineError> {
         if !fits(value.len() as u64) {
@@ -157,56 +164,48 @@ impl Keys<'_, '_> {
         if old.kind != Kind::String {
             return Ok(WRONG_TYPE);
         }
-        if old.payload != expected {
+        if old.string_len() != expected.len() || self.whole(key, &old)? != expected {
             return Ok(Answer::Int(0));
         }
-        self.overwrite(key, at, Some(&old), value, expiry);
+        self.overwrite(key, at, Some(&old), value, expiry)?;
         Ok(Answer::Int(1))
     }
 
     pub(super) fn append(&mut self, key: &[u8], value: &[u8]) -> Result<Answer, EngineError> {
-        let at = self.at(key);
-        let stored = self.load(key, &at)?;
-        let Some((old, deadline_ms)) = payload_and_deadline(stored.as_ref()) else {
-            return Ok(WRONG_TYPE);
-        };
-        let length = old.len() as u64 + value.len() as u64;
-        if !fits(length) {
-            return Ok(TOO_LONG);
-        }
-        let mut encoded = self.encode_header(deadline_ms, length as usize);
-        encoded.extend_from_slice(old);
-        encoded.extend_from_slice(value);
-        self.replace(key, at, stored.as_ref(), deadline_ms, encoded);
-        self.notify(Class::String, "append", key);
-        Ok(Answer::Int(length as i64))
+        self.write_at(key, None, value, "append")
     }
 
     pub(super) fn set_range(&mut self, key: &[u8], offset: u64, value: &[u8]) -> Result<Answer, EngineError> {
+        self.write_at(key, Some(offset), value, "setrange")
+    }
+
+    /// Writes at an offset, or behind the last byte. An absent key counts as an empty string.
+    fn write_at(
+        &mut self,
+        key: &[u8],
+        offset: Option<u64>,
+        value: &[u8],
+        event: &'static str,
+    ) -> Result<Answer, EngineError> {
         let at = self.at(key);
-        let stored = self.load(key, &at)?;
-        let Some((old, deadline_ms)) = payload_and_deadline(stored.as_ref()) else {
-            return Ok(WRONG_TYPE);
+        let old = self.load(key, &at)?;
+        let length = match &old {
+            Some(old) if old.kind != Kind::String => return Ok(WRONG_TYPE),
+            old => old.as_ref().map_or(0, Stored::string_len) as u64,
         };
-        if value.is_empty() {
-            return Ok(Answer::Int(old.len() as i64));
+        if offset.is_some() && value.is_empty() {
+            return Ok(Answer::Int(length as i64));
         }
+        let offset = offset.unwrap_or(length);
         let end = offset.saturating_add(value.len() as u64);
         if !fits(end) {
             return Ok(TOO_LONG);
         }
-        // Both fit `usize`: they are at most the longest value.
-        let (offset, end) = (offset as usize, end as usize);
-        let length = end.max(old.len());
-        let mut encoded = self.encode_header(deadline_ms, length);
-        let payload_at = encoded.len();
-        encoded.extend_from_slice(&old[..offset.min(old.len())]);
-        encoded.resize(payload_at + offset, 0);
-        encoded.extend_from_slice(value);
-        encoded.extend_from_slice(old.get(end..).unwrap_or_default());
-        self.replace(key, at, stored.as_ref(), deadline_ms, encoded);
-        self.notify(Class::String, "setrange", key);
-        Ok(Answer::Int(length as i64))
+        let mut edit = Edit::begin(self, key, old.as_ref(), end as usize)?;
+        edit.write(self, offset as usize, value)?;
+        edit.finish(self, at)?;
+        self.notify(Class::String, event, key);
+        Ok(Answer::Int(end.max(length) as i64))
     }
 
     pub(super) fn set_all_if_absent(&mut self, pairs: &[(Bytes, Bytes)]) -> Result<Answer, EngineError> {
@@ -221,21 +220,9 @@ impl Keys<'_, '_> {
         }
         for (key, value) in pairs {
             // A key may be named twice.
-            self.notify_unread(key)?;
-            self.txn.put(self.home.data_key(key), self.encode(None, value));
-            self.notify_set(key, false);
+            self.set_unread(key, value, None)?;
         }
         Ok(Answer::Int(1))
-    }
-}
-
-/// The payload and deadline of a string. An absent key counts as an empty string without a deadline. `None` if the key
-/// holds another type.
-fn payload_and_deadline(stored: Option<&Stored>) -> Option<(&[u8], Option<u64>)> {
-    match stored {
-        None => Some((&[], None)),
-        Some(stored) if stored.kind != Kind::String => None,
-        Some(stored) => Some((&stored.payload, stored.deadline_ms)),
     }
 }
 

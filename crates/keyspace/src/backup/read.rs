@@ -193,7 +193,10 @@ fn content_of(
     let mut admit = |rows, bytes| taken.admit(rows, bytes + std::mem::take(&mut key_bytes));
     let (content, next) = match stored.kind {
         Kind::String => {
-            return Ok(admit(1, payload.len()).then(|| (Content::String(payload.clone()), None)));
+            if !admit(1, stored.string_len()) {
+                return Ok(None);
+            }
+            return Ok(Some((Content::String(keys.whole(key, stored)?), None)));
         }
         Kind::List => {
             let list = List::decode(payload, slot_of(key))?;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
+use crate::forms::{Stage, Walk};
 use crate::layout::{Space, generations_key};
 use crate::txn::Txn;
 use crate::value::malformed;
@@ -15,13 +16,53 @@ pub struct Generations {
     space: Space,
     /// The last one given out, once it was read.
     last: Option<u64>,
+    /// The forms that may lie under them, once that was read.
+    stage: Option<Stage>,
 }
 
 impl Generations {
     /// Those of a shard whose sessions lie in `space`.
     #[must_use]
     pub fn new(space: Space) -> Self {
-        Self { space, last: None }
+        Self {
+            space,
+            last: None,
+            stage: None,
+        }
+    }
+
+    /// Says whether new [forms](crate::forms) may be created, where no shard's row does.
+    #[must_use]
+    pub fn with_new_forms(self, has_them: bool) -> Self {
+        let stage = Some(if has_them { Stage::Converting } else { Stage::Old });
+        Self { stage, ..self }
+    }
+
+    /// Whether the shard may create new [forms](crate::forms).
+    ///
+    /// # Errors
+    ///
+    /// The engine's, and damage found in it.
+    pub fn has_new_forms(&mut self, txn: &Txn<'_>) -> Result<bool, EngineError> {
+        Ok(self.stage(txn)? != Stage::Old)
+    }
+
+    /// The forms that the shard has.
+    ///
+    /// # Errors
+    ///
+    /// The engine's, and damage found in it.
+    pub fn stage(&mut self, txn: &Txn<'_>) -> Result<Stage, EngineError> {
+        let stage = match self.stage {
+            Some(stage) => stage,
+            None => Walk::load(txn, self.space)?.map_or(Stage::Old, |walk| walk.stage()),
+        };
+        Ok(*self.stage.insert(stage))
+    }
+
+    pub(crate) fn put_walk(&mut self, txn: &mut Txn<'_>, walk: &Walk) {
+        walk.save(txn, self.space);
+        self.stage = Some(walk.stage());
     }
 
     /// The space of the shard's sessions.
@@ -29,7 +70,7 @@ impl Generations {
         self.space
     }
 
-    /// Gives the other half of a split, whose sessions lie in `space`, the same count.
+    /// Gives the other half of a split, whose sessions lie in `space`, the same count and the same state of the conversion.
     ///
     /// # Errors
     ///
@@ -39,10 +80,13 @@ impl Generations {
         if last > 0 {
             save(txn, space, last);
         }
+        if let Some(walk) = Walk::load(txn, self.space)? {
+            walk.save(txn, space);
+        }
         Ok(())
     }
 
-    /// Whether a collection was ever spread.
+    /// Whether a collection was ever spread, or a string put in chunks.
     ///
     /// # Errors
     ///

@@ -47,7 +47,7 @@ const COPIED_BYTES_MAX: usize = 4 << 20;
 
 /// The first byte of a collection's value.
 const SMALL: u8 = 0;
-const SPREAD: u8 = 1;
+pub(crate) const SPREAD: u8 = 1;
 pub(crate) const WITH_DEADLINES: u8 = 2;
 
 /// A type of collection.
@@ -93,7 +93,7 @@ pub(crate) fn generations_of(stored: &Stored) -> impl Iterator<Item = u64> {
 /// The same, each with its place in the payload.
 pub(crate) fn generation_places(stored: &Stored) -> impl Iterator<Item = (usize, u64)> {
     let parts: [&[u8]; 2] = match stored.kind {
-        Kind::String => [&[], &[]],
+        Kind::String if !stored.is_chunked => [&[], &[]],
         _ => FieldTimes::split(&stored.payload).map_or([&stored.payload[..], &[]], |(_, parts)| parts),
     };
     let second = stored.payload.len() - parts[1].len();

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::string::value;
-use super::{Args, Done, Failure, Function, commands, limits};
+use super::{Args, Done, Failure, Function, Stop, commands, limits};
 use crate::integer;
 use crate::key_events::Class;
 use crate::keys::Keys;
+use crate::strings::Edit;
 use crate::value::{Stored, VALUE_BYTES_MAX};
 
 commands! {
@@ -52,38 +53,25 @@ fn place(offset: usize) -> (usize, u8) {
     (offset / 8, 0x80 >> (offset % 8))
 }
 
-fn payload(stored: Option<&Stored>) -> &[u8] {
-    stored.map_or(&[], |stored| &stored.payload)
+/// A byte of a string, if it has one there.
+fn byte_at(keys: &Keys<'_, '_>, key: &[u8], stored: Option<&Stored>, at: usize) -> Result<Option<u8>, Stop> {
+    let bytes = stored
+        .map(|stored| keys.part(key, stored, at..at + 1))
+        .transpose()?;
+    Ok(bytes.and_then(|bytes| bytes.first().copied()))
 }
 
-/// Lets `change` at the bytes of a string, which has at least so many then and keeps its deadline.
-/// `change` returns whether it has changed a bit, even if only for a while.
-fn edit(
+/// Begins to change a string, which has at least so many bytes then.
+fn edit<'a>(
     keys: &mut Keys<'_, '_>,
-    key: &[u8],
-    old: Option<&Stored>,
+    key: &'a [u8],
+    old: Option<&'a Stored>,
     bytes_min: usize,
-    change: impl FnOnce(&mut [u8]) -> bool,
-) -> Result<(), Failure> {
+) -> Result<Edit<'a>, Stop> {
     if bytes_min as u64 > VALUE_BYTES_MAX {
-        return Err(Failure::TOO_LONG);
+        return Err(Failure::TOO_LONG.into());
     }
-    let deadline_ms = old.and_then(|old| old.deadline_ms);
-    let before = payload(old);
-    let length = before.len().max(bytes_min);
-    let mut encoded = keys.encode_header(deadline_ms, length);
-    let payload_at = encoded.len();
-    encoded.extend_from_slice(before);
-    encoded.resize(payload_at + length, 0);
-    let has_changed = change(&mut encoded[payload_at..]);
-    let at = keys.at(key);
-    // A write also moves a deadline to the entry's clock.
-    if has_changed || old.is_none_or(|old| old.encode() != encoded) {
-        keys.replace(key, at, old, deadline_ms, encoded);
-    } else {
-        keys.txn.spare(&at, encoded.len());
-    }
-    Ok(())
+    Ok(Edit::begin(keys, key, old, bytes_min)?)
 }
 
 fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -95,14 +83,13 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         _ => return Err(Failure::new("ERR bit is not an integer or out of range").into()),
     };
     let old = keys.string(key)?;
-    let byte = payload(old.as_ref()).get(at).copied();
+    let byte = byte_at(keys, key, old.as_ref(), at)?;
     let before = byte.unwrap_or(0) & bit;
     // A bit that is so already costs no copy of the value.
     if byte.is_none() || before != wanted {
-        edit(keys, key, old.as_ref(), at + 1, |bytes| {
-            bytes[at] = bytes[at] & !bit | wanted;
-            true
-        })?;
+        let (mut edit, row) = (edit(keys, key, old.as_ref(), at + 1)?, keys.at(key));
+        edit.write(keys, at, &[byte.unwrap_or(0) & !bit | wanted])?;
+        edit.finish(keys, row)?;
         keys.notify(Class::String, "setbit", key);
     }
     reply.int((before != 0).into());
@@ -111,8 +98,10 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 
 fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (at, bit) = place(parse_offset(args.get(2)?, 1)?);
-    let value = value(keys, args.get(1)?)?.unwrap_or_default();
-    reply.int(value.get(at).is_some_and(|byte| byte & bit != 0).into());
+    let key = args.get(1)?;
+    let stored = keys.string(key)?;
+    let byte = byte_at(keys, key, stored.as_ref(), at)?;
+    reply.int(byte.is_some_and(|byte| byte & bit != 0).into());
     Ok(())
 }
 
@@ -177,8 +166,16 @@ fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
         limits::check_sources(bytes)?;
         sources.push(source);
     }
-    let result = operation.apply(&sources);
+    let result = Bytes::from(operation.apply(&sources));
     let target = args.get(2)?;
+    if keys.needs_chunks(result.len())? {
+        let at = keys.at(target);
+        let old = keys.load(target, &at)?;
+        keys.put_string(target, at, old.as_ref(), None, &result)?;
+        keys.notify(Class::String, "set", target);
+        reply.length(result.len() as u64);
+        return Ok(());
+    }
     let was_there = keys.delete(target)?;
     if !result.is_empty() {
         let (at, encoded) = (keys.at(target), keys.encode(None, &result));

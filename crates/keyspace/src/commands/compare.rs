@@ -93,7 +93,7 @@ fn delete_if(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
         Some(stored) if stored.kind == Kind::String => {
             let invalid = Failure::new("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
             let comparison = Comparison::parse(args.get(2)?).ok_or(invalid)?;
-            comparison.holds(Some(&stored.payload), args.get(3)?)?
+            comparison.holds(Some(&keys.whole(key, &stored)?), args.get(3)?)?
         }
         Some(_) => {
             return Err(Failure::new("ERR Key should be of string type if conditions are specified").into());

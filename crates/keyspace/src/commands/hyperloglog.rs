@@ -50,18 +50,17 @@ fn open(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<(Stored, Sketch)>,
     let Some(stored) = keys.string(key)? else {
         return Ok(None);
     };
-    let sketch = Sketch::parse(&stored.payload)?;
+    let sketch = Sketch::parse(&keys.whole(key, &stored)?)?;
     Ok(Some((stored, sketch)))
 }
 
 /// Writes a changed one back. It keeps its deadline.
-fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sketch) {
+fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sketch) -> Done {
     let deadline_ms = old.and_then(|old| old.deadline_ms);
-    let encoded = keys.encode(deadline_ms, &sketch.into_changed());
-    let at = keys.at(key);
-    keys.replace(key, at, old, deadline_ms, encoded);
+    keys.put_string(key, keys.at(key), old, deadline_ms, &sketch.into_changed().into())?;
     // Also of PFMERGE.
     keys.notify(Class::String, "pfadd", key);
+    Ok(())
 }
 
 /// The registers of several, each with its largest value, and whether one of them is dense.
@@ -90,7 +89,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         is_changed |= sketch.raise(register, value)?;
     }
     if is_changed {
-        close(keys, key, old.as_ref(), std::mem::take(sketch));
+        close(keys, key, old.as_ref(), std::mem::take(sketch))?;
     }
     reply.int(is_changed.into());
     Ok(())
@@ -124,7 +123,7 @@ fn merge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
             sketch.raise(register, value)?;
         }
     }
-    close(keys, key, old.as_ref(), sketch);
+    close(keys, key, old.as_ref(), sketch)?;
     reply.ok();
     Ok(())
 }

@@ -369,7 +369,7 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     }
     let is_free = replace || keys.find(to)?.is_none();
     if is_free {
-        if keys.spans_shards {
+        if keys.spans_shards || stored.is_chunked {
             let copy = keys.copy_elements((home, from), to, &stored)?;
             keys.put_stored(to, &copy)?;
         } else {
@@ -507,8 +507,8 @@ fn encoding(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<&'st
         Ok(true)
     };
     Ok(match stored.kind {
-        Kind::String if stored.payload.len() <= 20 && integer::parse(&stored.payload).is_some() => "int",
-        Kind::String if stored.payload.len() <= 44 => "embstr",
+        Kind::String if stored.string_len() <= 20 && integer::parse(&stored.payload).is_some() => "int",
+        Kind::String if stored.string_len() <= 44 => "embstr",
         Kind::String => "raw",
         Kind::List => "quicklist",
         Kind::Stream => "stream",

@@ -119,10 +119,10 @@ fn longest_common(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
 }
 
 fn value(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Bytes, Stop> {
-    match keys.string(key) {
+    match super::string::value(keys, key) {
         Err(Stop::Refused(_)) => {
             Err(Failure::new("ERR The specified keys must contain string values").into())
         }
-        found => Ok(found?.map(|stored| stored.payload).unwrap_or_default()),
+        found => Ok(found?.unwrap_or_default()),
     }
 }

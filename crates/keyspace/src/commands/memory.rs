@@ -55,7 +55,9 @@ fn usage(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
         .map_or(0, |at_ms| keys.home.expiry_key(at_ms, key).len());
     let header = keys.encode_header(stored.deadline_ms, 0).len();
     let mut bytes = (keys.at(key).len() + header + stored.payload.len() + in_index) as u64;
-    if generations_of(&stored).next().is_some() {
+    if stored.is_chunked {
+        bytes += stored.string_len() as u64;
+    } else if generations_of(&stored).next().is_some() {
         bytes += element_bytes(keys, key, stored.kind, samples)?;
     }
     reply.length(bytes);

@@ -65,11 +65,14 @@ pub(super) fn run(keys: &mut Keys<'_, '_>, request: Request, reply: &mut ReplyWr
         }
         Request::Read(Query::Get { key }) => reply.bulk_or_nil(value(keys, &key)?.as_deref()),
         Request::Read(Query::StrLen { key }) => {
-            reply.length(value(keys, &key)?.map_or(0, |value| value.len() as u64));
+            reply.length(keys.string(&key)?.map_or(0, |stored| stored.string_len() as u64));
         }
-        Request::Read(Query::GetRange { key, start, end }) => {
-            reply.bulk(&sub_range(&value(keys, &key)?.unwrap_or_default(), start, end));
-        }
+        Request::Read(Query::GetRange { key, start, end }) => match keys.string(&key)? {
+            Some(stored) => {
+                reply.bulk(&keys.part(&key, &stored, sub_range(stored.string_len(), start, end))?)
+            }
+            None => reply.bulk(b""),
+        },
         Request::Read(query) => unreachable!("the command that asks {query:?} has a function"),
         Request::Whole(failure) => return Err(failure.into()),
     }

@@ -453,7 +453,9 @@ fn parse_increment_float(args: &dyn Words, _now_ms: u64) -> Parsed {
 fn increment_float(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     // What is stored is looked at first.
     if let Some(stored) = keys.string(args.get(1)?)? {
-        decimal::argument(&stored.payload).ok_or(Failure::NOT_A_FLOAT)?;
+        decimal::argument(&stored.payload)
+            .filter(|_| !stored.is_chunked)
+            .ok_or(Failure::NOT_A_FLOAT)?;
     }
     short::run(keys, parse_increment_float(args, keys.now_ms())?, reply)
 }
@@ -479,7 +481,10 @@ fn set_many_if_absent(args: &dyn Words, _now_ms: u64) -> Parsed {
 }
 
 pub(super) fn value(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<Bytes>, Stop> {
-    Ok(keys.string(key)?.map(|stored| stored.payload))
+    Ok(match keys.string(key)? {
+        Some(stored) if stored.is_chunked => Some(keys.whole(key, &stored)?),
+        stored => stored.map(|stored| stored.payload),
+    })
 }
 
 fn get(args: &dyn Words, _now_ms: u64) -> Parsed {

@@ -7,7 +7,7 @@ mod call;
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Library, Publication, Ran, Reply, ReplyWriter, Run};
+use quorate_proto::{Answer, Feature, Library, Publication, Ran, Reply, ReplyWriter, Run};
 use quorate_random::{mix, scatter};
 use quorate_storage::engine::EngineError;
 
@@ -105,6 +105,8 @@ pub(crate) struct Place {
     slot: Option<u16>,
     /// Whether a script has found that it needs the coordinator.
     is_left: bool,
+    /// That of [`Keys`], from one command to the next.
+    own_strings_from: u64,
 }
 
 impl Place {
@@ -113,6 +115,7 @@ impl Place {
             database,
             slot: None,
             is_left: false,
+            own_strings_from: u64::MAX,
         }
     }
 }
@@ -339,6 +342,10 @@ fn step<T>(
     work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
 ) -> Result<Result<T, Vec<u8>>, EngineError> {
     let (mut aside, mut generations) = (Txn::new(txn), Generations::new(setting.spaces.sessions));
+    if place.slot.is_none() {
+        // Replicas take the coordinator's rows as they are, so it need not agree with their shards.
+        generations = generations.with_new_forms(setting.cluster_version >= Feature::LargeKeys.since());
+    }
     let mut keys = Keys::for_write(
         &mut aside,
         setting.spaces.data,
@@ -347,6 +354,7 @@ fn step<T>(
         seed,
     );
     keys.key_events = setting.key_events;
+    keys.own_strings_from = place.own_strings_from;
     keys.spans_shards = place.slot.is_none();
     if place.database > 0 || keys.spans_shards {
         keys.enter(place.database)?;
@@ -363,6 +371,7 @@ fn step<T>(
     let done = work(&mut shard).map_err(engine_error)?;
     shard.failure.take().map_or(Ok(()), Err)?;
     (place.database, place.is_left) = (shard.keys.database, shard.has_left);
+    place.own_strings_from = shard.keys.own_strings_from;
     if shard.bytes() > EFFECTS_BYTES_MAX {
         return Ok(Err(TOO_MUCH.to_vec()));
     }

@@ -89,6 +89,7 @@ impl Redis {
 pub(crate) struct Ours {
     rows: Rows,
     generations: Generations,
+    pub(crate) has_old_forms: bool,
     commands: u64,
     database: u8,
     pub(crate) key_events: KeyEvents,
@@ -99,6 +100,7 @@ impl Ours {
     /// What a client would be sent.
     pub(crate) fn run(&mut self, args: &[Bytes], version: Resp) -> Vec<u8> {
         self.commands += 1;
+        self.generations = self.generations.clone().with_new_forms(!self.has_old_forms);
         if args[0].eq_ignore_ascii_case(b"flushall") {
             self.rows = Rows::default();
             return b"+OK\r\n".to_vec();

@@ -130,7 +130,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "every row has an owner",
         file: "crates/keyspace/src/apply/strings.rs",
-        original: "if `self.generations.any(self.txn)?` {",
+        original: "|| `self.generations.any(self.txn)?` {",
         replacement: "false",
     },
     Mutant {

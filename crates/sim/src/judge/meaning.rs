@@ -100,7 +100,10 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::SweepElements { .. }
         // The other databases are judged as a group.
         | Op::RunIn(_)
-        | Op::CountKeys | Op::FlushDatabases
+        | Op::CountKeys
+        | Op::FlushDatabases
+        | Op::Walked { .. }
+        | Op::Convert { .. }
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }
         | Op::ForgetSessions { .. }

@@ -3,6 +3,7 @@
 //! - A collection that is spread has as many rows as its key says.
 //! - Every element, and every key of a database from 1 on, lies under a generation that lives or is marked as gone.
 //! - No generation has two uses in a slot, and none is above the shard's count.
+//! - Every chunk lies within its string, and a shard that counts as converted has no long string without chunks.
 //! - The earliest deadline of each key and its fields is in the expiry index.
 //!
 //! Rows are read as docs/internals/formats-engine.md draws them, not by the code that writes them.
@@ -24,6 +25,9 @@ const SCRIPTS: u64 = UNCOUNTED - 1;
 /// They stand for databases of other shards, so no row may lie under them.
 const ELSEWHERE: [u64; 2] = [u64::MAX - 33, u64::MAX - 34];
 
+const WHOLE_BYTES_MAX: usize = 64 << 10;
+const CHUNK_BYTES: u64 = 16 << 10;
+
 /// The slot, or none in the databases from 1 on.
 type Place = Option<u16>;
 
@@ -31,6 +35,8 @@ type Place = Option<u16>;
 enum Use {
     /// With the rows that its key counts, and those that were found.
     Collection(u64, u64),
+    /// With its length.
+    String(u64),
     Database,
     Gone,
 }
@@ -40,6 +46,7 @@ struct Survey<'a> {
     spaces: Spaces,
     /// The last generation that was given out.
     last: u64,
+    is_converted: bool,
     uses: BTreeMap<(Place, u64), Use>,
 }
 
@@ -49,13 +56,17 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
         view,
         spaces,
         last: 0,
+        is_converted: false,
         uses: BTreeMap::new(),
     };
     let (start, end) = spaces.only.unwrap_or((0, SLOTS));
     let [keys, elements, _, marks] = kv::slot_ranges(spaces.data, start, end);
     let space = spaces.sessions;
-    survey.each(kv::generations_range(space), |survey, (_, count)| {
-        survey.last = u64::from_le_bytes(field(count, 0)?);
+    survey.each(kv::generations_range(space), |survey, (row, value)| {
+        match row.len() {
+            HEADER => survey.last = u64::from_le_bytes(field(value, 0)?),
+            _ => survey.is_converted = field(value, 8)? == [0],
+        }
         Ok(())
     })?;
     survey.databases()?;
@@ -158,6 +169,22 @@ impl Survey<'_> {
                 return Err(Violation::new("every deadline is in the expiry index", detail));
             }
         }
+        if stored.is_chunked {
+            return self.claim(
+                number(&stored.payload, 0)?,
+                place,
+                Use::String(number(&stored.payload, 2)?),
+            );
+        }
+        let is_live = place.is_some() || !matches!(self.uses[&(None, generation_of(row)?)], Use::Gone);
+        if self.is_converted
+            && is_live
+            && stored.kind == Kind::String
+            && stored.payload.len() > WHOLE_BYTES_MAX
+        {
+            let detail = format!("\"{}\" lies whole", row.escape_ascii());
+            return Err(Violation::new("a converted shard has no old forms", detail));
+        }
         self.collection(place, stored.kind, &stored.payload)
     }
 
@@ -175,10 +202,17 @@ impl Survey<'_> {
         self.claim(number(0)?, place, Use::Collection(rows, 0))
     }
 
-    fn element(&mut self, (row, _): &Pair) -> Result<(), Violation> {
+    fn element(&mut self, (row, value): &Pair) -> Result<(), Violation> {
         let place = place_of(row)?;
         match self.uses.get_mut(&(place, generation_of(row)?)) {
             Some(Use::Collection(_, found)) => *found += 1,
+            Some(Use::String(length)) => {
+                let first = u64::from(u32::from_be_bytes(field(row, row.len() - 4)?)) * CHUNK_BYTES;
+                if first + value.len() as u64 > (first + CHUNK_BYTES).min(*length) {
+                    let detail = format!("{} bytes lie at {first} of {length}", value.len());
+                    return Err(Violation::new("every chunk lies within its string", detail));
+                }
+            }
             Some(Use::Gone) => {}
             Some(Use::Database) | None => return Err(orphan(row)),
         }

@@ -239,16 +239,9 @@ impl World {
         let Some(descriptor) = process.store_of(ShardId(shard)).descriptor(ShardId(shard)) else {
             return Ok(None);
         };
-        let stored = process
-            .first()
-            .engine()
-            .get(&kv::data_key(descriptor.space, key))
+        let stored = kv::whole_value(process.first().engine(), descriptor.space, key)
             .map_err(Violation::unreadable)?;
-        let Some(stored) = stored else {
-            return Ok(None);
-        };
-        let stored = kv::Stored::decode(&stored).map_err(Violation::unreadable)?;
-        Ok(Some(stored.payload.to_vec()))
+        Ok(stored.map(|stored| stored.payload.to_vec()))
     }
 
     /// What a node's store counts for its operators; none while it is down.

@@ -173,4 +173,6 @@ pub(crate) struct Tick {
     pub(crate) steady_ms: u64,
     /// The version that the cluster has switched to.
     pub(crate) version: u16,
+    /// Whether the shard refuses writes that need space (H1).
+    pub(crate) is_out_of_space: bool,
 }

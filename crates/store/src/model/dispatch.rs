@@ -227,6 +227,11 @@ impl Model {
             .map_or(Some(u64::MAX), |keys| keys.next_sweep_ms(shard))
     }
 
+    /// Whether its leader may still find large keys in old forms.
+    pub(crate) fn is_converting(&self) -> bool {
+        matches!(self, Self::Redis(keys) if keys.is_converting())
+    }
+
     /// The writes that it has asked for may never be applied.
     pub(crate) fn proposals_failed(&mut self) {
         if let Some(keys) = self.keys_mut() {

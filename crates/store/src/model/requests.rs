@@ -207,6 +207,8 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         | Op::Persist { .. }
         | Op::SetAllIfAbsent { .. }
         | Op::CompareAndSet { .. }
+        | Op::Walked { .. }
+        | Op::Convert { .. }
         | Op::Ran(_)
         | Op::Load { .. } => false,
     }

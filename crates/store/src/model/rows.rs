@@ -1,5 +1,6 @@
 //! A shard's rows as a whole. The first byte of a row tells its model, so these need no replica.
 
+use bytes::Bytes;
 use quorate_keyspace::{self as kv, Stored};
 use quorate_proto::Feature;
 use quorate_request::Span;
@@ -34,7 +35,7 @@ pub(crate) fn import_key(space: Space, exported: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The feature that has introduced rows like this one.
-pub(crate) fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
+pub(crate) fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     kv::feature_of_pair(key, value)
 }
 
@@ -57,7 +58,5 @@ pub fn digest(view: &impl View, of: &Descriptor) -> Result<u64, EngineError> {
 ///
 /// The engine's, and damage found in it.
 pub fn value(view: &impl View, of: &Descriptor, key: &[u8]) -> Result<Option<Stored>, EngineError> {
-    view.get(&kv::data_key(of.space, key))?
-        .map(|bytes| Stored::decode(&bytes))
-        .transpose()
+    kv::whole_value(view, of.space, key)
 }

@@ -291,6 +291,13 @@ impl<E: Engine> Store<E> {
         self.control.is_atomic() && self.knows(Feature::CrossShard)
     }
 
+    /// How many of the shards that it leads may still have large keys in old forms.
+    #[must_use]
+    pub fn unconverted_shards(&self) -> u64 {
+        let led = self.shards.iter().filter(|replica| replica.is_leader());
+        led.filter(|replica| replica.model.is_converting()).count() as u64
+    }
+
     /// This store's health.
     #[must_use]
     pub fn health(&self) -> HealthStatus {

@@ -2,7 +2,7 @@
 
 use quorate_proto::ReplyWriter;
 
-use super::{edit, parse_offset, payload};
+use super::{edit, parse_offset};
 use crate::commands::{Args, Done, Failure, Function, Words, commands};
 use crate::integer;
 use crate::key_events::Class;
@@ -112,7 +112,10 @@ impl Width {
     }
 }
 
-/// 16 bytes from one on: a number of 64 bits can touch 9.
+/// The most bytes that a number touches.
+const NUMBER_BYTES_MAX: usize = 9;
+
+/// 16 bytes from one on.
 fn window(bytes: &[u8], first: usize) -> u128 {
     let mut window = [0; 16];
     let bytes = bytes.get(first..).unwrap_or_default();
@@ -200,13 +203,14 @@ impl Step {
         (!matches!(self.action, Action::Get)).then_some(end.div_ceil(8))
     }
 
+    /// `bytes` begin with the first one of its number, here and in [`Step::run`].
     fn read(&self, bytes: &[u8], reply: &mut ReplyWriter) {
-        reply.int(self.width.load(bytes, self.at) as i64);
+        reply.int(self.width.load(bytes, self.at % 8) as i64);
     }
 
     /// Returns whether it has changed the number; `None` if it has written none.
     fn run(&self, bytes: &mut [u8], reply: &mut ReplyWriter) -> Option<bool> {
-        let old = self.width.load(bytes, self.at);
+        let old = self.width.load(bytes, self.at % 8);
         let (number, overflow) = match self.action {
             Action::Get => {
                 self.read(bytes, reply);
@@ -221,7 +225,7 @@ impl Step {
             reply.nil();
             return None;
         };
-        self.width.store(bytes, self.at, new);
+        self.width.store(bytes, self.at % 8, new);
         let is_set = matches!(self.action, Action::Set(..));
         reply.int(if is_set { old } else { new } as i64);
         Some(new != old)
@@ -245,23 +249,30 @@ fn run_steps(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, 
     let old = keys.string(key)?;
     reply.array(steps.len());
     let Some(bytes_min) = steps.iter().filter_map(Step::bytes_written).max() else {
-        let bytes = payload(old.as_ref());
-        steps.iter().for_each(|step| step.read(bytes, reply));
+        for step in steps {
+            let range = step.at / 8..step.at / 8 + NUMBER_BYTES_MAX;
+            let bytes = old.as_ref().map(|old| keys.part(key, old, range)).transpose()?;
+            step.read(&bytes.unwrap_or_default(), reply);
+        }
         return Ok(());
     };
-    let grows = payload(old.as_ref()).len() < bytes_min;
+    let grows = old.as_ref().is_none_or(|old| old.string_len() < bytes_min);
     let mut has_event = false;
     // The string grows even if no step changes it in the end.
-    edit(keys, key, old.as_ref(), bytes_min, |bytes| {
-        for step in steps {
-            has_event |= step
-                .run(bytes, reply)
-                .is_some_and(|is_changed| is_changed || grows);
+    let (mut edit, row) = (edit(keys, key, old.as_ref(), bytes_min)?, keys.at(key));
+    for step in steps {
+        let first = step.at / 8;
+        let mut bytes = edit.read::<NUMBER_BYTES_MAX>(keys, first)?;
+        if let (Some(is_changed), Some(end)) = (step.run(&mut bytes, reply), step.bytes_written()) {
+            edit.write(keys, first, &bytes[..end - first])?;
+            has_event |= is_changed || grows;
         }
-        has_event
-    })?;
+    }
     if has_event {
+        edit.finish(keys, row)?;
         keys.notify(Class::String, "setbit", key);
+    } else {
+        edit.finish_unchanged(keys, row)?;
     }
     Ok(())
 }

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use quorate_proto::ReplyWriter;
 
-use super::value;
 use crate::commands::{Args, Done, Failure, Function, commands};
 use crate::keys::Keys;
+use crate::strings::CHUNK_BYTES;
 
 commands! {
     for Function { group: "bitmap", acl: "bitmap" }
@@ -96,25 +96,40 @@ fn find(bytes: &[u8], range: Range<usize>, set: bool) -> Option<usize> {
     (at < range.end).then_some(at)
 }
 
+/// Cuts a range of bits at the borders of chunks. Each piece is a range of bytes, and its bits among those.
+fn pieces(range: Range<usize>) -> impl Iterator<Item = (Range<usize>, Range<usize>)> {
+    const BITS: usize = 8 * CHUNK_BYTES;
+    let starts = std::iter::successors(Some(range.start), |start| Some((start / BITS + 1) * BITS));
+    let end = range.end;
+    starts.take_while(move |start| *start < end).map(move |start| {
+        let (first, end) = (start / 8, end.min((start / BITS + 1) * BITS));
+        (first..end.div_ceil(8), start % 8..end - 8 * first)
+    })
+}
+
 fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     // The other arguments are not looked at if there is no string.
-    let Some(value) = value(keys, args.get(1)?)? else {
+    let Some(stored) = keys.string(args.get(1)?)? else {
         reply.int(0);
         return Ok(());
     };
     let range = match args.len() {
-        2 => 0..value.len() * 8,
+        2 => 0..stored.string_len() * 8,
         4 | 5 => {
             let (start, end) = (args.int(2)?, args.int(3)?);
             if start < 0 && end < 0 && start > end {
                 reply.int(0);
                 return Ok(());
             }
-            Unit::parse(*args, 4)?.range(value.len(), start, end)
+            Unit::parse(*args, 4)?.range(stored.string_len(), start, end)
         }
         _ => return Err(Failure::SYNTAX.into()),
     };
-    reply.length(ones(&value, range));
+    let mut count = 0;
+    for (bytes, bits) in pieces(range) {
+        count += ones(&keys.part(args.get(1)?, &stored, bytes)?, bits);
+    }
+    reply.length(count);
     Ok(())
 }
 
@@ -124,7 +139,7 @@ fn position(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
         1 => true,
         _ => return Err(Failure::new("ERR The bit argument must be 1 or 0.").into()),
     };
-    let Some(value) = value(keys, args.get(1)?)? else {
+    let Some(stored) = keys.string(args.get(1)?)? else {
         reply.int(if set { -1 } else { 0 });
         return Ok(());
     };
@@ -135,10 +150,16 @@ fn position(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     if args.len() > 6 {
         return Err(Failure::SYNTAX.into());
     }
-    let range = unit.range(value.len(), start, end);
+    let range = unit.range(stored.string_len(), start, end);
     // Without an end, zeros follow the string.
     let otherwise = (!set && !has_end && !range.is_empty()).then_some(range.end);
-    match find(&value, range, set).or(otherwise) {
+    for (bytes, bits) in pieces(range) {
+        if let Some(at) = find(&keys.part(args.get(1)?, &stored, bytes.clone())?, bits, set) {
+            reply.length((8 * bytes.start + at) as u64);
+            return Ok(());
+        }
+    }
+    match otherwise {
         Some(at) => reply.length(at as u64),
         None => reply.int(-1),
     }

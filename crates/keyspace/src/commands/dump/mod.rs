@@ -222,6 +222,7 @@ fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
                 deadline_ms: None,
                 clock: Clock::default(),
                 kind: Kind::String,
+                is_chunked: false,
                 payload,
             },
         ),

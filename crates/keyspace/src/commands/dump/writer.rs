@@ -32,7 +32,7 @@ pub(super) fn put_value(
 ) -> Done {
     let (payload, slot) = (&stored.payload, slot_of(key));
     match stored.kind {
-        Kind::String => put_string(out, payload),
+        Kind::String => put_string(out, &keys.whole(key, stored)?),
         Kind::List => {
             let list = List::decode(payload, slot)?;
             put_length(out, list.len());

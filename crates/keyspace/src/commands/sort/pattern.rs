@@ -68,7 +68,7 @@ impl Pattern {
             return Ok(None);
         };
         match (stored.kind, field) {
-            (Kind::String, None) => Ok(Some(stored.payload)),
+            (Kind::String, None) => Ok(Some(keys.whole(&key, &stored)?)),
             (Kind::Hash, Some(field)) => {
                 let hash = Hash::decode(&stored.payload, slot_of(&key))?;
                 Ok(hash.get(keys, field)?)

@@ -17,7 +17,8 @@ impl Redis {
             return None;
         }
         let frontiers = &self.expiry.frontiers;
-        if !frontiers.marks.is_exhausted() || !frontiers.database_marks.is_exhausted() {
+        if self.is_converting() || !frontiers.marks.is_exhausted() || !frontiers.database_marks.is_exhausted()
+        {
             return None;
         }
         let valid_for = (shard.raft.term(), shard.descriptor.space);

@@ -5,6 +5,7 @@
 //! | `apply` | applies writes |
 //! | `reads`, `long_replies` | answer reads: at once, in parts, or for a backup |
 //! | `sweeps`, `expiry` | remove what has expired or was deleted (rules T) |
+//! | `conversion` | gives large keys of older versions their new forms |
 //! | `queue`, `holding` | hold requests back while scripts run (rules X) |
 //! | `rounds`, `round` | have scripts run |
 //! | `waits`, `waking`, `promises` | blocked clients, at the leader (rules W) |
@@ -20,6 +21,7 @@ mod apply;
 pub(super) mod audience;
 pub(super) mod blocked;
 mod chains;
+mod conversion;
 mod counting;
 mod expiry;
 mod holding;
@@ -50,6 +52,7 @@ use quorate_shard::{Space, Txn};
 use quorate_storage::engine::EngineError;
 
 use self::chains::BrokenChains;
+use self::conversion::Conversion;
 use self::counting::Counting;
 use self::expiry::Expiry;
 use self::participant::holds::Holds;
@@ -61,6 +64,7 @@ use crate::records::descriptor::{Applied, Descriptor, FIRST};
 pub(crate) struct Redis {
     generations: Generations,
     expiry: Expiry,
+    conversion: Conversion,
     removals: Removals,
     queue: Queue,
     broken_chains: BrokenChains,
@@ -87,6 +91,7 @@ impl Redis {
     pub(super) fn new(descriptor: &Descriptor, applied: Applied) -> Self {
         Self {
             generations: Generations::new(descriptor.sessions),
+            conversion: Conversion::default(),
             removals: Removals::default(),
             queue: Queue::default(),
             broken_chains: BrokenChains::default(),
@@ -127,6 +132,7 @@ impl Redis {
         self.expiry.proposals_failed();
         self.counting = Counting::default();
         self.removals.keys.clear();
+        self.conversion = Conversion::default();
     }
 
     pub(super) fn free_buffers(&mut self) {

@@ -29,7 +29,7 @@ impl Redis {
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
-        let mut sweeps = Vec::new();
+        let mut sweeps = self.conversions(view, shard, tick)?;
         if (tick.number.is_multiple_of(SWEEP_TICKS) || self.expiry.has_backlog) && !self.expiry.is_sweeping {
             sweeps.extend(self.sweep_keys(view, shard, tick.steady_ms)?);
         }

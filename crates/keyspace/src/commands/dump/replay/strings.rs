@@ -56,7 +56,7 @@ pub(super) fn combine_bits(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
     };
     let (mut sources, mut bytes, mut longest) = (Vec::new(), 0, 0);
     for key in args.from(3) {
-        let source = keys.string(key)?.map(|stored| stored.payload).unwrap_or_default();
+        let source = value(keys, key)?.unwrap_or_default();
         (bytes, longest) = (bytes + source.len(), longest.max(source.len()));
         check_sources(bytes)?;
         sources.push(source);

@@ -32,7 +32,7 @@ impl Parked {
         matches!(
             self,
             Self::Write(QueuedWrite {
-                op: Op::Sweep { .. } | Op::SweepElements { .. },
+                op: Op::Sweep { .. } | Op::SweepElements { .. } | Op::Convert { .. },
                 ..
             })
         )

@@ -96,6 +96,7 @@ impl Redis {
             reply: Reply::of(|_| {}),
         };
         self.apply_effects(batch, of, &effects)?;
+        quorate_keyspace::forms::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)?;
         self.watches.applying(&Op::Ran(Box::new(effects)));
         let txn = &mut batch.txn;
         self.generations.raise(txn, prepare.generation)?;
