@@ -7,22 +7,22 @@ use std::io;
 use std::sync::Arc;
 
 mod overlay;
+mod page_cache;
 mod prefixed;
 mod real;
 mod shrinker;
 mod sim;
 mod space;
 pub mod whole_file;
-mod writeback;
 
 pub use overlay::{Overlaid, OverlayDisk, OverlayFile};
+pub(crate) use page_cache::{begin_to_write, read_if_cached};
 pub use prefixed::PrefixedDisk;
 pub use real::RealDisk;
 pub(crate) use shrinker::Shrinker;
 pub use sim::{Counts, Down, Fault, SimDisk, SimFile, is_down};
 pub(crate) use space::available;
 pub use space::is_full;
-pub(crate) use writeback::begin_to_write;
 
 /// A flat directory of files.
 pub trait Disk {

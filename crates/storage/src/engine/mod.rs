@@ -22,7 +22,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-pub use self::lsm::{LsmEngine, LsmOptions, LsmSnapshot, PreparedBatch};
+pub use self::lsm::{EngineFigures, LsmEngine, LsmOptions, LsmSnapshot, PreparedBatch};
 pub use self::model::{FailedWrite, ModelDisk, ModelDurability, ModelEngine, ModelSnapshot};
 
 /// The longest key.
@@ -42,6 +42,22 @@ pub struct BatchSeq(pub u64);
 pub struct WriteBatch {
     /// `None` deletes.
     pub changes: Vec<(Bytes, Option<Bytes>)>,
+}
+
+impl WriteBatch {
+    fn rows(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> + Clone {
+        self.changes
+            .iter()
+            .map(|(key, value)| (&key[..], value.as_deref()))
+    }
+
+    /// The bytes of its keys and values, if the keys are within the contract.
+    fn checked_bytes(&self) -> Result<usize, EngineError> {
+        self.rows().try_fold(0, |bytes, (key, value)| {
+            check_key("write", key)?;
+            Ok(bytes + key.len() + value.map_or(0, <[u8]>::len))
+        })
+    }
 }
 
 /// Why the engine failed. The store stops, unless the read is only [postponed](Self::postponed).
@@ -183,7 +199,16 @@ pub trait Engine: View {
 }
 
 /// Refuses keys outside of the contract, so that all engines fail alike.
+#[inline]
 fn check_key(action: &'static str, key: &[u8]) -> Result<(), EngineError> {
+    match key {
+        [1..=u8::MAX, ..] if key.len() <= KEY_BYTES_MAX => Ok(()),
+        _ => check_unusual_key(action, key),
+    }
+}
+
+#[cold]
+fn check_unusual_key(action: &'static str, key: &[u8]) -> Result<(), EngineError> {
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return Err(EngineError::new(
             action,

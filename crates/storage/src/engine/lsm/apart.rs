@@ -13,15 +13,14 @@
 //! The three rows change in one run, so every version of the tables has all of them or none.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::memtable::Memtable;
-use super::merge::Changes;
-use super::tree::{Item, Tables};
-use crate::engine::{Bounds, EngineError, KEY_BYTES_MAX, OWN, Pairs, bounds};
+use super::memtable::{Hash, Memtable, NEWEST};
+use super::merge::changes;
+use super::tree::{Disk, Item, Tables};
+use crate::engine::{EngineError, KEY_BYTES_MAX, OWN, bounds};
 
 /// Values from this length on. Reading less than that for nothing takes microseconds.
 const LARGE_BYTES: usize = 64 << 10;
@@ -54,9 +53,10 @@ fn goes_apart(key: &[u8], value: Option<&[u8]>) -> bool {
 }
 
 /// The parts of `[start, end)` in front of the engine's own keys and behind them, as far as there are any.
-pub(super) fn around_own<'a>(start: &'a [u8], end: &'a [u8]) -> [Option<Bounds<'a>>; 2] {
+pub(super) fn around_own<'a>(start: &'a [u8], end: &'a [u8]) -> [Option<(&'a [u8], &'a [u8])>; 2] {
     let first_end = if end.is_empty() { OWN } else { end.min(OWN) };
-    [bounds(start, first_end), bounds(start.max(BEHIND_OWN), end)]
+    [(start, first_end), (start.max(BEHIND_OWN), end)]
+        .map(|(start, end)| bounds(start, end).map(|_| (start, end)))
 }
 
 /// The engine's own ranges for the keys of `[start, end)`.
@@ -68,27 +68,16 @@ pub(super) fn own_ranges(start: &[u8], end: &[u8]) -> [Range; 2] {
 }
 
 impl Tables {
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.row(key)?.map(|row| self.value(key, row)).transpose()
+    pub(super) fn get(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
+        self.row(key, disk)?
+            .map(|row| self.value(key, row, disk))
+            .transpose()
     }
 
-    /// Pairs of `[start, end)`, in one direction.
-    pub(super) fn scan(self: &Arc<Self>, start: &[u8], end: &[u8], is_reverse: bool) -> Pairs<'static> {
-        let mut parts = around_own(start, end).map(|part| part.map(|part| self.rows(part, is_reverse)));
-        if is_reverse {
-            parts.reverse();
-        }
-        // This also keeps the files from being removed.
-        let tables = Arc::clone(self);
-        Box::new(parts.into_iter().flatten().flatten().map(move |pair| {
-            let (key, row) = pair?;
-            tables.value(&key, row).map(|value| (key, value))
-        }))
-    }
-
-    fn value(&self, key: &[u8], row: Bytes) -> Result<Bytes, EngineError> {
+    /// The value that a row of the tables stands for.
+    pub(super) fn value(&self, key: &[u8], row: Bytes, disk: Disk) -> Result<Bytes, EngineError> {
         if row == MARKER && fits(key) {
-            return Ok(self.row(&own(VALUE, key))?.unwrap_or(row));
+            return Ok(self.row(&own(VALUE, key), disk)?.unwrap_or(row));
         }
         Ok(row)
     }
@@ -98,25 +87,35 @@ impl Tables {
         &self,
         memtables: &'a [Arc<Memtable>],
     ) -> Result<impl Iterator<Item = Item> + use<'a>, EngineError> {
-        let changes = |start, end| Changes::new(memtables.iter().cloned(), start, end, false);
-        let notes = [own(NOTE, b""), own(NOTE + 1, b"")];
-        let notes = (Bound::Included(&notes[0][..]), Bound::Excluded(&notes[1][..]));
-        let has_notes = self.rows(notes, false).next().transpose()?.is_some();
+        let has_notes = self
+            .keys(&own(NOTE, b""), &own(NOTE + 1, b""))
+            .next()
+            .transpose()?
+            .is_some();
         // The keys whose own rows change.
-        let (mut keys, mut all) = (Vec::new(), changes(b"", b""));
-        while let Some(change) = all.next() {
-            let key = all.key(change);
-            if goes_apart(key, all.value(change))
-                || has_notes && fits(key) && self.row(&own(NOTE, key))?.is_some()
-            {
-                keys.push(Bytes::copy_from_slice(key));
-            }
-            all.pass(change);
+        let mut keys = Vec::new();
+        if has_notes
+            || memtables
+                .iter()
+                .any(|memtable| memtable.value_bytes_max() >= LARGE_BYTES)
+        {
+            let look = |key: &[u8], value: Option<&[u8]>| {
+                if goes_apart(key, value)
+                    || has_notes && fits(key) && self.row(&own(NOTE, key), Disk::Wait)?.is_some()
+                {
+                    keys.push(Bytes::copy_from_slice(key));
+                }
+                Ok(())
+            };
+            changes(memtables, b"", b"", look).collect::<Result<(), EngineError>>()?;
         }
         let own_rows = [VALUE, NOTE].into_iter().flat_map(move |kind| {
             keys.clone().into_iter().map(move |key| {
-                let newest = memtables.iter().find_map(|memtable| memtable.get(&key));
-                let large = newest.flatten().filter(|value| goes_apart(&key, Some(value)));
+                let newest = memtables
+                    .iter()
+                    .find_map(|memtable| memtable.get(Hash::of(&key), &key, NEWEST))
+                    .flatten();
+                let large = newest.as_deref().filter(|value| goes_apart(&key, Some(value)));
                 Item::new(
                     &own(kind, &key),
                     if kind == VALUE {
@@ -127,9 +126,9 @@ impl Tables {
                 )
             })
         });
-        Ok(items(changes(b"", OWN), marked)
+        Ok(changes(memtables, b"", OWN, marked)
             .chain(own_rows)
-            .chain(items(changes(BEHIND_OWN, b""), marked)))
+            .chain(changes(memtables, BEHIND_OWN, b"", marked)))
     }
 
     /// The deletes for what is left in these own ranges. A value and its note go together, also if only one of them is
@@ -139,9 +138,9 @@ impl Tables {
         ranges: &[Range],
     ) -> Result<impl Iterator<Item = Item> + use<>, EngineError> {
         let mut keys = BTreeSet::new();
-        for range in ranges.iter().filter_map(|(start, end)| bounds(start, end)) {
-            for pair in self.rows(range, false) {
-                let (row, _) = pair?;
+        for (start, end) in ranges {
+            for row in self.keys(start, end) {
+                let row = row?;
                 keys.extend([VALUE, NOTE].map(|kind| own(kind, &row[PREFIX_BYTES..])));
             }
         }
@@ -158,17 +157,4 @@ fn marked(key: &[u8], value: Option<&[u8]>) -> Item {
             value
         },
     )
-}
-
-/// Changes as they go to the tables.
-pub(super) fn items(
-    mut changes: Changes,
-    item: impl Fn(&[u8], Option<&[u8]>) -> Item,
-) -> impl Iterator<Item = Item> {
-    std::iter::from_fn(move || {
-        let change = changes.next()?;
-        let item = item(changes.key(change), changes.value(change));
-        changes.pass(change);
-        Some(item)
-    })
 }

@@ -4,6 +4,9 @@
 //! are merges by what is dead as well. They begin when a range was dropped, when the store is idle or takes no writes, or
 //! when half of the data is deleted, and only if they free enough.
 //!
+//! Deletes also cost the scans that pass over them. Once that has taken about as long as merging everything would,
+//! everything is merged.
+//!
 //! A merge asks for room before it begins, and is given up if others need it meanwhile. Then it is tried again later.
 
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use std::time::Instant;
 
 use super::layers::{Shared, TICK};
 use super::tree::{Level, Step};
-use crate::engine::EngineError;
+use crate::engine::{BatchSeq, EngineError};
 
 /// Ticks in a row without a change, after which the store is idle.
 const IDLE_AFTER: u32 = 3;
@@ -30,6 +33,11 @@ const WORTH_IDLE: u64 = 8;
 const WORTH_BUSY: u64 = 2;
 /// If what lives fits into so many tables, everything is written anew at once. Nothing else is merged meanwhile.
 const REWRITTEN_TABLES_MAX: u64 = 64;
+/// Merging an item takes about as long as passing over so many deletes, and the syncs of a merge as long as so many.
+const SKIPS_PER_ITEM: u64 = 4;
+const SKIPS_PER_MERGE: u64 = 200_000;
+/// Tables whose filters and indexes are read between two merges, after a start.
+const PRELOADED_AT_ONCE: usize = 16;
 
 /// How much of the tables may be hidden by newer changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -84,6 +92,10 @@ pub(super) struct Compactor<'a> {
     sample_pause: u64,
     /// The tables when their live bytes were last estimated, and what came of it.
     sampled: (Census, u64),
+    /// Deletes that scans had passed over by the last merge for their sake.
+    skipped: u64,
+    /// The next such merge waits until this batch is in the tables.
+    purge_after: Option<BatchSeq>,
 }
 
 impl<'a> Compactor<'a> {
@@ -97,13 +109,21 @@ impl<'a> Compactor<'a> {
             known: 0,
             sample_pause: 0,
             sampled: Default::default(),
+            skipped: 0,
+            purge_after: None,
         }
     }
 
     /// Until the engine is closed, or an error.
     pub(super) fn run(mut self) -> Result<(), EngineError> {
         let mut ticked = Instant::now();
+        let mut cold = Some((Arc::clone(&self.shared.layers().tables), 0));
         while self.shared.next_merge() {
+            cold = cold.and_then(|(tables, from)| {
+                let to = from + PRELOADED_AT_ONCE;
+                self.shared.ask_to_merge(&mut self.shared.layers());
+                (from..to).all(|nth| tables.preload(nth)).then_some((tables, to))
+            });
             // By the clock, since flushes may wake this thread all the time.
             if ticked.elapsed() >= TICK {
                 ticked = Instant::now();
@@ -112,7 +132,9 @@ impl<'a> Compactor<'a> {
             let _merging = self.shared.room.merging();
             self.has_dropped |= self.shared.clear_tables()?;
             // What frees space may find room where the others do not.
-            if self.pause == 0 && [self.free_space()?, self.merge_by_size()?].contains(&Step::NoRoom) {
+            if self.pause == 0
+                && [self.free_space()?, self.purge_deletes()?, self.merge_by_size()?].contains(&Step::NoRoom)
+            {
                 self.pause = AGAIN_AFTER;
             }
             self.shared.delete_files()?;
@@ -214,12 +236,42 @@ impl<'a> Compactor<'a> {
         Ok(step)
     }
 
+    /// Merges deletes away, if scans have lost enough time over them.
+    pub(super) fn purge_deletes(&mut self) -> Result<Step, EngineError> {
+        let (shared, census) = (self.shared, Census::of(&self.levels()));
+        let cost = SKIPS_PER_MERGE + SKIPS_PER_ITEM * (census.values + census.deletes);
+        if self.purge_after.is_none() && shared.tree.figures().skipped_deletes - self.skipped >= cost {
+            // They may be in memory. This thread must not wait for a flush, which may be waiting for it.
+            self.purge_after = Some(shared.last_batch());
+            shared.ask_to_flush(&mut shared.layers());
+        }
+        if self
+            .purge_after
+            .take_if(|batch| *batch <= shared.durable_batch())
+            .is_none()
+        {
+            return Ok(Step::Nothing);
+        }
+        let (bytes, table_bytes) = (Census::of(&self.levels()).bytes, shared.options.table_bytes);
+        let step = if (1..=REWRITTEN_TABLES_MAX * table_bytes).contains(&bytes)
+            && shared.room.has_for_merge(bytes)
+        {
+            let step = shared.tree.merge_all(table_bytes)?;
+            shared.publish(None)?;
+            step
+        } else {
+            self.bring_down()?.unwrap_or(Step::Done)
+        };
+        self.skipped = shared.tree.figures().skipped_deletes;
+        Ok(step)
+    }
+
     /// The bytes that live, by a sample. The census errs both ways where values differ in size, and takes new keys for
     /// newer values of old ones.
     fn alive_bytes(&mut self, census: Census) -> Result<u64, EngineError> {
         if self.sampled.0 != census {
             let tables = Arc::clone(&self.shared.layers().tables);
-            self.sampled = (census, self.shared.tree.alive_bytes(&tables)?);
+            self.sampled = (census, tables.alive_bytes()?);
         }
         Ok(self.sampled.1)
     }

@@ -4,15 +4,22 @@
 //! the range, and writes deletes for what is left at their edges. So a large range costs little more than a small one,
 //! and most of its space comes back at once. All ranges that are due share one run of deletes, and so its syncs.
 
+use std::ops::RangeInclusive;
+use std::slice;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::apart::{around_own, own_ranges};
+use super::keys::head;
 use super::layers::{Layers, Shared};
-use super::merge::Changes;
+use super::memtable::Memtable;
+use super::merge::changes;
 use super::tree::{Item, Step};
 use crate::engine::{EngineError, bounds};
+
+/// A call looks at so many keys for each that it may delete: others are deleted already.
+const LOOKS_PER_DELETE: usize = 4;
 
 /// How far the tables are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,6 +36,8 @@ enum Below {
 pub(super) struct Dropping {
     start: Bytes,
     end: Bytes,
+    /// Of the keys in the range. Each written key is compared with hundreds of ranges after a `FLUSHALL`.
+    heads: RangeInclusive<u128>,
     /// In memory, the keys of the range before this are deleted.
     next: Bytes,
     below: Below,
@@ -39,38 +48,58 @@ impl Dropping {
         self.start == start && self.end == end
     }
 
+    fn has(&self, key: &[u8]) -> bool {
+        key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
+    }
+
     /// A value was written while the range is dropped: it is looked through again.
-    pub(super) fn written(&mut self, key: &[u8]) {
-        if key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..]) {
-            self.next = self.start.clone();
-            self.below = Below::Unknown;
-        }
+    fn start_over(&mut self) {
+        self.next = self.start.clone();
+        self.below = Below::Unknown;
     }
 }
 
 impl Layers {
+    /// Tells the ranges that are being dropped of a key that gets a value.
+    pub(super) fn note_put(&mut self, key: &[u8]) {
+        let head = head(key);
+        let hit = self
+            .dropping
+            .iter_mut()
+            .filter(|range| range.heads.contains(&head) && range.has(key));
+        hit.for_each(Dropping::start_over);
+    }
+
+    /// The same for all keys of a memtable.
+    pub(super) fn note_memtable(&mut self, memtable: &Arc<Memtable>) {
+        for range in &mut self.dropping {
+            if changes(slice::from_ref(memtable), &range.start, &range.end, |_, _| ())
+                .next()
+                .is_some()
+            {
+                range.start_over();
+            }
+        }
+    }
+
     /// Deletes the next keys of the range, at most `limit`, as far as they are in memory. Returns how many. If that was
     /// all, the tables are due.
     fn delete_next(&mut self, dropping: &mut Dropping, limit: usize) -> usize {
         let memtables: Vec<_> = self.memtables().cloned().collect();
-        let mut changes = Changes::new(memtables.into_iter(), &dropping.next, &dropping.end, false);
+        let found = changes(&memtables, &dropping.next, &dropping.end, |key, value| {
+            (Bytes::copy_from_slice(key), value.is_some())
+        });
         let mut keys = Vec::new();
         dropping.below = Below::Due;
-        while let Some(change) = changes.next() {
-            if changes.value(change).is_some() {
-                let key = Bytes::copy_from_slice(changes.key(change));
-                if keys.len() == limit {
-                    dropping.next = key;
-                    dropping.below = Below::Unknown;
-                    break;
-                }
-                keys.push(key);
+        for (looks, (key, is_alive)) in found.enumerate() {
+            if is_alive && keys.len() == limit || looks / LOOKS_PER_DELETE > limit {
+                dropping.next = key;
+                dropping.below = Below::Unknown;
+                break;
             }
-            changes.pass(change);
+            keys.extend(is_alive.then_some(key));
         }
-        // While it refers to the active memtable, a write would seal that.
-        drop(changes);
-        keys.iter().for_each(|key| self.put(key, None));
+        self.write(keys.iter().map(|key| (&key[..], None)));
         keys.len()
     }
 }
@@ -82,14 +111,18 @@ impl Shared {
             return Ok(false);
         }
         let mut layers = self.layers_to_change("drop range", 0)?;
-        let recent = layers.forget_recent();
+        if layers.forget_recent() > 0 {
+            self.show(&mut layers);
+        }
+        let heads = head(start)..=if end.is_empty() { u128::MAX } else { head(end) };
         let known = layers
             .dropping
-            .extract_if(.., |dropping| dropping.is(start, end))
+            .extract_if(.., |dropping| dropping.heads == heads && dropping.is(start, end))
             .next();
         let mut dropping = known.unwrap_or_else(|| Dropping {
             start: Bytes::copy_from_slice(start),
             end: Bytes::copy_from_slice(end),
+            heads,
             next: Bytes::copy_from_slice(start),
             below: Below::Unknown,
         });
@@ -104,10 +137,7 @@ impl Shared {
         }
         if deleted > 0 {
             self.changed(layers);
-        } else {
-            drop(layers);
         }
-        drop(recent);
         Ok(is_left)
     }
 
@@ -136,17 +166,18 @@ impl Shared {
         let ranges = part(0).chain(part(1));
         for range in ranges
             .clone()
-            .chain(own.iter().filter_map(|(start, end)| bounds(start, end)))
+            .chain(own.iter().map(|(start, end)| (&start[..], &end[..])))
+            .filter_map(|(start, end)| bounds(start, end))
         {
             self.tree.drop_tables(range)?;
         }
         self.publish(None)?;
         let tables = Arc::clone(&self.layers().tables);
         let (mut error, mut last) = (None, Bytes::new());
-        let pairs = ranges.flat_map(|range| tables.rows(range, false));
-        let pairs = pairs.map_while(|pair| pair.map_err(|failed| error = Some(failed)).ok());
+        let keys = ranges.flat_map(|(start, end)| tables.keys(start, end));
+        let keys = keys.map_while(|key| key.map_err(|failed| error = Some(failed)).ok());
         // Ranges may overlap, and the keys of a run must ascend.
-        let left = pairs.filter_map(|(key, _)| {
+        let left = keys.filter_map(|key| {
             (key > last).then(|| {
                 last = key;
                 Item::new(&last, None)

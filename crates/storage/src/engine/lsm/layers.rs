@@ -1,21 +1,23 @@
 //! What the engine's threads share: the memtables, the tables below them, and what is due.
 //!
-//! One mutex guards the list of layers and is held for moments only: nobody reads a disk, writes to one or frees much
-//! memory meanwhile. Memtables and tables are exchanged together, so no reader misses a change between them.
+//! One mutex guards the list of layers, and puts batches in order: nobody reads a disk, writes to one or frees much memory
+//! while holding it. Readers do not take it. They are shown a copy of the list, in which memtables and tables are exchanged
+//! together, so that none misses a change between them.
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
-
-use bytes::Bytes;
 
 use super::LsmOptions;
 use super::dropping::Dropping;
+use super::locks::{Padded, locked, read, write};
 use super::memtable::Memtable;
-use super::merge::Changes;
 use super::room::Room;
+use super::throttle::Throttle;
 use super::tree::{Tables, Tree};
+use super::view::{Current, Stack};
 use crate::disk::Shrinker;
 use crate::engine::{BatchSeq, EngineError};
 
@@ -26,10 +28,12 @@ const SLOWED_FROM_MEMTABLES: usize = 6;
 const SLOWED_FROM_RUNS: usize = 20;
 /// What each of those beyond adds to the time of a byte: 4 ms a MiB.
 const DELAY_NS: usize = 4;
-/// The writer drives Raft, so this is well below an election timeout.
+/// What a single batch adds at most.
 const DELAY_MAX: Duration = Duration::from_millis(40);
-/// Memtables with more changes are not joined: that takes a millisecond.
-const JOINED_MAX: usize = 4_000;
+/// So many memtables of prepared batches are flushed, however small they are.
+const SEALED_MAX: usize = 8;
+/// Locks behind which readers find the layers. Handles take them in turn, so that workers do not share a cache line.
+const WINDOWS: usize = 8;
 /// Memtables that stay after they were flushed, however small they are: each costs every read a look.
 pub(super) const RECENT_MAX: usize = 16;
 /// How often the threads check for work that nobody asks for.
@@ -46,15 +50,16 @@ pub(super) struct Written {
 }
 
 pub(super) struct Layers {
-    /// Takes changes, while nobody else refers to it.
+    /// Takes changes.
     active: Arc<Memtable>,
     /// Oldest first.
     sealed: Vec<Arc<Memtable>>,
-    /// So many of them are on their way to the tables.
-    flushing: usize,
     /// The tables have these already. The newest ones stay for reads of single keys. Oldest first.
     recent: VecDeque<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
+    /// What readers were shown before, and snapshots may still read. The engine's threads free it.
+    outdated: Vec<Arc<Current>>,
+    outdated_stacks: Vec<Arc<Stack>>,
     pub(super) written: Written,
     /// What is durable.
     flushed: Written,
@@ -101,90 +106,66 @@ impl Layers {
         Duration::from_nanos(((memtables + runs) * bytes * DELAY_NS) as u64).min(DELAY_MAX)
     }
 
-    /// A key's newest change in memory.
-    pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let mut memtables = self.memtables().chain(self.recent.iter().rev());
-        let found = memtables.find_map(|memtable| memtable.get(key));
-        found.map(|value| value.map(Bytes::copy_from_slice))
+    /// Applies a batch, in which `None` deletes.
+    pub(super) fn write<'a>(&mut self, changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone) {
+        if !self.dropping.is_empty() {
+            let puts = changes.clone().filter(|(_, value)| value.is_some());
+            puts.for_each(|(key, _)| self.note_put(key));
+        }
+        self.active.write(changes);
     }
 
-    /// `None` deletes.
-    pub(super) fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
-        if value.is_some() {
-            self.dropping
-                .iter_mut()
-                .for_each(|dropping| dropping.written(key));
-        }
-        self.writable().put(key, value);
+    /// Puts a memtable above all others.
+    pub(super) fn go_on_with(&mut self, memtable: Arc<Memtable>) {
+        let before = std::mem::replace(&mut self.active, memtable);
+        self.sealed.extend((before.len() > 0).then_some(before));
     }
 
-    /// The memtable that takes changes. A snapshot keeps the one that it has as it is, and another follows.
-    fn writable(&mut self) -> &mut Memtable {
-        if Arc::get_mut(&mut self.active).is_none() {
-            self.seal_active();
-        }
-        Arc::get_mut(&mut self.active).expect("nobody else refers to it")
+    fn is_flush_due(&self, memtable_bytes: usize) -> bool {
+        self.unflushed_bytes() >= memtable_bytes || self.sealed.len() >= SEALED_MAX
     }
 
-    /// One snapshot after another would leave a long row of small memtables. So a new one is joined with the one before
-    /// it, unless that is more than twice as large: each change is copied a few times at most.
-    fn seal_active(&mut self) {
-        let mut newest = std::mem::take(&mut self.active);
-        while self.sealed.len() > self.flushing
-            && newest.len() <= JOINED_MAX
-            && let Some(before) = self
-                .sealed
-                .pop_if(|before| before.len() <= JOINED_MAX.min(2 * newest.len()))
-        {
-            let mut changes = Changes::new([newest, before].into_iter(), b"", b"", false);
-            let mut joined = Memtable::default();
-            while let Some(change) = changes.next() {
-                joined.put(changes.key(change), changes.value(change));
-                changes.pass(change);
-            }
-            newest = Arc::new(joined);
-        }
-        self.sealed.push(newest);
+    fn current(&self) -> Arc<Current> {
+        let stack = Stack {
+            memtables: self.memtables().cloned().collect(),
+            tables: Arc::clone(&self.tables),
+        };
+        Arc::new(Current {
+            stack: Arc::new(stack),
+            memtables: self
+                .memtables()
+                .chain(self.recent.iter().rev())
+                .cloned()
+                .collect(),
+        })
     }
 
-    fn begin_flush(&mut self) -> Flush {
-        if self.active.len() > 0 {
-            let active = std::mem::take(&mut self.active);
-            self.sealed.push(active);
-        }
-        self.flushing = self.sealed.len();
+    fn flush(&self) -> Flush {
         Flush {
             memtables: self.sealed.clone(),
             up_to: self.written,
         }
     }
 
-    /// Returns the memtables that no read needs any more, since freeing them takes a while.
-    #[must_use]
-    fn have_flushed(&mut self, flush: &Flush, recent_bytes: usize) -> Vec<Arc<Memtable>> {
+    fn have_flushed(&mut self, flush: &Flush, recent_bytes: usize) {
         self.flushed = flush.up_to;
-        self.flushing = 0;
         let flushed = self.sealed.drain(..flush.memtables.len());
         if !self.dropping.is_empty() {
             // Keys that are dropped in the tables must not show here.
-            return flushed.collect();
+            return;
         }
         self.recent.extend(flushed);
         let mut bytes: usize = self.recent.iter().map(|memtable| memtable.bytes()).sum();
-        let mut gone = Vec::new();
         while (bytes > recent_bytes || self.recent.len() > RECENT_MAX)
             && let Some(memtable) = self.recent.pop_front()
         {
             bytes -= memtable.bytes();
-            gone.push(memtable);
         }
-        gone
     }
 
-    /// Only what the tables do not have stays in memory.
-    #[must_use]
-    pub(super) fn forget_recent(&mut self) -> VecDeque<Arc<Memtable>> {
-        std::mem::take(&mut self.recent)
+    /// Only what the tables do not have stays in memory. Returns how many memtables go.
+    pub(super) fn forget_recent(&mut self) -> usize {
+        std::mem::take(&mut self.recent).len()
     }
 
     pub(super) fn check(&self, action: &'static str) -> Result<(), EngineError> {
@@ -197,6 +178,11 @@ impl Layers {
 
 pub(super) struct Shared {
     layers: Mutex<Layers>,
+    windows: [Padded<RwLock<Arc<Current>>>; WINDOWS],
+    /// Copies of what `layers` says, for workers that only read.
+    last_batch: AtomicU64,
+    durable_batch: AtomicU64,
+    pub(super) throttle: Throttle,
     /// There may be something to flush.
     to_flush: Condvar,
     /// There may be something to merge.
@@ -212,13 +198,19 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(tree: Tree, room: Arc<Room>, options: LsmOptions, shrinker: Shrinker) -> Self {
+    pub(super) fn new(
+        tree: Tree,
+        room: Arc<Room>,
+        options: LsmOptions,
+        shrinker: Shrinker,
+    ) -> Result<Self, EngineError> {
         let layers = Layers {
-            active: Arc::default(),
+            active: options.new_memtable(),
             sealed: Vec::new(),
-            flushing: 0,
             recent: VecDeque::new(),
-            tables: Arc::new(tree.tables()),
+            tables: Arc::new(tree.tables(None)?),
+            outdated: Vec::new(),
+            outdated_stacks: Vec::new(),
             written: Written::default(),
             flushed: Written::default(),
             wanted: 0,
@@ -227,7 +219,12 @@ impl Shared {
             is_merge_asked: true,
             failure: None,
         };
-        Self {
+        let current = layers.current();
+        Ok(Self {
+            windows: std::array::from_fn(|_| Padded(RwLock::new(Arc::clone(&current)))),
+            last_batch: 0.into(),
+            durable_batch: 0.into(),
+            throttle: Throttle::new(),
             layers: Mutex::new(layers),
             to_flush: Condvar::new(),
             to_merge: Condvar::new(),
@@ -237,15 +234,47 @@ impl Shared {
             options,
             retired: Mutex::default(),
             shrinker,
-        }
+        })
     }
 
     pub(super) fn layers(&self) -> MutexGuard<'_, Layers> {
-        // A panic under the lock leaves a batch half applied. It unwinds the thread that drives the store.
-        self.layers.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.layers)
     }
 
-    /// The layers for a change of so many bytes, once there is memory for it.
+    /// The layers for a reader, which must not wait for the disk while it holds them.
+    #[inline]
+    pub(super) fn current(&self, handle: usize) -> RwLockReadGuard<'_, Arc<Current>> {
+        read(&self.windows[handle % WINDOWS].0)
+    }
+
+    /// Shows readers the list of layers, all at the same moment. Follows each change of it.
+    pub(super) fn show(&self, layers: &mut Layers) {
+        let current = layers.current();
+        let mut windows = self.windows.each_ref().map(|window| write(&window.0));
+        let before = Arc::clone(&windows[0]);
+        windows
+            .iter_mut()
+            .for_each(|window| **window = Arc::clone(&current));
+        drop(windows);
+        layers.outdated_stacks.push(Arc::clone(&before.stack));
+        layers.outdated.push(before);
+    }
+
+    /// Frees the memtables that nobody reads any more.
+    fn free_outdated(&self) {
+        let outdated = std::mem::take(&mut self.layers().outdated);
+        drop(outdated);
+        let is_unread = |stack: &mut Arc<Stack>| Arc::strong_count(stack) == 1;
+        let unread: Vec<_> = self.layers().outdated_stacks.extract_if(.., is_unread).collect();
+        drop(unread);
+    }
+
+    /// Whether memory takes no more. A failed engine holds nobody back: the next write reports the failure.
+    fn is_full(&self, layers: &Layers) -> bool {
+        layers.failure.is_none() && layers.unflushed_bytes() >= HELD_BACK_FROM * self.options.memtable_bytes
+    }
+
+    /// The layers for a change of so many bytes. If writes wait, then until there is memory for it.
     pub(super) fn layers_to_change(
         &self,
         action: &'static str,
@@ -257,14 +286,15 @@ impl Shared {
         let memtables = layers.unflushed_bytes() / self.options.memtable_bytes;
         self.tree.merges.written(runs, !delay.is_zero());
         self.tree.flushes.written(memtables, !delay.is_zero());
-        if !delay.is_zero() {
+        if !delay.is_zero() && !self.options.do_writes_wait {
+            self.throttle.owe(delay);
+        } else if !delay.is_zero() {
             (layers, _) = self
                 .flushed
                 .wait_timeout(layers, delay)
                 .unwrap_or_else(PoisonError::into_inner);
         }
-        let held_back_from = HELD_BACK_FROM * self.options.memtable_bytes;
-        while layers.failure.is_none() && layers.unflushed_bytes() >= held_back_from {
+        while self.options.do_writes_wait && self.is_full(&layers) {
             layers = wait(&self.flushed, layers);
         }
         layers.check(action)?;
@@ -274,18 +304,32 @@ impl Shared {
     /// Notes a change, and has the memtables flushed if they are large.
     pub(super) fn changed(&self, mut layers: MutexGuard<'_, Layers>) {
         layers.written.changes += 1;
-        if !layers.is_flush_asked && layers.unflushed_bytes() >= self.options.memtable_bytes {
+        self.last_batch.store(layers.written.batch.0, Ordering::Release);
+        self.throttle.set_stopped(self.is_full(&layers));
+        if !layers.is_flush_asked && layers.is_flush_due(self.options.memtable_bytes) {
             layers.is_flush_asked = true;
             self.to_flush.notify_one();
         }
+    }
+
+    /// The same for a batch, which gets its number.
+    pub(super) fn end_batch(&self, mut layers: MutexGuard<'_, Layers>) -> BatchSeq {
+        layers.written.batch.0 += 1;
+        let batch = layers.written.batch;
+        self.changed(layers);
+        batch
+    }
+
+    pub(super) fn ask_to_flush(&self, layers: &mut Layers) {
+        layers.wanted = layers.written.changes;
+        self.to_flush.notify_one();
     }
 
     /// Blocks until everything written so far is durable.
     pub(super) fn make_durable(&self) -> Result<(), EngineError> {
         let mut layers = self.layers();
         let written = layers.written.changes;
-        layers.wanted = layers.wanted.max(written);
-        self.to_flush.notify_one();
+        self.ask_to_flush(&mut layers);
         while layers.flushed.changes < written {
             layers.check("make durable")?;
             layers = wait(&self.flushed, layers);
@@ -294,19 +338,26 @@ impl Shared {
     }
 
     pub(super) fn durable_batch(&self) -> BatchSeq {
-        self.layers().flushed.batch
+        BatchSeq(self.durable_batch.load(Ordering::Acquire))
+    }
+
+    pub(super) fn last_batch(&self) -> BatchSeq {
+        BatchSeq(self.last_batch.load(Ordering::Acquire))
     }
 
     /// Waits until memtables are to be flushed. None if the engine is closed.
     pub(super) fn next_flush(&self) -> Option<Flush> {
+        let next = self.options.new_memtable();
         let mut layers = self.layers();
         let (mut seen, mut idle_ticks) = (0, 0);
         while !self.room.is_closing() {
-            let is_large = layers.unflushed_bytes() >= self.options.memtable_bytes;
+            let is_large = layers.is_flush_due(self.options.memtable_bytes);
             let is_left = layers.written != layers.flushed;
             let idle_after = if self.room.is_short() { 1 } else { IDLE_AFTER };
             if is_large || layers.wanted > layers.flushed.changes || is_left && idle_ticks >= idle_after {
-                return Some(layers.begin_flush());
+                layers.go_on_with(next);
+                self.show(&mut layers);
+                return Some(layers.flush());
             }
             layers.is_flush_asked = false;
             if layers.written.changes != seen {
@@ -318,6 +369,7 @@ impl Shared {
             if timeout.timed_out() {
                 idle_ticks += 1;
                 drop(layers);
+                self.free_outdated();
                 (self.options.tidy)();
                 layers = self.layers();
             }
@@ -341,27 +393,35 @@ impl Shared {
     /// Has readers see the tables as they are now, without the memtables that were flushed to them.
     pub(super) fn publish(&self, flush: Option<Flush>) -> Result<(), EngineError> {
         let mut retired = self.retired();
-        let tables = Arc::new(self.tree.tables());
+        let before = Arc::clone(&self.layers().tables);
+        let tables = Arc::new(self.tree.tables(Some(&before))?);
         let mut layers = self.layers();
-        retired.push(std::mem::replace(&mut layers.tables, tables));
-        let mut gone = Vec::new();
+        layers.tables = tables;
+        retired.push(before);
         if let Some(flush) = &flush {
-            gone = layers.have_flushed(flush, self.options.recent_bytes);
+            layers.have_flushed(flush, self.options.recent_bytes);
+            self.durable_batch.store(flush.up_to.batch.0, Ordering::Release);
+            self.throttle.set_stopped(self.is_full(&layers));
             self.flushed.notify_all();
             self.ask_to_merge(&mut layers);
         }
-        drop((layers, retired));
-        drop((gone, flush));
+        if layers.delay(1, self.options.memtable_bytes).is_zero() {
+            self.throttle.forgive();
+        }
+        self.show(&mut layers);
+        drop((layers, retired, flush));
+        self.free_outdated();
         self.tree.forget_old_versions()
     }
 
     fn retired(&self) -> MutexGuard<'_, Vec<Arc<Tables>>> {
-        self.retired.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.retired)
     }
 
     /// Deletes the files of versions that nobody reads any more, and of what was given up. For the thread that merges, so
     /// that a reader never does: a large file takes a while.
     pub(super) fn delete_files(&self) -> Result<(), EngineError> {
+        self.free_outdated();
         let mut retired = self.retired();
         let is_read = |tables: &mut Arc<Tables>| Arc::strong_count(tables) > 1;
         let unread: Vec<_> = retired.extract_if(.., |tables| !is_read(tables)).collect();
@@ -371,7 +431,7 @@ impl Shared {
         let mut unread = VecDeque::from(unread);
         while let Some(tables) = unread.pop_front() {
             let others: Vec<_> = held.iter().chain(&unread).cloned().collect();
-            let gone = self.tree.retire(&tables, &others);
+            let gone = tables.files_not_in(&others);
             if !self.room.is_short() {
                 let files = gone
                     .iter()
@@ -386,6 +446,7 @@ impl Shared {
     /// Nothing is accepted any more, and nobody waits.
     pub(super) fn fail(&self, reason: String) {
         self.layers().failure.get_or_insert(reason);
+        self.throttle.set_stopped(false);
         for waiting in [&self.to_flush, &self.to_merge, &self.flushed] {
             waiting.notify_all();
         }

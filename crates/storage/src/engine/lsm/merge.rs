@@ -1,162 +1,203 @@
-//! Ordered reads over several memtables and the tables below them.
+//! Ordered reads over several memtables and runs of tables, as one.
 
 use std::cmp::Ordering;
-use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::memtable::{Memtable, Position};
-use crate::engine::{EngineError, Pair, Pairs};
+use super::memtable::{Memtable, MemtableCursor, NEWEST};
+use super::tree::{Disk, RunCursor};
+use crate::engine::EngineError;
 
-/// The newest change of each key in a range, deletes included, in one direction.
-pub(super) struct Changes {
-    /// Newest first.
-    cursors: Vec<Cursor>,
-    is_reverse: bool,
+/// A scan that must not wait is postponed after so many dead rows, which take about 0.2 ms.
+pub(super) const DEAD_MAX: u64 = 4096;
+
+/// What a scan reads, and how.
+pub(super) struct Course {
+    /// The start, and behind it the end.
+    bounds: Vec<u8>,
+    start_len: usize,
+    pub(super) is_reverse: bool,
+    pub(super) disk: Disk,
 }
 
-/// The rest of a memtable's range.
-struct Cursor {
-    memtable: Arc<Memtable>,
-    start: Position,
-    end: Position,
+impl Course {
+    /// Up through `[start, end)`; an empty `end` is the end of the key space.
+    pub(super) fn up(start: &[u8], end: &[u8], disk: Disk) -> Self {
+        Self {
+            bounds: [start, end].concat(),
+            start_len: start.len(),
+            is_reverse: false,
+            disk,
+        }
+    }
+
+    pub(super) fn down(start: &[u8], end: &[u8], disk: Disk) -> Self {
+        Self {
+            is_reverse: true,
+            ..Self::up(start, end, disk)
+        }
+    }
+
+    /// The same through another range.
+    pub(super) fn through(&self, start: &[u8], end: &[u8]) -> Self {
+        Self {
+            is_reverse: self.is_reverse,
+            ..Self::up(start, end, self.disk)
+        }
+    }
+
+    pub(super) fn range(&self) -> (&[u8], &[u8]) {
+        self.bounds.split_at(self.start_len)
+    }
+
+    /// It begins just before this key, or else behind all.
+    pub(super) fn origin(&self) -> Option<&[u8]> {
+        let (start, end) = self.range();
+        if self.is_reverse {
+            (!end.is_empty()).then_some(end)
+        } else {
+            Some(start)
+        }
+    }
+
+    pub(super) fn ends_before(&self, key: &[u8]) -> bool {
+        let (start, end) = self.range();
+        if self.is_reverse {
+            key < start
+        } else {
+            !end.is_empty() && key >= end
+        }
+    }
 }
 
-/// A change that [`Changes`] has come to.
-#[derive(Clone, Copy)]
-pub(super) struct Change {
-    cursor: usize,
-    position: Position,
+/// What a layer has under a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Change {
+    Put,
+    Delete,
+    /// Nothing yet at the moment that is read.
+    Later,
+}
+
+pub(super) enum Cursor {
+    Memtable(MemtableCursor),
+    Run(RunCursor),
 }
 
 impl Cursor {
-    fn current(&self, is_reverse: bool) -> Option<Position> {
-        if self.start == self.end {
-            None
-        } else if is_reverse {
-            Some(self.memtable.previous(self.end))
-        } else {
-            Some(self.start)
-        }
+    fn step(&mut self, course: &Course) -> Result<Option<Change>, EngineError> {
+        let change = match self {
+            Cursor::Memtable(cursor) => cursor.step(course),
+            Cursor::Run(cursor) => cursor.step(course)?,
+        };
+        Ok(change.filter(|_| !course.ends_before(self.key())))
     }
 
-    fn pass(&mut self, position: Position, is_reverse: bool) {
-        if is_reverse {
-            self.end = position;
-        } else {
-            self.start = self.memtable.next(position);
+    pub(super) fn key(&self) -> &[u8] {
+        match self {
+            Cursor::Memtable(cursor) => cursor.key(),
+            Cursor::Run(cursor) => cursor.key(),
         }
-    }
-}
-
-impl Changes {
-    /// Changes of `[start, end)`, which is not empty, in memtables that come newest first.
-    pub(super) fn new(
-        memtables: impl Iterator<Item = Arc<Memtable>>,
-        start: &[u8],
-        end: &[u8],
-        is_reverse: bool,
-    ) -> Self {
-        let cursors = memtables.map(|memtable| Cursor {
-            start: memtable.seek(start),
-            end: if end.is_empty() {
-                Position::END
-            } else {
-                memtable.seek(end)
-            },
-            memtable,
-        });
-        Self {
-            cursors: cursors.collect(),
-            is_reverse,
-        }
-    }
-
-    pub(super) fn next(&self) -> Option<Change> {
-        let mut best: Option<Change> = None;
-        for (cursor, of) in self.cursors.iter().enumerate() {
-            let Some(position) = of.current(self.is_reverse) else {
-                continue;
-            };
-            // Of equal keys, the newer one came first.
-            if best.is_none_or(|best| self.order(cursor, position, best).is_lt()) {
-                best = Some(Change { cursor, position });
-            }
-        }
-        best
-    }
-
-    pub(super) fn key(&self, change: Change) -> &[u8] {
-        self.cursors[change.cursor].memtable.key(change.position)
     }
 
     /// `None` for a delete.
-    pub(super) fn value(&self, change: Change) -> Option<&[u8]> {
-        self.cursors[change.cursor].memtable.value(change.position)
-    }
-
-    /// Goes on behind the change that [`Changes::next`] has found, and behind older ones of its key.
-    pub(super) fn pass(&mut self, change: Change) {
-        for cursor in change.cursor + 1..self.cursors.len() {
-            let current = self.cursors[cursor].current(self.is_reverse);
-            if let Some(position) = current.filter(|at| self.order(cursor, *at, change).is_eq()) {
-                self.cursors[cursor].pass(position, self.is_reverse);
-            }
+    pub(super) fn value(&self) -> Option<Bytes> {
+        match self {
+            Cursor::Memtable(cursor) => cursor.value(),
+            Cursor::Run(cursor) => cursor.value().map(Bytes::copy_from_slice),
         }
-        self.cursors[change.cursor].pass(change.position, self.is_reverse);
     }
 
-    /// Whether an entry comes before a change, in the direction of reading.
-    fn order(&self, cursor: usize, position: Position, change: Change) -> Ordering {
-        let (of, other) = (
-            &self.cursors[cursor].memtable,
-            &self.cursors[change.cursor].memtable,
-        );
-        let order = of.compare(position, other, change.position);
-        if self.is_reverse { order.reverse() } else { order }
+    /// Key and value, without a copy.
+    pub(super) fn with_row<T>(&self, take: impl FnOnce(&[u8], Option<&[u8]>) -> T) -> T {
+        match self {
+            Cursor::Memtable(cursor) => cursor.with_value(|value| take(cursor.key(), value)),
+            Cursor::Run(cursor) => take(cursor.key(), cursor.value()),
+        }
     }
 }
 
-/// Pairs of the memtables and the tables as one.
+/// The newest change of each key of a course. It reads nothing ahead, and ends after an error.
 pub(super) struct Merge {
-    pub(super) changes: Changes,
-    /// In the same direction.
-    pub(super) tables: Peekable<Pairs<'static>>,
+    /// Newest first, each with the change that it is at; none if it has to step first.
+    cursors: Vec<(Cursor, Option<Change>)>,
+    pub(super) course: Course,
+    /// Deletes that it has passed over.
+    pub(super) deletes: u64,
+    /// The same with all other rows that it has passed over.
+    dead: u64,
 }
 
-impl Iterator for Merge {
-    type Item = Result<Pair, EngineError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let change = self.changes.next();
-            let order = match (change, self.tables.peek()) {
-                (None, _) | (_, Some(Err(_))) => return self.tables.next(),
-                (Some(_), None) => Ordering::Less,
-                (Some(change), Some(Ok((key, _)))) => {
-                    let order = self.changes.key(change).cmp(key);
-                    if self.changes.is_reverse {
-                        order.reverse()
-                    } else {
-                        order
-                    }
-                }
-            };
-            if order.is_gt() {
-                return self.tables.next();
-            }
-            if order.is_eq() {
-                // An older value.
-                self.tables.next();
-            }
-            let change = change?;
-            let value = self.changes.value(change).map(Bytes::copy_from_slice);
-            let pair = value.map(|value| (Bytes::copy_from_slice(self.changes.key(change)), value));
-            self.changes.pass(change);
-            if let Some(pair) = pair {
-                return Some(Ok(pair));
-            }
+impl Merge {
+    /// The layers come newest first.
+    pub(super) fn new(cursors: impl Iterator<Item = Cursor>, course: Course) -> Self {
+        Self {
+            cursors: cursors.map(|cursor| (cursor, None)).collect(),
+            course,
+            deletes: 0,
+            dead: 0,
         }
     }
+
+    /// The next key that has a value.
+    pub(super) fn next_put(&mut self) -> Result<Option<&Cursor>, EngineError> {
+        while let Some((at, change)) = self.next_change().inspect_err(|_| self.cursors.clear())? {
+            if change == Change::Put {
+                return Ok(Some(&self.cursors[at].0));
+            }
+            self.deletes += 1;
+            self.dead += 1;
+        }
+        Ok(None)
+    }
+
+    /// With the cursor that is at it.
+    fn next_change(&mut self) -> Result<Option<(usize, Change)>, EngineError> {
+        let (mut first, mut at) = (0, 0);
+        while let Some((cursor, change)) = self.cursors.get_mut(at) {
+            if self.dead > DEAD_MAX && self.course.disk == Disk::Avoid {
+                return Err(EngineError::postponed());
+            }
+            if change.is_none() {
+                *change = cursor.step(&self.course)?;
+            }
+            match *change {
+                None => drop(self.cursors.remove(at)),
+                Some(Change::Later) => (*change, self.dead) = (None, self.dead + 1),
+                Some(_) if at == 0 => at += 1,
+                Some(_) => {
+                    match self.cursors[at].0.key().cmp(self.cursors[first].0.key()) {
+                        // The newer one hides it, now or when its turn comes.
+                        Ordering::Equal => (self.cursors[at].1, self.dead) = (None, self.dead + 1),
+                        order if order.is_gt() == self.course.is_reverse => first = at,
+                        _ => {}
+                    }
+                    at += 1;
+                }
+            }
+        }
+        Ok(self
+            .cursors
+            .get_mut(first)
+            .and_then(|(_, change)| Some((first, change.take()?))))
+    }
+}
+
+/// What `take` makes of the newest change of each key of `[start, end)`, in which `None` deletes. The memtables come
+/// newest first, and are not written meanwhile.
+pub(super) fn changes<T, F: FnMut(&[u8], Option<&[u8]>) -> T>(
+    memtables: &[Arc<Memtable>],
+    start: &[u8],
+    end: &[u8],
+    mut take: F,
+) -> impl Iterator<Item = T> + use<T, F> {
+    let cursors = memtables
+        .iter()
+        .map(|memtable| MemtableCursor::new(Arc::clone(memtable), NEWEST));
+    let mut merge = Merge::new(cursors.map(Cursor::Memtable), Course::up(start, end, Disk::Wait));
+    std::iter::from_fn(move || {
+        let (at, _) = merge.next_change().expect("only tables fail")?;
+        Some(merge.cursors[at].0.with_row(&mut take))
+    })
 }

@@ -4,30 +4,31 @@
 //! write -> active memtable -> sealed ones -- flush --> first level of tables -- merges --> last level
 //! ```
 //!
-//! Reads see all of that as one. A snapshot is a list of references: the memtable that takes changes is left as it is from
-//! then on, and another follows. When there are 16 MiB in memory, when somebody waits for it or when the store is idle, a
+//! Reads see all of that as one. A snapshot is a reference to the layers, and the number of a batch in the active
+//! memtable. When there are 16 MiB in memory, when somebody waits for it or when the store is idle, a
 //! thread writes all memtables as one sorted run. A run is there whole or not at all after a crash, so the engine then
 //! holds an exact prefix of its batches.
 //!
-//! No read waits for a flush, a merge or a range that is dropped. Writes are slowed as the disk falls behind.
+//! No read waits for a batch, a flush, a merge or a range that is dropped. Writes are slowed as the disk falls behind.
 //!
 //! | modules | subject |
 //! | --- | --- |
-//! | `memtable`, `arena`, `index`, `merge` | changes in memory; ordered reads over all layers |
-//! | `layers` | what the threads share |
+//! | `memtable`, `prepared` | changes in memory |
+//! | `view`, `merge`, `keys` | reads over all layers |
+//! | `layers`, `throttle`, `locks` | what the threads share |
 //! | `flush`, `compact`, `dropping`, `pace` | what they do, and how fast |
 //! | `tree`, `room`, `growing` | the disk: all calls of `lsm-tree`, free space, writing early |
 //! | `apart` | where large values lie in the tables |
 //! | `open`, `take_over` | the directory, and what can be relied on in it; one of the engine before this |
 
 mod apart;
-mod arena;
 mod compact;
 mod dropping;
 mod flush;
 mod growing;
-mod index;
+mod keys;
 mod layers;
+mod locks;
 mod memtable;
 mod merge;
 mod open;
@@ -37,10 +38,13 @@ mod room;
 mod take_over;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod tree;
+mod view;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
@@ -48,13 +52,14 @@ use bytes::Bytes;
 use self::compact::Compactor;
 use self::layers::Shared;
 use self::memtable::Memtable;
-use self::merge::{Changes, Merge};
+use self::merge::Course;
+use self::prepared::Prepared;
 pub use self::prepared::PreparedBatch;
 use self::room::Room;
-use self::tree::Tables;
+use self::tree::Disk;
+pub use self::view::LsmSnapshot;
 use super::{
-    BatchSeq, Durability, Engine, EngineError, Pair, Pairs, View, WriteBatch, bounds, check_ascending,
-    check_key,
+    BatchSeq, Durability, Engine, EngineError, Pair, Pairs, View, WriteBatch, check_ascending, check_key,
 };
 use crate::disk::Shrinker;
 
@@ -68,10 +73,12 @@ const FLUSH_NICE: i32 = 5;
 /// Memory and files of an [`LsmEngine`].
 #[derive(Clone, Debug)]
 pub struct LsmOptions {
-    /// Blocks of tables kept in memory. Filled by reads, so an idle node pays nothing for it.
+    /// Blocks of tables kept in memory: filters and indexes, up to three quarters of it, and the data that is read.
     pub cache_bytes: u64,
-    /// Changes that are gathered in memory before they become a table. Writes wait when there are 32 times as many.
+    /// Changes that are gathered in memory before they become a table. Writes stop at 32 times as many.
     pub memtable_bytes: usize,
+    /// Whether writes sleep while the disk is behind. If not, the writer heeds [`Engine::is_congested`].
+    pub do_writes_wait: bool,
     /// Changes that stay in memory for reads of single keys after they have become a table.
     pub recent_bytes: usize,
     /// What a merge puts into one table.
@@ -89,16 +96,26 @@ impl Default for LsmOptions {
         Self {
             cache_bytes: 64 << 20,
             memtable_bytes: 16 << 20,
+            do_writes_wait: true,
             // Two memtables, each of which is a little more than full.
             recent_bytes: 40 << 20,
             table_bytes: 16 << 20,
-            open_files: files_max.map_or(256, |max| (max / 8).min(256) as usize),
+            open_files: (files_max.unwrap_or(u64::MAX) / 8).min(1 << 16) as usize,
             tidy: || (),
         }
     }
 }
 
 impl LsmOptions {
+    /// More than a memtable of the default size holds.
+    const MEMTABLE_KEYS: usize = 1 << 18;
+
+    fn new_memtable(&self) -> Arc<Memtable> {
+        Arc::new(Memtable::for_keys(
+            Self::MEMTABLE_KEYS.min(self.memtable_bytes / 64),
+        ))
+    }
+
     /// Divides `bytes` between recent changes and blocks. Each memtable costs every read a look, so their share is bounded.
     #[must_use]
     pub fn caching(bytes: u64) -> Self {
@@ -112,17 +129,54 @@ impl LsmOptions {
     }
 }
 
+/// What an [`LsmEngine`] holds, and what it has done since it was opened.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct EngineFigures {
+    /// [`LsmOptions::cache_bytes`].
+    pub cache_capacity_bytes: u64,
+    /// Cached blocks of data.
+    pub cache_data_bytes: u64,
+    /// Cached filters and indexes.
+    pub cache_index_bytes: u64,
+    /// Blocks of data that were found in the cache.
+    pub cache_hits: u64,
+    /// Blocks of any kind that were read from files.
+    pub cache_misses: u64,
+    /// Reads that were postponed for a block.
+    pub cold_reads: u64,
+    /// Deletes that were passed over by scans that met mostly those.
+    pub skipped_deletes: u64,
+    /// Memtables that are not flushed yet.
+    pub unflushed_bytes: u64,
+    /// Data in tables, after compression.
+    pub table_bytes: u64,
+    /// [`Engine::is_congested`].
+    pub is_congested: bool,
+}
+
 /// An [`Engine`] in a directory. See the module. Clones are handles of the same engine, for other threads.
-#[derive(Clone)]
 pub struct LsmEngine {
     shared: Arc<Shared>,
-    _threads: Arc<Threads>,
+    threads: Arc<Threads>,
+    /// The number of this handle.
+    handle: usize,
+}
+
+impl Clone for LsmEngine {
+    fn clone(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            threads: Arc::clone(&self.threads),
+            handle: self.threads.handles.fetch_add(1, Ordering::Relaxed),
+        }
+    }
 }
 
 /// The engine's threads, which end with its last handle.
 struct Threads {
     shared: Arc<Shared>,
     running: Vec<JoinHandle<()>>,
+    handles: AtomicUsize,
 }
 
 impl Drop for Threads {
@@ -169,6 +223,24 @@ impl LsmEngine {
         self.shared.room.available()
     }
 
+    /// Lets merges compress the lower levels with LZ4, until the engine is closed. Releases from before cluster version 11
+    /// cannot open the directory afterwards.
+    pub fn allow_compression(&self) {
+        self.shared.tree.allow_compression();
+    }
+
+    /// For metrics.
+    #[must_use]
+    pub fn figures(&self) -> EngineFigures {
+        let stack = &self.shared.current(self.handle).stack;
+        EngineFigures {
+            unflushed_bytes: stack.unflushed_bytes() as u64,
+            table_bytes: stack.tables.bytes(),
+            is_congested: self.is_congested(),
+            ..self.shared.tree.figures()
+        }
+    }
+
     /// Reserves free bytes of the disk for others, so that merges leave them.
     pub fn reserve(&self, bytes: u64) {
         self.shared.room.reserve(bytes);
@@ -179,7 +251,8 @@ impl From<Threads> for LsmEngine {
     fn from(threads: Threads) -> Self {
         Self {
             shared: Arc::clone(&threads.shared),
-            _threads: Arc::new(threads),
+            threads: Arc::new(threads),
+            handle: 0,
         }
     }
 }
@@ -191,7 +264,8 @@ impl Threads {
         let tree = open::open(path, &options, &room)?;
         let shrinker = Shrinker::begin().map_err(|error| EngineError::new("open", error))?;
         Ok(Self {
-            shared: Arc::new(Shared::new(tree, room, options, shrinker)),
+            shared: Arc::new(Shared::new(tree, room, options, shrinker)?),
+            handles: 1.into(),
             running: Vec::new(),
         })
     }
@@ -228,61 +302,39 @@ impl Threads {
     }
 }
 
-/// The state of an [`LsmEngine`] at one moment. Keeps the directory locked, and the files that it refers to.
-#[derive(Clone)]
-pub struct LsmSnapshot {
-    /// Newest first.
-    memtables: Vec<Arc<Memtable>>,
-    tables: Arc<Tables>,
-}
-
-impl LsmSnapshot {
-    fn pairs(&self, start: &[u8], end: &[u8], is_reverse: bool) -> Pairs<'static> {
-        if bounds(start, end).is_none() {
-            return Box::new(std::iter::empty());
-        }
-        let memtables = self.memtables.iter().cloned();
-        Box::new(Merge {
-            changes: Changes::new(memtables, start, end, is_reverse),
-            tables: self.tables.scan(start, end, is_reverse).peekable(),
-        })
-    }
-}
-
-impl View for LsmSnapshot {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        match self.memtables.iter().find_map(|memtable| memtable.get(key)) {
-            Some(value) => Ok(value.map(Bytes::copy_from_slice)),
-            None => self.tables.get(key),
-        }
-    }
-
-    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.pairs(start, end, false)
-    }
-
-    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.pairs(start, end, true)
-    }
-}
-
 impl View for LsmEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let layers = self.shared.layers();
-        if let Some(value) = layers.get(key) {
+        let current = self.shared.current(self.handle);
+        if let Some(value) = current.get(key) {
             return Ok(value);
         }
-        let tables = Arc::clone(&layers.tables);
-        drop(layers);
-        tables.get(key)
+        let tables = Arc::clone(&current.stack.tables);
+        drop(current);
+        tables.get(key, Disk::Wait)
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.snapshot().pairs(start, end, false)
+        self.snapshot().pairs(Course::up(start, end, Disk::Wait))
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.snapshot().pairs(start, end, true)
+        self.snapshot().pairs(Course::down(start, end, Disk::Wait))
+    }
+
+    fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let current = self.shared.current(self.handle);
+        match current.get(key) {
+            Some(value) => Ok(value),
+            None => current.stack.tables.get(key, Disk::Avoid),
+        }
+    }
+
+    fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.snapshot().pairs(Course::up(start, end, Disk::Avoid))
+    }
+
+    fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.snapshot().pairs(Course::down(start, end, Disk::Avoid))
     }
 }
 
@@ -290,24 +342,26 @@ impl Engine for LsmEngine {
     type Snapshot = LsmSnapshot;
 
     fn write(&mut self, batch: WriteBatch) -> Result<BatchSeq, EngineError> {
-        const ACTION: &str = "write";
-        let mut bytes = 0;
-        for (key, value) in &batch.changes {
-            bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-            check_key(ACTION, key)?;
-        }
-        let mut layers = self.shared.layers_to_change(ACTION, bytes)?;
-        for (key, value) in &batch.changes {
-            layers.put(key, value.as_deref());
-        }
-        layers.written.batch.0 += 1;
-        let batch = layers.written.batch;
-        self.shared.changed(layers);
-        Ok(batch)
+        let mut layers = self.shared.layers_to_change("write", batch.checked_bytes()?)?;
+        layers.write(batch.rows());
+        Ok(self.shared.end_batch(layers))
+    }
+
+    fn write_prepared(&mut self, prepared: PreparedBatch, rest: WriteBatch) -> Result<BatchSeq, EngineError> {
+        let Prepared::Large(memtable) = prepared.0 else {
+            return self.write(prepared.followed_by(rest));
+        };
+        rest.checked_bytes()?;
+        memtable.write(rest.rows());
+        let mut layers = self.shared.layers_to_change("write", memtable.bytes())?;
+        layers.note_memtable(&memtable);
+        layers.go_on_with(memtable);
+        self.shared.show(&mut layers);
+        Ok(self.shared.end_batch(layers))
     }
 
     fn last_batch(&self) -> BatchSeq {
-        self.shared.layers().written.batch
+        self.shared.last_batch()
     }
 
     fn durable_batch(&self) -> BatchSeq {
@@ -315,11 +369,7 @@ impl Engine for LsmEngine {
     }
 
     fn snapshot(&self) -> LsmSnapshot {
-        let layers = self.shared.layers();
-        LsmSnapshot {
-            memtables: layers.memtables().cloned().collect(),
-            tables: Arc::clone(&layers.tables),
-        }
+        self.shared.current(self.handle).snapshot()
     }
 
     fn drop_range(&mut self, start: &[u8], end: &[u8], limit: usize) -> Result<bool, EngineError> {
@@ -334,14 +384,19 @@ impl Engine for LsmEngine {
         check_ascending(ACTION, &pairs)?;
         let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
         let mut layers = self.shared.layers_to_change(ACTION, bytes)?;
-        pairs.iter().for_each(|(key, value)| layers.put(key, Some(value)));
+        layers.write(pairs.iter().map(|(key, value)| (&key[..], Some(&value[..]))));
         self.shared.changed(layers);
         Ok(())
     }
 
     fn is_behind(&self) -> bool {
         let behind_from = BEHIND_FROM * self.shared.options.memtable_bytes;
-        self.shared.layers().unflushed_bytes() >= behind_from
+        self.shared.current(self.handle).stack.unflushed_bytes() >= behind_from || self.is_congested()
+    }
+
+    #[inline]
+    fn is_congested(&self) -> bool {
+        self.shared.throttle.is_congested()
     }
 
     fn durability(&self) -> Box<dyn Durability> {
@@ -349,12 +404,12 @@ impl Engine for LsmEngine {
     }
 
     fn size_bytes(&self) -> u64 {
-        let layers = self.shared.layers();
+        let layers = &self.shared.current(self.handle).stack;
         layers.tables.bytes() + layers.unflushed_bytes() as u64
     }
 
     fn needed_bytes(&self) -> u64 {
-        let layers = self.shared.layers();
+        let layers = &self.shared.current(self.handle).stack;
         let below: u64 = layers.tables.levels[1..].iter().map(|level| level.bytes).sum();
         // A merge writes its tables before it gives up the old ones, and takes all of the first level.
         let merge = layers.tables.levels[0].bytes + below.min(compact::MERGED_MAX);

@@ -1,14 +1,26 @@
-//! A large batch that has been made into a memtable beforehand.
+//! A batch that is made into a memtable beforehand, if it is large.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::memtable::{Memtable, Position};
-use crate::engine::{EngineError, WriteBatch, check_key};
+use super::LsmOptions;
+use super::memtable::Memtable;
+use super::merge::changes;
+use crate::engine::{EngineError, WriteBatch};
+
+/// Copying so much takes about half a millisecond, which is better than one more memtable for reads to look at.
+const SMALL_CHANGES_MAX: usize = 1024;
+const SMALL_BYTES_MAX: usize = 1 << 20;
 
 /// A batch that [`Engine::write_prepared`](crate::engine::Engine::write_prepared) takes in constant time.
-pub struct PreparedBatch(pub(super) Box<Memtable>);
+pub struct PreparedBatch(pub(super) Prepared);
+
+pub(super) enum Prepared {
+    Small(WriteBatch),
+    Large(Arc<Memtable>),
+}
 
 impl PreparedBatch {
     /// Does all the work that grows with the batch, on any thread.
@@ -17,22 +29,24 @@ impl PreparedBatch {
     ///
     /// A key is outside of the contract.
     pub fn new(batch: WriteBatch) -> Result<Self, EngineError> {
-        let mut memtable = Box::<Memtable>::default();
-        for (key, value) in batch.changes {
-            check_key("write", &key)?;
-            memtable.put(&key, value.as_deref());
+        if batch.checked_bytes()? <= SMALL_BYTES_MAX && batch.changes.len() <= SMALL_CHANGES_MAX {
+            return Ok(Self(Prepared::Small(batch)));
         }
-        Ok(Self(memtable))
+        // It will take the batches that follow, too.
+        let memtable = Memtable::for_keys(batch.changes.len().max(LsmOptions::MEMTABLE_KEYS));
+        memtable.write(batch.rows());
+        Ok(Self(Prepared::Large(Arc::new(memtable))))
     }
 
-    /// Its changes in the order of their keys, and then those of `rest`.
+    /// Its changes, and then those of `rest`.
     pub(crate) fn followed_by(self, rest: WriteBatch) -> WriteBatch {
-        let (mut changes, mut at) = (Vec::new(), self.0.seek(b""));
-        while at != Position::END {
-            let value = self.0.value(at).map(Bytes::copy_from_slice);
-            changes.push((Bytes::copy_from_slice(self.0.key(at)), value));
-            at = self.0.next(at);
-        }
+        let copy = Bytes::copy_from_slice;
+        let mut changes = match self.0 {
+            Prepared::Small(batch) => batch.changes,
+            Prepared::Large(memtable) => {
+                changes(&[memtable], b"", b"", |key, value| (copy(key), value.map(copy))).collect()
+            }
+        };
         changes.extend(rest.changes);
         WriteBatch { changes }
     }
@@ -40,6 +54,6 @@ impl PreparedBatch {
 
 impl fmt::Debug for PreparedBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PreparedBatch({} keys)", self.0.len())
+        f.debug_struct("PreparedBatch").finish_non_exhaustive()
     }
 }

@@ -21,9 +21,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::apart::items;
 use super::memtable::Memtable;
-use super::merge::Changes;
+use super::merge::changes;
 use super::open::{remove_folder, sync_folder};
 use super::tree::{Item, Step, Tree, failed};
 use crate::engine::EngineError;
@@ -46,7 +45,7 @@ pub(super) fn old_tree(path: &Path) -> Option<PathBuf> {
 pub(super) fn replay(path: &Path, tree: &Tree) -> Result<(), EngineError> {
     let io = |error| failed(ACTION, path, error);
     let flushed = tree.highest_seqno();
-    let mut memtable = Memtable::default();
+    let memtable = Memtable::for_keys(0);
     let journals = journals(path).map_err(io)?;
     for (nth, (_, journal)) in journals.iter().enumerate() {
         let bytes = fs::read(journal).map_err(io)?;
@@ -55,7 +54,7 @@ pub(super) fn replay(path: &Path, tree: &Tree) -> Result<(), EngineError> {
             rest = behind;
             // Fjall flushes in the order of the batches.
             if flushed.is_none_or(|flushed| seqno > flushed) {
-                items.iter().for_each(|(key, value)| memtable.put(key, *value));
+                memtable.write(items.into_iter());
             }
         }
         let is_newest = nth == journals.len() - 1;
@@ -71,8 +70,7 @@ pub(super) fn replay(path: &Path, tree: &Tree) -> Result<(), EngineError> {
     if memtable.len() == 0 {
         return Ok(());
     }
-    let changes = Changes::new([Arc::new(memtable)].into_iter(), b"", b"", false);
-    match tree.write(items(changes, Item::new))? {
+    match tree.write(changes(&[Arc::new(memtable)], b"", b"", Item::new))? {
         Step::Done => Ok(()),
         Step::NoRoom | Step::Nothing => Err(failed(ACTION, path, "no room on the disk")),
     }

@@ -1,5 +1,7 @@
 //! What the suite cannot see from outside: who waits for whom, and what a disk without room does.
 
+mod reads;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -124,13 +126,14 @@ fn nobody_waits_while_a_list_of_tables_is_written() {
     }
     engine.durability().make_durable().unwrap();
     let shared = Arc::clone(&engine.shared);
-    let _syncing = shared.tree.hold_list();
-    put(&mut engine, 300, Some(value(300))).unwrap();
-    assert_eq!(engine.get(&key(7)).unwrap(), Some(value(7)));
-    assert_eq!(engine.scan(b"", b"").count(), 301);
-    assert_eq!(engine.snapshot().scan_reverse(b"", b"").count(), 301);
-    assert!(engine.drop_range(&key(0), &key(9), 5).unwrap());
-    assert!(engine.size_bytes() > 300 * 8192);
+    shared.tree.holding_list(|| {
+        put(&mut engine, 300, Some(value(300))).unwrap();
+        assert_eq!(engine.get(&key(7)).unwrap(), Some(value(7)));
+        assert_eq!(engine.scan(b"", b"").count(), 301);
+        assert_eq!(engine.snapshot().scan_reverse(b"", b"").count(), 301);
+        assert!(engine.drop_range(&key(0), &key(9), 5).unwrap());
+        assert!(engine.size_bytes() > 300 * 8192);
+    });
 }
 
 /// A store that gets a write now and then flushes each of them by itself.
@@ -142,7 +145,7 @@ fn many_small_flushes_leave_no_row_of_memtables() {
         put(&mut engine, n, Some(Bytes::new())).unwrap();
         engine.durability().make_durable().unwrap();
     }
-    assert_eq!(engine.shared.layers().forget_recent().len(), layers::RECENT_MAX);
+    assert_eq!(engine.shared.layers().forget_recent(), layers::RECENT_MAX);
 }
 
 #[test]
@@ -155,7 +158,7 @@ fn many_snapshots_leave_no_row_of_memtables() {
         snapshots.push(engine.snapshot());
     }
     let memtables = engine.shared.layers().memtables().count();
-    assert!(memtables <= 11, "{memtables} memtables");
+    assert_eq!(memtables, 1);
     for (n, snapshot) in snapshots.iter().enumerate() {
         assert_eq!(snapshot.scan(b"", b"").count(), n);
     }
@@ -264,7 +267,7 @@ fn tables_move_into_a_level_that_a_dropped_range_has_emptied() {
     let scratch = Scratch::new("emptied");
     let mut engine = scratch.open_without_merges(options());
     let shared = Arc::clone(&engine.shared);
-    let last_levels = || [5, 6].map(|level| shared.tree.tables().levels[level].tables);
+    let last_levels = || [5, 6].map(|level| shared.tree.tables(None).unwrap().levels[level].tables);
     for keys in [&[1][..], &[0, 2]] {
         for &n in keys {
             put(&mut engine, n, Some(value(n))).unwrap();
@@ -279,7 +282,15 @@ fn tables_move_into_a_level_that_a_dropped_range_has_emptied() {
     assert_eq!(last_levels(), [1, 0]);
     shared.tree.merge(1, 1).unwrap();
     assert_eq!(last_levels(), [0, 1]);
-    assert_eq!(shared.tree.tables().row(&key(2)).unwrap(), Some(value(2)));
+    assert_eq!(
+        shared
+            .tree
+            .tables(None)
+            .unwrap()
+            .row(&key(2), Disk::Wait)
+            .unwrap(),
+        Some(value(2))
+    );
 }
 
 /// By their number most keys live, and the tree merges no table of deletes that begins before all others.
@@ -322,7 +333,7 @@ fn a_single_delete_of_a_very_large_value_gives_its_space_back() {
     shared.tree.merge_all(MIB).unwrap();
     put(&mut engine, 7, None).unwrap();
     engine.durability().make_durable().unwrap();
-    Arc::get_mut(&mut engine._threads)
+    Arc::get_mut(&mut engine.threads)
         .unwrap()
         .begin("engine-compact", 0, |shared| Compactor::new(shared).run())
         .unwrap();
@@ -413,7 +424,7 @@ fn a_sample_tells_what_is_alive_although_values_differ_in_size() {
             }
         }
         let tables = Arc::clone(&shared.layers().tables);
-        let estimate = shared.tree.alive_bytes(&tables).unwrap();
+        let estimate = tables.alive_bytes().unwrap();
         rewrite();
         let alive = engine.size_bytes();
         let story = format!(
@@ -425,7 +436,7 @@ fn a_sample_tells_what_is_alive_although_values_differ_in_size() {
     }
 }
 
-/// The thread that writes also sends heartbeats, so it must not stand still until a long merge has ended.
+/// The thread that writes must not stand still until a long merge has ended.
 #[test]
 fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {
     let scratch = Scratch::new("slowed");
@@ -561,11 +572,11 @@ fn the_cache_keeps_nothing_of_tables_that_are_gone() {
     // First tables of flushes, then those of the last level, whose index and filter have parts.
     for _ in 0..2 {
         assert!((0..300).all(|n| engine.get(&key(n)).unwrap() == Some(value(n))));
-        assert!(shared.tree.cached_bytes() > 2 * MIB);
+        assert!(engine.figures().cache_data_bytes > 2 * MIB);
         assert_eq!(shared.tree.merge_all(MIB).unwrap(), Step::Done);
         shared.publish(None).unwrap();
         shared.delete_files().unwrap();
-        assert_eq!(shared.tree.cached_bytes(), 0);
+        assert_eq!(engine.figures().cache_data_bytes, 0);
     }
 }
 
@@ -630,7 +641,7 @@ fn large_values_come_and_go_like_others_and_leave_nothing() {
             let apart = |(key, value): &(&Bytes, &Bytes)| {
                 value.len() == large(0).len() && key.len() + 3 < crate::engine::KEY_BYTES_MAX
             };
-            let rows = now.0.tables.rows(bounds(b"", b"").unwrap(), false).count();
+            let rows = now.0.tables().keys(b"", b"").count();
             assert_eq!(
                 rows,
                 model.len() + 2 * model.iter().filter(apart).count(),

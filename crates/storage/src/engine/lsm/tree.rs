@@ -3,54 +3,64 @@
 //! Much of it is public there but hidden from the documentation, and may change with any release. So the crate is pinned to
 //! an exact version, and only this module knows its calls. `tests` below hold what is relied on.
 //!
-//! The tree's own reads wait for a lock that is held while a new list of tables is synced: 50 to 180 ms on a busy disk.
-//! [`Tables`] holds a version of the tables instead, from which reads wait for nothing.
+//! The tree writes and merges tables, and decodes their blocks. Its own reads are not used: they cannot stop short of the
+//! disk, hide the deletes that they pass over, and wait for a lock that is held while a list of tables is synced.
+//! [`Tables`] holds a version of the tables instead: `run`s of `reader`s, whose `blocks` come from the `cache` or the `file`.
 
-mod evict;
+mod blocks;
+mod cache;
+mod file;
+mod reader;
+mod rows;
+mod run;
 mod sample;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor};
 use lsm_tree::compaction::{Leveled, Verdict};
-use lsm_tree::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry};
-use lsm_tree::table::filter::standard_bloom::Builder;
+use lsm_tree::config::{
+    BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy,
+};
 use lsm_tree::{
-    AbstractTree as _, AnyTree, Cache, Config, DescriptorTable, Error, InternalValue, SeqNo,
+    AbstractTree as _, AnyTree, CompressionType, Config, DescriptorTable, Error, InternalValue,
     SequenceNumberCounter, Table, Tree as LsmTree,
 };
 
-use super::LsmOptions;
+use self::cache::Cache;
+pub(super) use self::file::Disk;
+use self::file::TableFile;
+use self::reader::Reader;
+use self::run::Run;
+pub(super) use self::run::RunCursor;
 use super::growing::Growing;
+use super::locks::{locked, read};
+use super::merge::{Course, Cursor, Merge};
 use super::pace::Pace;
 use super::room::Room;
+use super::{EngineFigures, LsmOptions};
 use crate::disk;
-use crate::engine::{Bounds, EngineError, Pairs};
+use crate::engine::{Bounds, EngineError};
 
 /// The folder of the tables; each file's name is the table's number.
 const TABLES: &str = "tables";
 /// Bytes between two looks at the disk.
 const LOOKED_AFTER_BYTES: usize = 256 << 10;
 
-type Get = dyn Fn(&[u8]) -> Result<Option<Bytes>, EngineError> + Send + Sync;
-type Scan = dyn Fn(Bounds<'_>, bool) -> Pairs<'static> + Send + Sync;
-
 /// A version of the tables. Their files stay as long as this does; whoever drops the last reference deletes those that
 /// newer versions do not have.
 pub(super) struct Tables {
-    // What holds the version has no public name.
-    get: Box<Get>,
-    scan: Box<Scan>,
-    pub(super) levels: Vec<Level>,
     /// Newest first.
-    files: Vec<Table>,
+    runs: Vec<Arc<Run>>,
+    pub(super) levels: Vec<Level>,
+    skipped: Arc<AtomicU64>,
     /// The directory belongs to this process as long as anybody reads in it.
     _lock: Arc<File>,
 }
@@ -69,13 +79,68 @@ pub(super) struct Level {
 
 impl Tables {
     /// What is stored under a key. That may be the marker of a large value.
-    pub(super) fn row(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        (self.get)(key)
+    pub(super) fn row(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
+        let hash = rows::hash(key);
+        for table in self.runs.iter().filter_map(|run| run.table_of(key)) {
+            if let Some(value) = table.get(key, hash, disk, |value| value.map(Bytes::copy_from_slice))? {
+                return Ok(value);
+            }
+        }
+        Ok(None)
     }
 
-    /// The same for a range, in one direction, with the engine's own keys.
-    pub(super) fn rows(&self, range: Bounds<'_>, is_reverse: bool) -> Pairs<'static> {
-        (self.scan)(range, is_reverse)
+    /// One for each run, newest first.
+    pub(super) fn cursors(&self) -> impl Iterator<Item = Cursor> {
+        self.runs
+            .iter()
+            .map(|run| Cursor::Run(RunCursor::new(Arc::clone(run))))
+    }
+
+    /// The keys of `[start, end)`, with the engine's own.
+    pub(super) fn keys(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = Result<Bytes, EngineError>> {
+        let mut merge = Merge::new(self.cursors(), Course::up(start, end, Disk::Wait));
+        std::iter::from_fn(move || {
+            Some(
+                merge
+                    .next_put()
+                    .transpose()?
+                    .map(|row| Bytes::copy_from_slice(row.key())),
+            )
+        })
+    }
+
+    /// A scan has spent most of its time on so many deletes.
+    pub(super) fn note_skipped(&self, deletes: u64) {
+        self.skipped.fetch_add(deletes, Ordering::Relaxed);
+    }
+
+    /// Brings the filter and index of a table into memory. Returns false if there are not so many tables.
+    pub(super) fn preload(&self, nth: usize) -> bool {
+        self.readers().nth(nth).map(|table| table.preload()).is_some()
+    }
+
+    /// About so many bytes would be left if all were merged.
+    pub(super) fn alive_bytes(&self) -> Result<u64, EngineError> {
+        sample::alive_bytes(&self.runs)
+    }
+
+    /// The files that go when this version does. `others` are all that stay.
+    pub(super) fn files_not_in(&self, others: &[Arc<Tables>]) -> Vec<PathBuf> {
+        let staying: BTreeSet<u64> = others
+            .iter()
+            .flat_map(|other| other.files())
+            .map(Table::id)
+            .collect();
+        let gone = self.files().filter(|table| !staying.contains(&table.id()));
+        gone.map(|table| table.path.to_path_buf()).collect()
+    }
+
+    fn readers(&self) -> impl Iterator<Item = &Arc<Reader>> {
+        self.runs.iter().flat_map(|run| &run.tables)
+    }
+
+    fn files(&self) -> impl Iterator<Item = &Table> {
+        self.readers().map(|reader| reader.table())
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -108,7 +173,13 @@ pub(super) enum Step {
 }
 
 pub(super) struct Tree {
-    tree: LsmTree,
+    /// Changed only to switch compression on, and only while nobody uses it.
+    tree: RwLock<LsmTree>,
+    may_compress: AtomicBool,
+    cache: Arc<Cache>,
+    open_files: Arc<DescriptorTable>,
+    /// See [`Tables::note_skipped`].
+    skipped: Arc<AtomicU64>,
     path: PathBuf,
     room: Arc<Room>,
     pub(super) merges: Arc<Pace>,
@@ -138,10 +209,13 @@ impl Tree {
             pace: Arc::new(Pace::of_merges()),
             growing: Mutex::default(),
         });
+        let open_files = Arc::new(DescriptorTable::new(options.open_files.max(10)));
         let config = Config::new(path, seqno.clone(), visible.clone())
-            .use_cache(Arc::new(Cache::with_capacity_bytes(options.cache_bytes)))
-            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(options.open_files.max(10)))))
-            .data_block_compression_policy(lsm_tree::config::CompressionPolicy::disabled())
+            .use_cache(Arc::new(lsm_tree::Cache::with_capacity_bytes(0)))
+            .filter_block_pinning_policy(PinningPolicy::disabled())
+            .index_block_pinning_policy(PinningPolicy::disabled())
+            .use_descriptor_table(Some(Arc::clone(&open_files)))
+            .data_block_compression_policy(CompressionPolicy::disabled())
             .filter_policy(FilterPolicy::new([
                 // Each run of the first level is asked for each key.
                 filter(BloomConstructionPolicy::FalsePositiveRate(0.0001)),
@@ -159,7 +233,11 @@ impl Tree {
             .map_or(0, |highest| highest + 1);
         counters.iter().for_each(|counter| counter.set(next));
         Ok(Self {
-            tree,
+            tree: RwLock::new(tree),
+            may_compress: AtomicBool::new(false),
+            cache: Arc::new(Cache::new(options.cache_bytes)),
+            open_files,
+            skipped: Arc::default(),
             path: path.to_path_buf(),
             room: Arc::clone(room),
             merges: Arc::clone(&guard.pace),
@@ -174,20 +252,13 @@ impl Tree {
 
     /// The highest number of a change in the tables.
     pub(super) fn highest_seqno(&self) -> Option<u64> {
-        self.tree.get_highest_persisted_seqno()
+        self.tree().get_highest_persisted_seqno()
     }
 
-    /// The tables as they are now.
-    pub(super) fn tables(&self) -> Tables {
-        let (held, version) = loop {
-            // They come apart, and others may add tables in between.
-            let before = self.tree.current_version().id();
-            let held = self.tree.get_version_history_lock().latest_version();
-            let version = self.tree.current_version();
-            if version.id() == before {
-                break (held, version);
-            }
-        };
+    /// The tables as they are now. Those of the version `before` keep their cached blocks, and those that have come since
+    /// get their filters and indexes.
+    pub(super) fn tables(&self, before: Option<&Tables>) -> Result<Tables, EngineError> {
+        let version = self.tree().current_version();
         let levels = version.iter_levels().map(|level| {
             let mut sum = Level {
                 runs: level.run_count(),
@@ -201,48 +272,34 @@ impl Tree {
             }
             sum
         });
-        let runs = version.iter_levels().flat_map(|level| level.iter());
-        let runs: Vec<_> = runs.cloned().collect();
-        let path = self.path.clone();
-        let get = move |key: &[u8]| {
-            let hash = Builder::get_hash(key);
-            // Newest first: the first that knows the key decides.
-            for table in runs.iter().filter_map(|run| run.get_for_key(key)) {
-                let found = table.get(key, SeqNo::MAX, hash);
-                if let Some(item) = found.map_err(|error| failed("get", &path, error))? {
-                    return Ok((!item.is_tombstone()).then(|| Bytes::copy_from_slice(&item.value)));
-                }
+        let known = before.into_iter().flat_map(Tables::readers);
+        let known: BTreeMap<_, _> = known.map(|reader| (reader.table().id(), reader)).collect();
+        let reader = |table: &Table| {
+            if let Some(reader) = known.get(&table.id()) {
+                return Ok(Arc::clone(reader));
             }
-            Ok(None)
-        };
-        let path = self.path.clone();
-        let scan = move |range: Bounds<'_>, is_reverse| -> Pairs<'static> {
-            let items =
-                LsmTree::create_internal_range::<&[u8], Bounds<'_>>(held.clone(), &range, SeqNo::MAX, None);
-            let path = path.clone();
-            let pairs = items.map(move |item| {
-                let item = item.map_err(|error| failed("scan", &path, error))?;
-                let copy = |slice: &[u8]| Bytes::copy_from_slice(slice);
-                Ok((copy(&item.key.user_key), copy(&item.value)))
-            });
-            if is_reverse {
-                Box::new(pairs.rev())
-            } else {
-                Box::new(pairs)
+            let file = TableFile {
+                table: table.clone(),
+                id: (self.tree().id(), table.id()).into(),
+                open: Arc::clone(&self.open_files),
+            };
+            let reader = Reader::open(file, &self.cache)?;
+            if before.is_some() {
+                reader.preload();
             }
+            Ok(Arc::new(reader))
         };
-        Tables {
-            get: Box::new(get),
-            scan: Box::new(scan),
-            levels: levels.collect(),
-            files: version.iter_tables().cloned().collect(),
-            _lock: Arc::clone(&self.lock),
+        let mut runs = Vec::new();
+        for run in version.iter_levels().flat_map(|level| level.iter()) {
+            let tables: Result<_, EngineError> = run.iter().map(reader).collect();
+            runs.push(Arc::new(Run::new(tables?)));
         }
-    }
-
-    /// About so many bytes of these tables would be left if all were merged.
-    pub(super) fn alive_bytes(&self, tables: &Tables) -> Result<u64, EngineError> {
-        sample::alive_bytes(&tables.files).map_err(|error| failed("merge", &self.path, error))
+        Ok(Tables {
+            runs,
+            levels: levels.collect(),
+            skipped: Arc::clone(&self.skipped),
+            _lock: Arc::clone(&self.lock),
+        })
     }
 
     /// Adds changes, in ascending order, above all that is there: all of them or none, and durable on return.
@@ -254,7 +311,7 @@ impl Tree {
         }
         let _writing = locked(&self.writing);
         let seqno = self.seqno.next();
-        let mut growing = Growing::new(self.path.join(TABLES), self.tree.table_id_counter.clone());
+        let mut growing = Growing::new(self.path.join(TABLES), self.tree().table_id_counter.clone());
         let mut bytes = 0;
         let items = changes.map(|Item(mut item)| {
             let before = bytes;
@@ -274,7 +331,7 @@ impl Tree {
             item.key.seqno = seqno;
             Ok(item)
         });
-        let tables = match self.tree.flush_to_tables(items) {
+        let tables = match self.tree().flush_to_tables(items) {
             Ok(Some((tables, _))) => tables,
             Ok(None) => Vec::new(),
             Err(_) if self.room.is_closing() => return Ok(Step::Nothing),
@@ -288,7 +345,7 @@ impl Tree {
             return Ok(Step::Nothing);
         }
         let registered = self
-            .tree
+            .tree()
             .register_tables(&tables, None, None, &[], self.visible.get());
         registered.map_err(|error| failed(ACTION, &self.path, error))?;
         Ok(Step::Done)
@@ -299,31 +356,32 @@ impl Tree {
     pub(super) fn merge(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
         let strategy = Leveled::default().with_l0_threshold(runs);
         let strategy = Arc::new(strategy.with_table_target_size(table_bytes));
-        self.changing(|| self.tree.compact(strategy, self.visible.get()))
+        self.changing(|| self.tree().compact(strategy, self.visible.get()))
     }
 
     /// Writes everything that is alive anew, without what is dead.
     pub(super) fn merge_all(&self, table_bytes: u64) -> Result<Step, EngineError> {
-        self.changing(|| self.tree.major_compact(table_bytes, self.visible.get()))
+        self.changing(|| self.tree().major_compact(table_bytes, self.visible.get()))
     }
 
     /// Deletes the tables that lie wholly in a range.
     pub(super) fn drop_tables(&self, range: Bounds<'_>) -> Result<Step, EngineError> {
         // The tree would sync a new list even if it is the same.
         let has = |key: &[u8]| RangeBounds::<[u8]>::contains(&range, key);
-        let version = self.tree.current_version();
+        let version = self.tree().current_version();
         let mut ranges = version.iter_tables().map(|table| &table.metadata.key_range);
         if !ranges.any(|keys| has(keys.min()) && has(keys.max())) {
             return Ok(Step::Nothing);
         }
-        self.changing(|| self.tree.drop_range::<&[u8], _>(range))
+        self.changing(|| self.tree().drop_range::<&[u8], _>(range))
     }
 
     /// Runs what puts other tables in the place of some. Only one thread does.
     fn changing(&self, change: impl FnOnce() -> Result<(), Error>) -> Result<Step, EngineError> {
-        let before = self.tree.current_version().id();
+        self.begin_to_compress();
+        let before = self.tree().current_version().id();
         match change() {
-            Ok(()) if self.tree.current_version().id() == before => Ok(Step::Nothing),
+            Ok(()) if self.tree().current_version().id() == before => Ok(Step::Nothing),
             Ok(()) => Ok(Step::Done),
             Err(_) if self.room.is_closing() => Ok(Step::Nothing),
             Err(error) if is_full(&error) => {
@@ -341,11 +399,11 @@ impl Tree {
         }
         let _writing = locked(&self.writing);
         self.has_leftovers.store(false, Ordering::Release);
-        let version = self.tree.current_version();
+        let version = self.tree().current_version();
         let current = version.iter_tables().map(|table| table.id());
         let used: Vec<_> = held
             .iter()
-            .flat_map(|tables| tables.files.iter().map(Table::id))
+            .flat_map(|tables| tables.files().map(Table::id))
             .chain(current)
             .collect();
         let removed = fs::read_dir(self.path.join(TABLES)).and_then(|mut files| {
@@ -363,39 +421,54 @@ impl Tree {
 
     /// Lets go of all versions but the newest and those that somebody holds.
     pub(super) fn forget_old_versions(&self) -> Result<(), EngineError> {
-        let mut versions = self.tree.get_version_history_lock();
+        let tree = self.tree();
+        let mut versions = tree.get_version_history_lock();
         let forgotten = versions.maintenance(&self.path, self.visible.get());
         forgotten.map_err(|error| failed("flush", &self.path, error))
     }
 
     /// Holds the lock that is held while a list of tables is written.
     #[cfg(test)]
-    pub(super) fn hold_list(&self) -> impl Sized + '_ {
-        self.tree.get_version_history_lock()
+    pub(super) fn holding_list(&self, meanwhile: impl FnOnce()) {
+        let tree = self.tree();
+        let _held = tree.get_version_history_lock();
+        meanwhile();
     }
 
-    /// Takes the files that go when `tables` does out of the cache, and returns their paths. `others` are all that stays.
-    pub(super) fn retire(&self, tables: &Tables, others: &[Arc<Tables>]) -> Vec<PathBuf> {
-        let staying = others.iter().flat_map(|other| &other.files);
-        let staying: BTreeSet<u64> = staying.map(Table::id).collect();
-        let gone = tables.files.iter().filter(|table| !staying.contains(&table.id()));
-        gone.map(|table| {
-            // If it fails, the blocks stay until others push them out.
-            let _ = evict::evict(table, (self.tree.id(), table.id()).into());
-            table.path.to_path_buf()
-        })
-        .collect()
-    }
-
-    /// Bytes of the blocks in the cache.
+    /// Closes all files, so that nothing can be read without waiting but what is cached.
     #[cfg(test)]
-    pub(super) fn cached_bytes(&self) -> u64 {
-        self.tree.config.cache.size()
+    pub(super) fn close_files(&self, tables: &Tables) {
+        tables
+            .readers()
+            .for_each(|reader| self.open_files.remove_for_table(&reader.file.id));
     }
-}
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn figures(&self) -> EngineFigures {
+        EngineFigures {
+            skipped_deletes: self.skipped.load(Ordering::Relaxed),
+            ..self.cache.figures()
+        }
+    }
+
+    pub(super) fn allow_compression(&self) {
+        self.may_compress.store(true, Ordering::Relaxed);
+    }
+
+    /// Switches compression on, if that is allowed. During a flush it is left to the next merge.
+    fn begin_to_compress(&self) {
+        use CompressionType::{Lz4, None};
+        if self.may_compress.load(Ordering::Relaxed)
+            && let Ok(mut tree) = self.tree.try_write()
+            && let Some(config) = Arc::get_mut(&mut tree.0).and_then(|tree| Arc::get_mut(&mut tree.config))
+        {
+            // The first two levels are small, and are rewritten all the time.
+            config.data_block_compression_policy = CompressionPolicy::new([None, None, Lz4]);
+        }
+    }
+
+    fn tree(&self) -> RwLockReadGuard<'_, LsmTree> {
+        read(&self.tree)
+    }
 }
 
 fn is_full(error: &Error) -> bool {

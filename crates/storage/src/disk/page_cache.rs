@@ -1,0 +1,54 @@
+//! Calls about Linux's page cache. On other systems they do nothing.
+
+use std::fs::File;
+use std::ops::Range;
+
+/// Has a part of a file written, without waiting for it. The pages stay cached.
+///
+/// A sync of 16 MiB at once holds up the syncs of the Raft log on the same device, 1 ms for each MiB. So the file system is
+/// asked early to write small pieces, and the sync finds little left to do. It also reports any error.
+#[cfg(target_os = "linux")]
+#[expect(
+    unsafe_code,
+    reason = "rustix lacks this call, and POSIX_FADV_DONTNEED in its place drops clean pages"
+)]
+pub(crate) fn begin_to_write(file: &File, bytes: Range<u64>) {
+    use std::ffi::{c_int, c_uint};
+    use std::os::fd::{AsFd as _, BorrowedFd};
+
+    const SYNC_FILE_RANGE_WRITE: c_uint = 2;
+    // SAFETY: this is its signature in glibc and musl. It takes an open descriptor and numbers, and touches no memory.
+    unsafe extern "C" {
+        safe fn sync_file_range(file: BorrowedFd<'_>, offset: i64, len: i64, flags: c_uint) -> c_int;
+    }
+    let len = bytes.end - bytes.start;
+    sync_file_range(
+        file.as_fd(),
+        bytes.start as i64,
+        len as i64,
+        SYNC_FILE_RANGE_WRITE,
+    );
+}
+
+/// Reads a part of a file if the page cache has all of it, and the file system can tell.
+#[cfg(target_os = "linux")]
+pub(crate) fn read_if_cached(file: &File, offset: u64, len: usize) -> Option<Vec<u8>> {
+    use rustix::io::{ReadWriteFlags, preadv2};
+
+    let mut bytes = vec![0; len];
+    let read = preadv2(
+        file,
+        &mut [std::io::IoSliceMut::new(&mut bytes)],
+        offset,
+        ReadWriteFlags::NOWAIT,
+    );
+    (read == Ok(len)).then_some(bytes)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn begin_to_write(_file: &File, _bytes: Range<u64>) {}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn read_if_cached(_file: &File, _offset: u64, _len: usize) -> Option<Vec<u8>> {
+    None
+}

@@ -1,0 +1,266 @@
+//! The order of a memtable's keys: a B+-tree. Nothing is ever removed, so nodes are only split.
+//!
+//! A node has the [`head`] of each key. The elements of a collection share 15 bytes, so it has the next 8 too. Only if all
+//! of these are equal are the whole keys compared, in their stripe. Entries stay where they were added to their node, and
+//! a byte for each says their order, as in Masstree: an insertion moves 64 bytes instead of a thousand.
+
+use super::arena::Place;
+use super::{Memtable, Row, STRIPES};
+use crate::engine::lsm::keys::{head, word};
+
+const FANOUT: usize = 64;
+/// More levels of inner nodes than the stripes can fill.
+const HEIGHT_MAX: usize = 6;
+const NONE: u32 = u32::MAX;
+/// What a key takes here. Random keys fill two thirds of a node.
+pub(super) const KEY_BYTES: usize = size_of::<Node>() / (FANOUT * 2 / 3);
+
+#[derive(Clone, Copy, Default)]
+struct Entry {
+    head: u128,
+    neck: u64,
+    place: Place,
+    /// The key's stripe, plus `STRIPES` times the child of an inner node.
+    links: u32,
+}
+
+impl Entry {
+    fn row(&self) -> Row {
+        Row {
+            stripe: self.links as usize % STRIPES,
+            place: self.place,
+        }
+    }
+
+    fn child(&self) -> u32 {
+        self.links / STRIPES as u32
+    }
+
+    fn leading_to(self, child: u32) -> Self {
+        let links = child * STRIPES as u32 + self.row().stripe as u32;
+        Self { links, ..self }
+    }
+}
+
+/// A leaf, or an inner node, whose entries are the first ones of its children.
+struct Node {
+    entries: [Entry; FANOUT],
+    /// Positions in `entries`, by ascending key. Twice as long as needed, so that each insertion moves as many bytes.
+    sorted: [u8; 2 * FANOUT],
+    len: usize,
+    /// Its neighbours in its level.
+    previous: u32,
+    next: u32,
+}
+
+impl Node {
+    fn new(entries: &[Entry]) -> Box<Self> {
+        let mut node = Box::new(Self {
+            entries: [Entry::default(); FANOUT],
+            sorted: [0; 2 * FANOUT],
+            len: 0,
+            previous: NONE,
+            next: NONE,
+        });
+        node.fill(entries);
+        node
+    }
+
+    fn fill(&mut self, entries: &[Entry]) {
+        self.len = entries.len();
+        self.entries[..self.len].copy_from_slice(entries);
+        self.sorted = std::array::from_fn(|at| at as u8);
+    }
+
+    #[inline]
+    fn entry(&self, at: usize) -> &Entry {
+        &self.entries[usize::from(self.sorted[at]) % FANOUT]
+    }
+
+    #[inline]
+    fn insert(&mut self, at: usize, entry: Entry) {
+        self.entries[self.len] = entry;
+        self.sorted.copy_within(at..at + FANOUT, at + 1);
+        self.sorted[at] = self.len as u8;
+        self.len += 1;
+    }
+
+    /// The first entry from `from` on that is not before a key.
+    #[inline]
+    fn seek(&self, from: usize, head: u128, key: &[u8], keys: &Memtable) -> usize {
+        let is_before = |at: &u8| self.entries[usize::from(*at) % FANOUT].head < head;
+        let at = from + self.sorted[from..self.len].partition_point(is_before);
+        if at < self.len && self.entry(at).head == head {
+            return self.seek_among_alike(at, key, keys);
+        }
+        at
+    }
+
+    #[inline(never)]
+    fn seek_among_alike(&self, from: usize, key: &[u8], keys: &Memtable) -> usize {
+        let (head, neck) = (head(key), word(key, 16));
+        from + self.sorted[from..self.len].partition_point(|at| {
+            let entry = &self.entries[usize::from(*at) % FANOUT];
+            entry.head == head
+                && entry
+                    .neck
+                    .cmp(&neck)
+                    .then_with(|| keys.compare(entry.row(), key))
+                    .is_lt()
+        })
+    }
+}
+
+/// A place between two keys. It holds until the next insertion.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Gap {
+    node: u32,
+    at: u32,
+}
+
+pub(super) struct Order {
+    #[expect(clippy::vec_box, reason = "growing must not copy megabytes under the lock")]
+    nodes: Vec<Box<Node>>,
+    root: u32,
+    /// Levels of inner nodes.
+    height: usize,
+    last_leaf: u32,
+    len: usize,
+}
+
+impl Default for Order {
+    fn default() -> Self {
+        Self {
+            nodes: vec![Node::new(&[])],
+            root: 0,
+            height: 0,
+            last_leaf: 0,
+            len: 0,
+        }
+    }
+}
+
+impl Order {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Adds a key that is not there.
+    pub(super) fn insert(&mut self, key: &[u8], row: Row, keys: &Memtable) {
+        let mut path = [Gap::default(); HEIGHT_MAX];
+        let gap = self.descend(key, keys, &mut path);
+        let entry = Entry {
+            head: head(key),
+            neck: word(key, 16),
+            place: row.place,
+            links: row.stripe as u32,
+        };
+        self.add(&path[..self.height], gap, entry);
+        self.len += 1;
+    }
+
+    /// Behind the keys that are before `key`.
+    pub(super) fn seek(&self, key: &[u8], keys: &Memtable) -> Gap {
+        self.descend(key, keys, &mut Default::default())
+    }
+
+    /// Behind all keys.
+    pub(super) fn end(&self) -> Gap {
+        self.end_of(self.last_leaf)
+    }
+
+    /// Steps over the next key.
+    pub(super) fn forward(&self, gap: &mut Gap) -> Option<Row> {
+        let mut node = &self.nodes[gap.node as usize];
+        if gap.at as usize == node.len {
+            (*gap, node) = (
+                Gap {
+                    node: node.next,
+                    at: 0,
+                },
+                self.nodes.get(node.next as usize)?,
+            );
+        }
+        gap.at += 1;
+        Some(node.entry(gap.at as usize - 1).row())
+    }
+
+    /// Steps over the previous key.
+    pub(super) fn back(&self, gap: &mut Gap) -> Option<Row> {
+        if gap.at == 0 {
+            let previous = self.nodes[gap.node as usize].previous;
+            *gap = (previous != NONE).then(|| self.end_of(previous))?;
+        }
+        gap.at -= 1;
+        Some(self.nodes[gap.node as usize].entry(gap.at as usize).row())
+    }
+
+    fn end_of(&self, node: u32) -> Gap {
+        Gap {
+            node,
+            at: self.nodes[node as usize].len as u32,
+        }
+    }
+
+    /// Leaves in `path` the gaps behind the entries that it has followed.
+    #[inline]
+    fn descend(&self, key: &[u8], keys: &Memtable, path: &mut [Gap; HEIGHT_MAX]) -> Gap {
+        let (head, mut node) = (head(key), self.root);
+        for step in &mut path[..self.height] {
+            let inner = &self.nodes[node as usize];
+            // The first child has all that comes before the second, also what came after the two were split.
+            let at = inner.seek(1, head, key, keys);
+            *step = Gap { node, at: at as u32 };
+            node = inner.entry(at - 1).child();
+        }
+        let at = self.nodes[node as usize].seek(0, head, key, keys) as u32;
+        Gap { node, at }
+    }
+
+    /// `path` leads from the root to the parent of the gap's node.
+    #[inline]
+    fn add(&mut self, path: &[Gap], gap: Gap, entry: Entry) {
+        let node = &mut self.nodes[gap.node as usize];
+        if node.len < FANOUT {
+            node.insert(gap.at as usize, entry);
+        } else {
+            self.split(path, gap, entry);
+        }
+    }
+
+    #[cold]
+    fn split(&mut self, path: &[Gap], gap: Gap, entry: Entry) {
+        let (new, at) = (self.nodes.len() as u32, gap.at as usize);
+        let left = &mut self.nodes[gap.node as usize];
+        let all: [Entry; FANOUT] = std::array::from_fn(|at| *left.entry(at));
+        // Where keys ascend, the nodes stay full.
+        let middle = if at == FANOUT && left.next == NONE {
+            FANOUT
+        } else {
+            FANOUT / 2
+        };
+        left.fill(&all[..middle]);
+        let mut right = Node::new(&all[middle..]);
+        if at >= middle {
+            right.insert(at - middle, entry);
+        } else {
+            left.insert(at, entry);
+        }
+        right.previous = gap.node;
+        right.next = std::mem::replace(&mut left.next, new);
+        if let Some(next) = self.nodes.get_mut(right.next as usize) {
+            next.previous = new;
+        }
+        if self.last_leaf == gap.node {
+            self.last_leaf = new;
+        }
+        let first = right.entry(0).leading_to(new);
+        self.nodes.push(right);
+        if let Some((parent, path)) = path.split_last() {
+            return self.add(path, *parent, first);
+        }
+        self.nodes.push(Node::new(&[all[0].leading_to(gap.node), first]));
+        self.root = new + 1;
+        self.height += 1;
+    }
+}

@@ -1,0 +1,214 @@
+//! Some of a memtable's keys, each with a list of its versions, newest first.
+//!
+//! ```text
+//! key       | newest version u32 | length u16 | key |
+//! version   | older version u32 | room u32 | length u32 | batch u64 | value, and room for a longer one |
+//! ```
+//!
+//! A new version takes the place of one that nobody can read any more. So a key that is written again and again takes
+//! turns between two places, and one more for each snapshot.
+
+use bytes::Bytes;
+use hashbrown::HashTable;
+
+use super::arena::{Arena, NOWHERE, Place};
+
+/// What the hash table takes for a key, on average.
+pub(super) const KEY_BYTES: usize = 14;
+const KEY_HEADER: usize = 6;
+const VERSION_HEADER: usize = 20;
+/// In the place of a length.
+const DELETED: u32 = u32::MAX;
+/// Added to the position of a shared value, in the place of a length.
+const SHARED: u32 = 1 << 31;
+
+#[derive(Clone, Copy)]
+pub(super) enum Value<'a> {
+    Deleted,
+    Inline(&'a [u8]),
+    Shared(&'a Bytes),
+}
+
+impl Value<'_> {
+    #[inline]
+    pub(super) fn to_bytes(self) -> Option<Bytes> {
+        match self {
+            Value::Deleted => None,
+            Value::Inline(value) => Some(Bytes::copy_from_slice(value)),
+            Value::Shared(value) => Some(value.clone()),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Version {
+    older: Place,
+    room: u32,
+    len: u32,
+    batch: u64,
+}
+
+impl Version {
+    #[inline]
+    fn read(record: &[u8]) -> Self {
+        let header = &record[..VERSION_HEADER];
+        Self {
+            older: link(header),
+            room: u32::from_ne_bytes(field(header, 4)),
+            len: u32::from_ne_bytes(field(header, 8)),
+            batch: u64::from_ne_bytes(field(header, 12)),
+        }
+    }
+
+    #[inline]
+    fn write(self, record: &mut [u8], value: &[u8]) {
+        let (header, rest) = record.split_at_mut(VERSION_HEADER);
+        set_link(header, self.older);
+        header[4..8].copy_from_slice(&self.room.to_ne_bytes());
+        header[8..12].copy_from_slice(&self.len.to_ne_bytes());
+        header[12..].copy_from_slice(&self.batch.to_ne_bytes());
+        rest[..value.len()].copy_from_slice(value);
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Stripe {
+    /// With their hashes, so that the table grows without a look at the keys.
+    keys: HashTable<(u32, Place)>,
+    arena: Arena,
+    shared: Vec<Bytes>,
+}
+
+impl Stripe {
+    /// Of keys and versions.
+    pub(super) fn bytes(&self) -> usize {
+        self.arena.bytes()
+    }
+
+    /// Returns the key's place if it is new. `pins` are the batches of snapshots, in ascending order.
+    #[inline]
+    pub(super) fn put(
+        &mut self,
+        hash: u32,
+        key: &[u8],
+        value: Value<'_>,
+        batch: u64,
+        pins: &[u64],
+    ) -> Option<Place> {
+        let (len, value) = match value {
+            Value::Deleted => (DELETED, &[][..]),
+            Value::Inline(value) => (value.len() as u32, value),
+            Value::Shared(value) => {
+                self.shared.push(value.clone());
+                (SHARED + self.shared.len() as u32 - 1, &[][..])
+            }
+        };
+        let version = Version {
+            older: NOWHERE,
+            room: value.len() as u32,
+            len,
+            batch,
+        };
+        if let Some(place) = self.find(hash, key) {
+            self.add_version(place, version, value, pins);
+            return None;
+        }
+        let place = self.arena.allocate(KEY_HEADER + key.len());
+        let first = self.arena.allocate(VERSION_HEADER + value.len());
+        version.write(self.arena.at_mut(first), value);
+        let (header, rest) = self.arena.at_mut(place).split_at_mut(KEY_HEADER);
+        set_link(header, first);
+        header[4..].copy_from_slice(&(key.len() as u16).to_ne_bytes());
+        rest[..key.len()].copy_from_slice(key);
+        self.keys
+            .insert_unique(wide(hash), (hash, place), |(hash, _)| wide(*hash));
+        Some(place)
+    }
+
+    /// Also takes the versions that nobody can read out of the list.
+    fn add_version(&mut self, key: Place, mut new: Version, value: &[u8], pins: &[u64]) {
+        let (mut kept, mut replaced_in) = (key, new.batch);
+        let (mut free, mut has_grown) = (None, false);
+        let mut place = link(self.arena.at(key));
+        while place != NOWHERE {
+            let old = Version::read(self.arena.at(place));
+            // Reads without a snapshot are at the batch before this one.
+            let first_pin = pins.get(pins.partition_point(|pin| *pin < old.batch));
+            if (old.batch..replaced_in).contains(first_pin.unwrap_or(&(new.batch - 1))) {
+                (kept, replaced_in) = (place, old.batch);
+            } else {
+                set_link(self.arena.at_mut(kept), old.older);
+                if old.room >= new.room {
+                    free = Some((place, old.room));
+                }
+            }
+            has_grown |= old.room < new.room;
+            place = old.older;
+        }
+        (place, new.room) = free.unwrap_or_else(|| {
+            let room = new.room + if has_grown { new.room / 4 } else { 0 };
+            (self.arena.allocate(VERSION_HEADER + room as usize), room)
+        });
+        let key = self.arena.at_mut(key);
+        new.older = link(key);
+        set_link(key, place);
+        new.write(self.arena.at_mut(place), value);
+    }
+
+    #[inline]
+    fn find(&self, hash: u32, key: &[u8]) -> Option<Place> {
+        let is_it = |(other, place): &(u32, Place)| *other == hash && self.key(*place) == key;
+        self.keys.find(wide(hash), is_it).map(|(_, place)| *place)
+    }
+
+    #[inline]
+    pub(super) fn get(&self, hash: u32, key: &[u8], batch: u64) -> Option<Value<'_>> {
+        self.value(self.find(hash, key)?, batch)
+    }
+
+    #[inline]
+    pub(super) fn key(&self, place: Place) -> &[u8] {
+        let (header, rest) = self.arena.at(place).split_at(KEY_HEADER);
+        &rest[..u16::from_ne_bytes(field(header, 4)).into()]
+    }
+
+    /// None if the key came after that batch.
+    #[inline]
+    pub(super) fn value(&self, key: Place, batch: u64) -> Option<Value<'_>> {
+        let mut place = link(self.arena.at(key));
+        while place != NOWHERE {
+            let record = self.arena.at(place);
+            let version = Version::read(record);
+            if version.batch <= batch {
+                return Some(match version.len {
+                    len @ ..SHARED => Value::Inline(&record[VERSION_HEADER..][..len as usize]),
+                    DELETED => Value::Deleted,
+                    at => Value::Shared(&self.shared[(at - SHARED) as usize]),
+                });
+            }
+            place = version.older;
+        }
+        None
+    }
+}
+
+/// The hash table uses the lowest bits and the highest.
+fn wide(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
+}
+
+#[inline]
+fn field<const N: usize>(record: &[u8], at: usize) -> [u8; N] {
+    *record[at..].first_chunk().expect("a whole record")
+}
+
+/// Both kinds of record begin with the place of the next version.
+#[inline]
+fn link(record: &[u8]) -> Place {
+    Place::from_ne_bytes(field(record, 0))
+}
+
+#[inline]
+fn set_link(record: &mut [u8], place: Place) {
+    record[..4].copy_from_slice(&place.to_ne_bytes());
+}

@@ -1,0 +1,314 @@
+//! Reads and writes that must not wait, and what stays in memory for them.
+
+use quorate_random::SplitMix64;
+
+use super::*;
+use crate::engine::lsm::merge::DEAD_MAX;
+
+fn batch(keys: impl Iterator<Item = u64>, value: impl Fn(u64) -> Option<Bytes>) -> WriteBatch {
+    WriteBatch {
+        changes: keys.map(|n| (key(n), value(n))).collect(),
+    }
+}
+
+fn text(n: u64) -> Option<Bytes> {
+    Some(key(n).repeat(20).into())
+}
+
+fn flush(engine: &mut LsmEngine, batch: WriteBatch) {
+    engine.write(batch).unwrap();
+    engine.durability().make_durable().unwrap();
+}
+
+fn rewrite(engine: &LsmEngine) {
+    engine.shared.tree.merge_all(MIB).unwrap();
+    engine.shared.publish(None).unwrap();
+    engine.shared.delete_files().unwrap();
+}
+
+fn close_files(engine: &LsmEngine) {
+    engine.shared.tree.close_files(engine.snapshot().tables());
+}
+
+fn all(pairs: Pairs<'_>) -> Result<Vec<Pair>, EngineError> {
+    pairs.collect()
+}
+
+#[test]
+fn a_cold_try_is_postponed_until_a_read_has_waited() {
+    let scratch = Scratch::new("cold");
+    let mut engine = scratch.open_without_merges(options());
+    put(&mut engine, 5_000, Some(large(0))).unwrap();
+    flush(&mut engine, batch(0..4_000, text));
+    let snapshot = engine.snapshot();
+    for (n, view) in [(500, &engine as &dyn View), (2_000, &snapshot)] {
+        let tries = || {
+            close_files(&engine);
+            (
+                view.try_get(&key(n)),
+                all(view.try_scan(&key(n + 200), &key(n + 300))),
+                all(view.try_scan_reverse(&key(n + 500), &key(n + 600))),
+            )
+        };
+        let (one, up, down) = tries();
+        assert!(
+            [one.unwrap_err(), up.unwrap_err(), down.unwrap_err()]
+                .iter()
+                .all(EngineError::is_postponed)
+        );
+        assert_eq!(view.try_get(b"key000700 is absent").unwrap(), None);
+        let waited = (
+            view.get(&key(n)).unwrap(),
+            all(view.scan(&key(n + 200), &key(n + 300))).unwrap(),
+            all(view.scan_reverse(&key(n + 500), &key(n + 600))).unwrap(),
+        );
+        let (one, up, down) = tries();
+        assert_eq!((one.unwrap(), up.unwrap(), down.unwrap()), waited);
+    }
+    assert_eq!(engine.figures().cold_reads, 6);
+    // The marker of a large value is cached, and the value is not.
+    snapshot.tables().row(&key(5_000), Disk::Wait).unwrap();
+    close_files(&engine);
+    assert!(engine.try_get(&key(5_000)).unwrap_err().is_postponed());
+    assert!(all(engine.try_scan(&key(5_000), b"")).unwrap_err().is_postponed());
+}
+
+#[test]
+fn a_damaged_block_is_reported_by_the_read_that_waits() {
+    let scratch = Scratch::new("damaged");
+    let mut engine = scratch.open_without_merges(options());
+    flush(&mut engine, batch(0..100, text));
+    let table = fs::read_dir(scratch.0.join("tree/tables"))
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
+    let mut bytes = fs::read(&table).unwrap();
+    bytes[100] ^= 1;
+    fs::write(&table, bytes).unwrap();
+    assert!(engine.try_get(&key(0)).unwrap_err().is_postponed());
+    for error in [
+        engine.get(&key(0)).unwrap_err(),
+        all(engine.scan(b"", b"")).unwrap_err(),
+    ] {
+        assert!(error.to_string().contains("Checksum"), "{error}");
+    }
+}
+
+/// With room for everything, for the indexes only, and for not even those.
+#[test]
+fn all_layers_read_as_an_ordered_map_with_any_cache() {
+    for cache_bytes in [64 * MIB, MIB / 4, 30_000] {
+        let scratch = Scratch::new("map");
+        let mut engine = scratch.open_without_merges(LsmOptions {
+            cache_bytes,
+            ..options()
+        });
+        let (mut dice, mut model) = (SplitMix64::new(cache_bytes), BTreeMap::new());
+        let key = |n: u64| Bytes::from(format!("{:16}{n:06}", n / 3_000));
+        for round in 0..6 {
+            let changes: Vec<_> = (0..16_000 >> round)
+                .map(|n| (key(dice.below(20_000)), text(n).filter(|_| n % 4 > 0)))
+                .collect();
+            model.extend(changes.clone());
+            let prepared = PreparedBatch::new(WriteBatch { changes }).unwrap();
+            engine.write_prepared(prepared, WriteBatch::default()).unwrap();
+            if round < 3 {
+                engine.durability().make_durable().unwrap();
+            }
+            if round == 0 {
+                rewrite(&engine);
+            }
+            for _ in 0..150 {
+                let (from, len) = (dice.below(20_100), 1 << dice.below(11));
+                let (start, end) = (key(from), key(from + dice.below(len)));
+                let rows = model.range(start.clone()..end.clone());
+                let mut wanted: Vec<_> = rows
+                    .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
+                    .collect();
+                let up = all(engine.try_scan(&start, &end)).or_else(|_| all(engine.scan(&start, &end)));
+                assert_eq!(up.unwrap(), wanted);
+                wanted.reverse();
+                assert_eq!(all(engine.scan_reverse(&start, &end)).unwrap(), wanted);
+                assert_eq!(engine.get(&end).unwrap(), model.get(&end).cloned().flatten());
+            }
+            let figures = engine.figures();
+            assert!(
+                figures.cache_data_bytes + figures.cache_index_bytes <= cache_bytes,
+                "{figures:?}"
+            );
+        }
+    }
+}
+
+/// Fjall kept the versions that its snapshots needed.
+#[test]
+fn older_versions_in_a_table_stay_hidden_across_blocks() {
+    let scratch = Scratch::new("versions");
+    let engine = scratch.open_without_merges(options());
+    let versions =
+        (0..3).flat_map(|n| (0..50).map(move |age| (key(n), text(age).filter(|_| (n, age) != (1, 0)))));
+    let items = versions.map(|(key, value)| tree::Item::new(&key, value.as_deref()));
+    engine.shared.tree.write(items).unwrap();
+    engine.shared.publish(None).unwrap();
+    let pair = |n| (key(n), text(0).unwrap());
+    assert_eq!(
+        [0, 1, 2].map(|n| engine.get(&key(n)).unwrap()),
+        [text(0), None, text(0)]
+    );
+    assert_eq!(all(engine.scan(b"", b"")).unwrap(), [0, 2].map(pair));
+    assert_eq!(all(engine.scan_reverse(b"", b"")).unwrap(), [2, 0].map(pair));
+}
+
+#[test]
+fn filters_indexes_and_hot_rows_stay_in_a_small_cache_after_a_restart() {
+    let scratch = Scratch::new("resident");
+    let mut engine = scratch.open_without_merges(options());
+    flush(&mut engine, batch(0..20_000, text));
+    rewrite(&engine);
+    drop(engine);
+    let engine = scratch.open_without_merges(options());
+    assert!(
+        (0..)
+            .take_while(|nth| engine.snapshot().tables().preload(*nth))
+            .count()
+            > 1
+    );
+    let index_bytes = engine.figures().cache_index_bytes;
+    drop(engine);
+    let engine = LsmEngine::open_with(
+        &scratch.0,
+        LsmOptions {
+            cache_bytes: 3 * index_bytes,
+            ..options()
+        },
+    )
+    .unwrap();
+    wait_until("indexes", || engine.figures().cache_index_bytes == index_bytes);
+    engine.get(&key(0)).unwrap();
+    let before = engine.figures().cache_misses;
+    for n in 1..200 {
+        assert_eq!(engine.get(&key(100 * n)).unwrap(), text(100 * n));
+        assert_eq!(engine.get(&key(0)).unwrap(), text(0));
+    }
+    assert_eq!(engine.figures().cache_misses - before, 199);
+    assert_eq!(engine.scan(b"", b"").count(), 20_000);
+    close_files(&engine);
+    assert_eq!(engine.try_get(&key(0)).unwrap(), text(0));
+    assert_eq!(engine.figures().cache_index_bytes, index_bytes);
+}
+
+#[test]
+fn tables_are_compressed_only_once_that_is_allowed() {
+    let scratch = Scratch::new("lz4");
+    let mut engine = scratch.open_without_merges(options());
+    flush(&mut engine, batch(0..2_000, text));
+    rewrite(&engine);
+    assert!(engine.size_bytes() > 2_000 * 180);
+    engine.allow_compression();
+    wait_until("compression", || {
+        rewrite(&engine);
+        engine.size_bytes() < 2_000 * 60
+    });
+    drop(engine);
+    let engine = scratch.open();
+    assert!((0..2_000).all(|n| engine.try_get(&key(n)).or_else(|_| engine.get(&key(n))).unwrap() == text(n)));
+}
+
+#[test]
+fn deletes_postpone_a_scan_and_are_merged_away_when_scans_keep_meeting_them() {
+    let scratch = Scratch::new("skipped");
+    let mut engine = scratch.open_without_merges(options());
+    let (shared, last) = (Arc::clone(&engine.shared), DEAD_MAX + 10);
+    let mut compactor = Compactor::new(&shared);
+    flush(&mut engine, batch(0..=last, text));
+    engine.write(batch(0..last, |_| None)).unwrap();
+    assert_eq!(engine.scan(b"", b"").count(), 1);
+    assert!(all(engine.try_scan(b"", b"")).unwrap_err().is_postponed());
+    assert_eq!(compactor.purge_deletes().unwrap(), Step::Nothing);
+    assert!((0..60).all(|_| engine.scan(b"", b"").count() == 1));
+    if compactor.purge_deletes().unwrap() == Step::Nothing {
+        wait_until("a flush", || engine.durable_batch() == engine.last_batch());
+        assert_eq!(compactor.purge_deletes().unwrap(), Step::Done);
+    }
+    assert_eq!(engine.scan(b"", b"").count(), 1);
+    assert_eq!(all(engine.try_scan(b"", b"")).unwrap().len(), 1);
+}
+
+#[test]
+fn a_prepared_batch_is_taken_as_it_is_and_freed_by_the_engine() {
+    let scratch = Scratch::new("prepared");
+    let mut engine = scratch.open();
+    engine.write(batch(0..2, |n| Some(key(n)))).unwrap();
+    let before = engine.snapshot();
+    let prepared = PreparedBatch::new(batch(1..2_000, text)).unwrap();
+    let Prepared::Large(memtable) = &prepared.0 else {
+        panic!("it is large")
+    };
+    let memtable = Arc::downgrade(memtable);
+    assert_eq!(
+        engine.write_prepared(prepared, batch(2..3, |_| None)).unwrap(),
+        BatchSeq(2)
+    );
+    assert!(memtable.strong_count() > 0);
+    let first = |view: &dyn View| [0, 1, 2, 3].map(|n| view.get(&key(n)).unwrap());
+    assert_eq!(first(&before), [Some(key(0)), Some(key(1)), None, None]);
+    assert_eq!(first(&engine), [Some(key(0)), text(1), None, text(3)]);
+    engine.durability().make_durable().unwrap();
+    wait_until("freed", || memtable.strong_count() == 0);
+    drop((engine, before));
+    assert_eq!(first(&scratch.open()), [Some(key(0)), text(1), None, text(3)]);
+}
+
+#[test]
+fn readers_see_whole_batches_and_do_not_take_the_writers_lock() {
+    let scratch = Scratch::new("beside");
+    let mut engine = scratch.open();
+    engine.write(batch(0..50, |_| text(0))).unwrap();
+    let reader = engine.clone();
+    let read = || {
+        let pairs = all(reader.scan(b"", &key(50))).unwrap();
+        assert!(pairs.len() == 50 && pairs.iter().all(|pair| pair.1 == pairs[0].1));
+        assert!(reader.get(&key(0)).unwrap() <= reader.get(&key(49)).unwrap());
+        assert!(reader.durable_batch() <= reader.last_batch());
+    };
+    let writing = engine.shared.layers();
+    read();
+    drop(writing);
+    let writer = std::thread::spawn(move || {
+        for n in 1..3_000 {
+            engine
+                .write(batch((0..50).chain(50 * n..50 * n + 5), |_| text(n)))
+                .unwrap();
+        }
+    });
+    while !writer.is_finished() {
+        read();
+    }
+    writer.join().unwrap();
+}
+
+#[test]
+fn a_writer_that_must_not_wait_is_told_of_congestion() {
+    let scratch = Scratch::new("congested");
+    let options = LsmOptions {
+        do_writes_wait: false,
+        memtable_bytes: 16 << 10,
+        ..options()
+    };
+    let mut engine = LsmEngine::from(Threads::none(&scratch.0, options).unwrap());
+    assert!(!engine.is_congested());
+    for n in 0..100 {
+        put(&mut engine, n, Some(value(n))).unwrap();
+    }
+    engine.bulk_load(vec![(key(200), value(0))]).unwrap();
+    engine.drop_range(&key(0), &key(1), 1).unwrap();
+    assert!(engine.is_congested());
+    Arc::get_mut(&mut engine.threads)
+        .unwrap()
+        .begin("engine-flush", 0, flush::run)
+        .unwrap();
+    engine.durability().make_durable().unwrap();
+    assert!(!engine.is_congested());
+}

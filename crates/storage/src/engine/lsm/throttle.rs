@@ -1,0 +1,51 @@
+//! Slows writers that must not sleep. They run up a debt of time instead, and pause by themselves while it is high.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// The debt from which on writers pause. They may look again only a tick later, and should still owe something then.
+const CREDIT_US: u64 = 100_000;
+
+/// Changed under the lock of the layers, and read without it.
+pub(super) struct Throttle {
+    began: Instant,
+    /// When the debt will be paid; 0 without one.
+    paid_at_us: AtomicU64,
+    is_stopped: AtomicBool,
+}
+
+impl Throttle {
+    pub(super) fn new() -> Self {
+        Self {
+            began: Instant::now(),
+            paid_at_us: 0.into(),
+            is_stopped: false.into(),
+        }
+    }
+
+    pub(super) fn owe(&self, delay: Duration) {
+        let now_us = self.now_us();
+        let paid_at_us = self.paid_at_us.load(Relaxed).max(now_us) + delay.as_micros() as u64;
+        self.paid_at_us
+            .store(paid_at_us.min(now_us + 2 * CREDIT_US), Relaxed);
+    }
+
+    pub(super) fn forgive(&self) {
+        self.paid_at_us.store(0, Relaxed);
+    }
+
+    /// Whether writers pause whatever they owe.
+    pub(super) fn set_stopped(&self, is_stopped: bool) {
+        self.is_stopped.store(is_stopped, Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn is_congested(&self) -> bool {
+        let paid_at_us = self.paid_at_us.load(Relaxed);
+        self.is_stopped.load(Relaxed) || paid_at_us > 0 && paid_at_us > self.now_us() + CREDIT_US
+    }
+
+    fn now_us(&self) -> u64 {
+        self.began.elapsed().as_micros() as u64
+    }
+}

@@ -1,0 +1,187 @@
+//! A list of a table's blocks, with a place for each while it is cached.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, RwLock};
+
+use lsm_tree::table::block::BlockType;
+use lsm_tree::table::filter::block::FilterBlock;
+use lsm_tree::table::{Block, BlockHandle, IndexBlock};
+
+use super::cache::{Cache, Class, Holder};
+use super::file::{Disk, TableFile};
+use crate::engine::EngineError;
+use crate::engine::lsm::keys::SortedKeys;
+use crate::engine::lsm::locks::read;
+
+/// A kind of block, in the form in which it is cached. Clones share their memory.
+pub(super) trait Cached: Clone + Send + Sync + 'static {
+    const TYPE: BlockType;
+    /// `after` is the last key of the block before it.
+    fn decode(block: Block, after: &[u8], cache: &Arc<Cache>) -> Self;
+    fn bytes(&self) -> usize;
+    fn class(&self) -> Class {
+        Class::Index
+    }
+}
+
+pub(super) struct Blocks<T: Cached> {
+    pub(super) last_keys: SortedKeys,
+    slots: Box<[Slot<T>]>,
+    /// The last key before these blocks; empty if there is none.
+    after: Box<[u8]>,
+    cache: Arc<Cache>,
+}
+
+struct Slot<T> {
+    /// Nobody waits to change it: a reader of an index may hold it while it waits for the disk.
+    block: RwLock<Option<T>>,
+    was_read: AtomicBool,
+    handle: BlockHandle,
+}
+
+impl<T: Cached> Blocks<T> {
+    /// Of blocks with these last keys.
+    pub(super) fn new(blocks: &[(&[u8], BlockHandle)], after: &[u8], cache: &Arc<Cache>) -> Arc<Self> {
+        let slot = |&(_, handle)| Slot {
+            block: RwLock::new(None),
+            was_read: false.into(),
+            handle,
+        };
+        Arc::new(Self {
+            last_keys: SortedKeys::new(blocks.iter().map(|(key, _)| *key)),
+            slots: blocks.iter().map(slot).collect(),
+            after: after.into(),
+            cache: Arc::clone(cache),
+        })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(super) fn handle(&self, at: usize) -> BlockHandle {
+        self.slots[at].handle
+    }
+
+    /// Looks at a block if it is cached.
+    #[inline]
+    pub(super) fn cached<R>(&self, at: usize, look: impl FnOnce(&T) -> R) -> Option<R> {
+        let slot = &self.slots[at];
+        let block = read(&slot.block);
+        let seen = look(block.as_ref()?);
+        slot.was_read.store(true, Relaxed);
+        if T::TYPE == BlockType::Data {
+            self.cache.hits.0.fetch_add(1, Relaxed);
+        }
+        Some(seen)
+    }
+
+    /// Looks at a block, which is cached afterwards.
+    #[inline]
+    pub(super) fn with<R>(
+        self: &Arc<Self>,
+        at: usize,
+        file: &TableFile,
+        disk: Disk,
+        look: impl Fn(&T) -> R,
+    ) -> Result<R, EngineError> {
+        match self.cached(at, &look) {
+            Some(seen) => Ok(seen),
+            None => Ok(look(&self.load(at, file, disk)?)),
+        }
+    }
+
+    /// A block, which is cached only if it was before.
+    pub(super) fn peek(&self, at: usize, file: &TableFile, disk: Disk) -> Result<T, EngineError> {
+        self.cached(at, T::clone)
+            .map_or_else(|| self.read(at, file, disk), Ok)
+    }
+
+    fn read(&self, at: usize, file: &TableFile, disk: Disk) -> Result<T, EngineError> {
+        let Some(block) = file.read(self.handle(at), T::TYPE, disk)? else {
+            self.cache.postponed.fetch_add(1, Relaxed);
+            return Err(EngineError::postponed());
+        };
+        self.cache.misses.fetch_add(1, Relaxed);
+        let after = at
+            .checked_sub(1)
+            .map_or(&*self.after, |before| self.last_keys.get(before));
+        Ok(T::decode(block, after, &self.cache))
+    }
+
+    #[cold]
+    fn load(self: &Arc<Self>, at: usize, file: &TableFile, disk: Disk) -> Result<T, EngineError> {
+        let block = self.read(at, file, disk)?;
+        let (class, bytes) = (block.class(), block.bytes() as u64);
+        if bytes <= self.cache.share(class)
+            && let Ok(mut place) = self.slots[at].block.try_write()
+            && place.is_none()
+        {
+            *place = Some(block.clone());
+            drop(place);
+            self.cache.added(class, bytes, Arc::<Self>::downgrade(self), at);
+        }
+        Ok(block)
+    }
+
+    /// Caches these filters or indexes, as far as they push out no others.
+    pub(super) fn preload(self: &Arc<Self>, file: &TableFile) -> Result<(), EngineError> {
+        let mut fitting = (0..self.len()).take_while(|_| self.cache.has_room_for_indexes());
+        fitting.try_for_each(|at| self.with(at, file, Disk::Wait, |_| ()))
+    }
+}
+
+impl<T: Cached> Holder for Blocks<T> {
+    fn was_read(&self, at: usize) -> bool {
+        self.slots[at].was_read.swap(false, Relaxed)
+    }
+
+    fn evict(&self, at: usize) -> bool {
+        let Ok(block) = self.slots[at].block.try_write().map(|mut place| place.take()) else {
+            return false;
+        };
+        if let Some(block) = block {
+            self.cache.removed(block.class(), block.bytes() as u64);
+        }
+        true
+    }
+}
+
+impl<T: Cached> Drop for Blocks<T> {
+    fn drop(&mut self) {
+        for at in 0..self.len() {
+            self.evict(at);
+        }
+    }
+}
+
+/// A block of an index is such a list itself.
+impl<T: Cached> Cached for Arc<Blocks<T>> {
+    const TYPE: BlockType = BlockType::Index;
+
+    fn decode(block: Block, after: &[u8], cache: &Arc<Cache>) -> Self {
+        let index = IndexBlock::new(block);
+        let blocks = index.iter().map(|item| {
+            // Indexes are written with whole keys.
+            let key = &index.as_slice()[item.end_key.0..item.end_key.1];
+            (key, BlockHandle::new(item.offset, item.size))
+        });
+        Blocks::new(&blocks.collect::<Vec<_>>(), after, cache)
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Blocks<T>>() + self.last_keys.bytes() + size_of_val(&*self.slots) + self.after.len()
+    }
+}
+
+impl Cached for FilterBlock {
+    const TYPE: BlockType = BlockType::Filter;
+
+    fn decode(block: Block, _: &[u8], _: &Arc<Cache>) -> Self {
+        Self::new(block)
+    }
+
+    fn bytes(&self) -> usize {
+        self.size()
+    }
+}

@@ -1,0 +1,113 @@
+//! Finds a key in a table.
+
+use std::sync::Arc;
+
+use lsm_tree::Table;
+use lsm_tree::table::BlockHandle;
+use lsm_tree::table::block::BlockType;
+use lsm_tree::table::filter::block::FilterBlock;
+
+use super::blocks::{Blocks, Cached};
+use super::cache::Cache;
+use super::file::{Disk, TableFile};
+use super::rows::Rows;
+use crate::engine::EngineError;
+
+/// A part of a table's index.
+pub(super) type Part = Arc<Blocks<Rows>>;
+
+/// Filter and index have parts in the lower levels. Elsewhere each counts as a single part.
+pub(super) struct Reader {
+    filter: Arc<Blocks<FilterBlock>>,
+    pub(super) index: Arc<Blocks<Part>>,
+    pub(super) file: TableFile,
+}
+
+impl Reader {
+    pub(super) fn open(file: TableFile, cache: &Arc<Cache>) -> Result<Self, EngineError> {
+        let regions = file.table.regions;
+        Ok(Self {
+            filter: parts(&file, regions.filter_tli, regions.filter, cache)?,
+            index: parts(
+                &file,
+                regions.index.and(Some(regions.tli)),
+                Some(regions.tli),
+                cache,
+            )?,
+            file,
+        })
+    }
+
+    pub(super) fn table(&self) -> &Table {
+        &self.file.table
+    }
+
+    pub(super) fn first_key(&self) -> &[u8] {
+        self.table().metadata.key_range.min()
+    }
+
+    pub(super) fn last_key(&self) -> &[u8] {
+        self.table().metadata.key_range.max()
+    }
+
+    /// Brings filter and index into memory. An error is for the read to report that needs them.
+    pub(super) fn preload(&self) {
+        let _ = self
+            .filter
+            .preload(&self.file)
+            .and_then(|()| self.index.preload(&self.file));
+    }
+
+    /// Asks the filter.
+    fn may_have(&self, key: &[u8], hash: u64, disk: Disk) -> Result<bool, EngineError> {
+        if key < self.first_key() {
+            return Ok(false);
+        }
+        let Some(at) = self.filter.last_keys.seek(key) else {
+            return Ok(key <= self.last_key());
+        };
+        let answer = self
+            .filter
+            .with(at, &self.file, disk, |filter| filter.maybe_contains_hash(hash))?;
+        answer.map_err(|error| self.file.failed(error))
+    }
+
+    /// What `take` makes of the key's change, in which `None` deletes.
+    pub(super) fn get<T>(
+        &self,
+        key: &[u8],
+        hash: u64,
+        disk: Disk,
+        take: impl Fn(Option<&[u8]>) -> T,
+    ) -> Result<Option<T>, EngineError> {
+        if !self.may_have(key, hash, disk)? {
+            return Ok(None);
+        }
+        let Some(at) = self.index.last_keys.seek(key) else {
+            return Ok(None);
+        };
+        self.index
+            .with(at, &self.file, disk, |part| match part.last_keys.seek(key) {
+                Some(at) => part.with(at, &self.file, disk, |rows| rows.get(key, hash).map(&take)),
+                None => Ok(None),
+            })?
+    }
+}
+
+/// The parts that `list` names, or else the `whole`.
+fn parts<T: Cached>(
+    file: &TableFile,
+    list: Option<BlockHandle>,
+    whole: Option<BlockHandle>,
+    cache: &Arc<Cache>,
+) -> Result<Arc<Blocks<T>>, EngineError> {
+    if let Some(list) = list {
+        return Ok(Cached::decode(
+            file.read_waiting(list, BlockType::Index)?,
+            b"",
+            cache,
+        ));
+    }
+    let whole = whole.map(|whole| (&file.table.metadata.key_range.max()[..], whole));
+    Ok(Blocks::new(whole.as_slice(), b"", cache))
+}

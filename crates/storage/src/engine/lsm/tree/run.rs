@@ -1,0 +1,156 @@
+//! Tables that do not overlap, and a walk through them.
+
+use std::sync::Arc;
+
+use super::blocks::Cached as _;
+use super::reader::{Part, Reader};
+use super::rows::Rows;
+use crate::engine::EngineError;
+use crate::engine::lsm::keys::SortedKeys;
+use crate::engine::lsm::merge::{Change, Course};
+
+/// A scan caches only so much of each run, so that a backup or a snapshot does not push out what clients read.
+const CACHED_BYTES_MAX: usize = 64 << 10;
+
+pub(super) struct Run {
+    last_keys: SortedKeys,
+    /// At least one.
+    pub(super) tables: Vec<Arc<Reader>>,
+}
+
+impl Run {
+    pub(super) fn new(tables: Vec<Arc<Reader>>) -> Self {
+        Self {
+            last_keys: SortedKeys::new(tables.iter().map(|table| table.last_key())),
+            tables,
+        }
+    }
+
+    /// The only one that may have a key.
+    pub(super) fn table_of(&self, key: &[u8]) -> Option<&Reader> {
+        Some(&self.tables[self.last_keys.seek(key)?])
+    }
+}
+
+/// Each position is the current one in its list; none if the list was just entered.
+pub(in super::super) struct RunCursor {
+    run: Arc<Run>,
+    table: Option<usize>,
+    part: Option<(usize, Part)>,
+    block: Option<(usize, Rows)>,
+    row: usize,
+    read_bytes: usize,
+}
+
+impl RunCursor {
+    pub(super) fn new(run: Arc<Run>) -> Self {
+        Self {
+            run,
+            table: None,
+            part: None,
+            block: None,
+            row: 0,
+            read_bytes: 0,
+        }
+    }
+
+    /// Goes to the first key of the course, and from then on to the next, which may be beyond it.
+    pub(in super::super) fn step(&mut self, course: &Course) -> Result<Option<Change>, EngineError> {
+        let mut row = self
+            .block
+            .as_ref()
+            .and_then(|(_, rows)| beside(self.row, rows.len(), course));
+        self.row = loop {
+            if let Some(row) = row {
+                break row;
+            }
+            let Some(rows) = self.next_block(course)? else {
+                return Ok(None);
+            };
+            let before = course.origin().map_or(rows.len(), |key| rows.seek(key));
+            row = if course.is_reverse {
+                before.checked_sub(1)
+            } else {
+                (before < rows.len()).then_some(before)
+            };
+        };
+        Ok(Some(self.value().map_or(Change::Delete, |_| Change::Put)))
+    }
+
+    pub(in super::super) fn key(&self) -> &[u8] {
+        self.current().0
+    }
+
+    /// `None` for a delete.
+    pub(in super::super) fn value(&self) -> Option<&[u8]> {
+        self.current().1
+    }
+
+    #[inline]
+    fn current(&self) -> (&[u8], Option<&[u8]>) {
+        self.block.as_ref().expect("it has stepped").1.row(self.row)
+    }
+
+    fn next_block(&mut self, course: &Course) -> Result<Option<&Rows>, EngineError> {
+        loop {
+            let current = self.block.take().map(|(at, _)| at);
+            if let (Some(table), Some((_, part))) = (self.table, &self.part)
+                && let Some(at) = next(current, &part.last_keys, course)
+            {
+                let file = &self.run.tables[table].file;
+                let rows = if self.read_bytes < CACHED_BYTES_MAX {
+                    part.with(at, file, course.disk, Rows::clone)?
+                } else {
+                    part.peek(at, file, course.disk)?
+                };
+                self.read_bytes += rows.bytes();
+                return Ok(Some(&self.block.insert((at, rows)).1));
+            }
+            if !self.next_part(course)? {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn next_part(&mut self, course: &Course) -> Result<bool, EngineError> {
+        loop {
+            let current = self.part.take().map(|(at, _)| at);
+            if let Some(table) = self.table.map(|at| &self.run.tables[at])
+                && let Some(at) = next(current, &table.index.last_keys, course)
+            {
+                let (_, end) = course.range();
+                if end.is_empty() || table.first_key() < end {
+                    self.part = Some((at, table.index.with(at, &table.file, course.disk, Part::clone)?));
+                    return Ok(true);
+                }
+            }
+            self.table = next(self.table, &self.run.last_keys, course);
+            if self.table.is_none() {
+                return Ok(false);
+            }
+        }
+    }
+}
+
+/// Which of the tables, parts or blocks with these last keys comes after `current`, or first, and may have keys of the course.
+fn next(current: Option<usize>, last_keys: &SortedKeys, course: &Course) -> Option<usize> {
+    let at = match current {
+        Some(at) => beside(at, last_keys.len(), course)?,
+        None => {
+            let first = course.origin().and_then(|key| last_keys.seek(key));
+            first.or(course.is_reverse.then(|| last_keys.len() - 1))?
+        }
+    };
+    let border = if course.is_reverse { Some(at) } else { current };
+    border
+        .is_none_or(|border| !course.ends_before(last_keys.get(border)))
+        .then_some(at)
+}
+
+fn beside(at: usize, len: usize, course: &Course) -> Option<usize> {
+    if course.is_reverse {
+        at.checked_sub(1)
+    } else {
+        (at + 1 < len).then_some(at + 1)
+    }
+}

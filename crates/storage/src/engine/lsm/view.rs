@@ -1,0 +1,176 @@
+//! What readers see. They take no lock that is held for a batch, and never free a memtable or a table.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::apart::around_own;
+use super::memtable::{Hash, Memtable, MemtableCursor, NEWEST};
+use super::merge::{Course, Cursor, Merge};
+use super::tree::{Disk, Tables};
+use crate::engine::{EngineError, Pair, Pairs, View};
+
+/// So many deletes cost a scan no more than finding its start.
+const DELETES_FREE: u64 = 64;
+
+/// The layers between two flushes or merges.
+pub(super) struct Stack {
+    /// Newest first. Only the first one is written.
+    pub(super) memtables: Vec<Arc<Memtable>>,
+    pub(super) tables: Arc<Tables>,
+}
+
+impl Stack {
+    pub(super) fn unflushed_bytes(&self) -> usize {
+        self.memtables.iter().map(|memtable| memtable.bytes()).sum()
+    }
+}
+
+/// The layers as they are now.
+pub(super) struct Current {
+    pub(super) stack: Arc<Stack>,
+    /// Those of the stack, and then the recently flushed ones, which snapshots should not keep in memory.
+    pub(super) memtables: Vec<Arc<Memtable>>,
+}
+
+impl Current {
+    /// A key's newest change in memory.
+    #[inline]
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let hash = Hash::of(key);
+        self.memtables
+            .iter()
+            .find_map(|memtable| memtable.get(hash, key, NEWEST))
+    }
+
+    pub(super) fn snapshot(&self) -> LsmSnapshot {
+        LsmSnapshot(Arc::new(Moment {
+            stack: Arc::clone(&self.stack),
+            batch: self.stack.memtables[0].pin(),
+        }))
+    }
+}
+
+/// The state of an [`LsmEngine`](super::LsmEngine) at one moment. Keeps the directory locked, and the files that it refers to.
+#[derive(Clone)]
+pub struct LsmSnapshot(Arc<Moment>);
+
+struct Moment {
+    stack: Arc<Stack>,
+    /// Pinned in the first memtable.
+    batch: u64,
+}
+
+impl Drop for Moment {
+    fn drop(&mut self) {
+        self.stack.memtables[0].unpin(self.batch);
+    }
+}
+
+impl LsmSnapshot {
+    pub(super) fn tables(&self) -> &Tables {
+        &self.0.stack.tables
+    }
+
+    /// Each with the batch at which it is read.
+    fn memtables(&self) -> impl Iterator<Item = (&Arc<Memtable>, u64)> {
+        let memtables = self.0.stack.memtables.iter().enumerate();
+        memtables.map(|(nth, memtable)| (memtable, if nth == 0 { self.0.batch } else { NEWEST }))
+    }
+
+    fn value(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
+        let hash = Hash::of(key);
+        match self
+            .memtables()
+            .find_map(|(memtable, batch)| memtable.get(hash, key, batch))
+        {
+            Some(value) => Ok(value),
+            None => self.tables().get(key, disk),
+        }
+    }
+
+    pub(super) fn pairs(self, course: Course) -> Pairs<'static> {
+        let (start, end) = course.range();
+        let mut parts = around_own(start, end);
+        if parts == [None, Some((start, end))] {
+            return Box::new(Scan::new(self, course));
+        }
+        if course.is_reverse {
+            parts.reverse();
+        }
+        let scan = |(start, end)| Scan::new(self.clone(), course.through(start, end));
+        Box::new(parts.map(|part| part.map(scan)).into_iter().flatten().flatten())
+    }
+}
+
+impl View for LsmSnapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.value(key, Disk::Wait)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.clone().pairs(Course::up(start, end, Disk::Wait))
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.clone().pairs(Course::down(start, end, Disk::Wait))
+    }
+
+    fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.value(key, Disk::Avoid)
+    }
+
+    fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.clone().pairs(Course::up(start, end, Disk::Avoid))
+    }
+
+    fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.clone().pairs(Course::down(start, end, Disk::Avoid))
+    }
+}
+
+struct Scan {
+    merge: Merge,
+    /// Dropped after the cursors, so that they never hold the last reference to a layer.
+    snapshot: LsmSnapshot,
+    pairs: u64,
+}
+
+impl Scan {
+    fn new(snapshot: LsmSnapshot, course: Course) -> Self {
+        let cursor = |(memtable, batch)| Cursor::Memtable(MemtableCursor::new(Arc::clone(memtable), batch));
+        let cursors = snapshot
+            .memtables()
+            .map(cursor)
+            .chain(snapshot.tables().cursors());
+        Self {
+            merge: Merge::new(cursors, course),
+            snapshot,
+            pairs: 0,
+        }
+    }
+}
+
+impl Iterator for Scan {
+    type Item = Result<Pair, EngineError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let disk = self.merge.course.disk;
+        self.pairs += 1;
+        Some(self.merge.next_put().transpose()?.and_then(|cursor| {
+            let (key, mut value) = (cursor.key(), cursor.value().expect("a put has a value"));
+            if let Cursor::Run(_) = cursor {
+                value = self.snapshot.tables().value(key, value, disk)?;
+            }
+            Ok((Bytes::copy_from_slice(key), value))
+        }))
+    }
+}
+
+impl Drop for Scan {
+    fn drop(&mut self) {
+        if self.merge.deletes > self.pairs + DELETES_FREE {
+            self.snapshot.tables().note_skipped(self.merge.deletes);
+        }
+    }
+}
