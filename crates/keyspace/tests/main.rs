@@ -7,6 +7,7 @@ mod census;
 mod costs;
 mod differential;
 mod key_events;
+mod long_strings;
 mod model;
 mod ops;
 mod raw;

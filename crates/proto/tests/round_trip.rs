@@ -323,6 +323,22 @@ fn commands_of_a_restore_have_a_version_of_their_own() {
 }
 
 #[test]
+fn conversions_need_version_11() {
+    let (key, next) = (Bytes::from_static(b"k"), Some(Bytes::from_static(b"d")));
+    for (op, end) in [
+        (Op::Walked { pass: 2, next }, &[100, 2, 1, 1, b'd'][..]),
+        (Op::Convert { database: 3, key }, &[101, 3, 1, b'k']),
+    ] {
+        let mut command = Command::new(5, None, op);
+        command.behind_ms = Some(0);
+        let bytes = command.encode_to_bytes();
+        assert_eq!((bytes[0], &bytes[11..]), (11, end));
+        assert_eq!(feature_of(&bytes), Some(Feature::LargeKeys));
+        assert_eq!(Command::decode(&bytes).unwrap(), command);
+    }
+}
+
+#[test]
 fn scripts_and_waits_need_version_7() {
     let mut g = Gen::new(9);
     for kind in 0..ROUNDS {

@@ -108,6 +108,10 @@ fn large_collections_go_to_other_slots_and_databases() {
     for (fill, read) in [
         (format!("rpush a {}", many(300, "#")), "lrange $ 0 -1"),
         (
+            "setrange a 99000 end; setbit a 7 1".to_owned(),
+            "getrange $ -3 -1; bitcount $; strlen $",
+        ),
+        (
             format!("zadd a {}", many(300, "# m#")),
             "zrange $ 0 -1 withscores",
         ),

@@ -18,6 +18,7 @@ mod queues;
 mod recovery;
 mod shards;
 mod sleep;
+mod strings;
 mod types;
 mod users;
 mod watches;
@@ -92,6 +93,7 @@ pub fn mutants() -> Vec<Mutant> {
         placement::MUTANTS,
         recovery::MUTANTS,
         types::MUTANTS,
+        strings::MUTANTS,
         users::MUTANTS,
         ordered::MUTANTS,
         queues::MUTANTS,

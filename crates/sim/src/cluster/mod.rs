@@ -55,6 +55,8 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
     pub(crate) bootstrap: Bootstrap,
+    /// The version on which new connections agree.
+    pub(crate) release: u16,
     /// Every shard that ever was, in ascending order.
     shards: Vec<u64>,
     /// Nodes whose process has ended, until those who must know have been told.
@@ -65,6 +67,7 @@ impl Cluster {
     /// Its nodes start in the first virtual moments.
     pub(crate) fn new(sim: Sim, nodes: Vec<Node>, network: Network, bootstrap: Bootstrap) -> Self {
         let mut cluster = Self {
+            release: CLUSTER_VERSION_MAX,
             shards: (0..=u64::from(sim.plan.shards)).collect(),
             sim,
             nodes,
@@ -292,7 +295,7 @@ impl Cluster {
                 side,
                 Input::PeerUp {
                     store,
-                    version: CLUSTER_VERSION_MAX,
+                    version: self.release,
                     timing: Some(self.sim.plan.timing_of(other)),
                 },
             );

@@ -3,7 +3,7 @@
 //! - A collection that is spread has as many rows as its key says.
 //! - Every element, and every key of a database from 1 on, lies under a generation that lives or is marked as gone.
 //! - No generation has two uses in a slot, and none is above the shard's count.
-//! - Every chunk lies within its string, and a shard that counts as converted has no long string without chunks.
+//! - Every chunk lies within its string, and a shard that counts as converted has no key in an old form.
 //! - The earliest deadline of each key and its fields is in the expiry index.
 //!
 //! Rows are read as docs/internals/formats-engine.md draws them, not by the code that writes them.
@@ -25,7 +25,6 @@ const SCRIPTS: u64 = UNCOUNTED - 1;
 /// They stand for databases of other shards, so no row may lie under them.
 const ELSEWHERE: [u64; 2] = [u64::MAX - 33, u64::MAX - 34];
 
-const WHOLE_BYTES_MAX: usize = 64 << 10;
 const CHUNK_BYTES: u64 = 16 << 10;
 
 /// The slot, or none in the databases from 1 on.
@@ -147,6 +146,10 @@ impl Survey<'_> {
             return Err(orphan(row));
         }
         let stored = Stored::decode(value).map_err(Violation::unreadable)?;
+        if self.is_converted && kv::forms::is_old(&stored) && self.is_of_clients(row)? {
+            let detail = format!("\"{}\" has one", row.escape_ascii());
+            return Err(Violation::new("a converted shard has no old forms", detail));
+        }
         let mut due_ms = stored.deadline_ms;
         if stored.kind == Kind::Hash && stored.payload.first() == Some(&2) {
             let number = |nth| number(&stored.payload, nth);
@@ -176,16 +179,16 @@ impl Survey<'_> {
                 Use::String(number(&stored.payload, 2)?),
             );
         }
-        let is_live = place.is_some() || !matches!(self.uses[&(None, generation_of(row)?)], Use::Gone);
-        if self.is_converted
-            && is_live
-            && stored.kind == Kind::String
-            && stored.payload.len() > WHOLE_BYTES_MAX
-        {
-            let detail = format!("\"{}\" lies whole", row.escape_ascii());
-            return Err(Violation::new("a converted shard has no old forms", detail));
-        }
         self.collection(place, stored.kind, &stored.payload)
+    }
+
+    /// Whether a key lies in a database that clients can select.
+    fn is_of_clients(&self, row: &[u8]) -> Result<bool, Violation> {
+        if place_of(row)?.is_some() {
+            return Ok(true);
+        }
+        let generation = generation_of(row)?;
+        Ok(generation != SCRIPTS && matches!(self.uses.get(&(None, generation)), Some(Use::Database)))
     }
 
     fn collection(&mut self, place: Place, kind: Kind, payload: &[u8]) -> Result<(), Violation> {

@@ -253,6 +253,21 @@ impl World {
             .map(|process| &process.counters)
     }
 
+    /// Whether a node is up, and may use a feature.
+    #[must_use]
+    pub fn knows(&self, node: usize, feature: quorate_proto::Feature) -> bool {
+        let process = self.cluster.nodes[node].process.as_ref();
+        process.is_some_and(|process| process.stores().all(|store| store.knows(feature)))
+    }
+
+    /// Whether every shard has a leader which has seen that its large keys are converted.
+    #[must_use]
+    pub fn is_converted(&self) -> bool {
+        let mut processes = self.cluster.nodes.iter().filter_map(|node| node.process.as_ref());
+        self.shards().iter().all(|shard| self.leader_of(*shard).is_some())
+            && processes.all(|process| process.stores().all(|store| store.unconverted_shards() == 0))
+    }
+
     /// For how long a node's state engine has stood still, if its store thinks so.
     #[must_use]
     pub fn engine_stalled_us(&self, node: usize) -> Option<u64> {

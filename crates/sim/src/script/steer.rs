@@ -232,6 +232,11 @@ impl World {
         self.cluster.sim.after(for_us, Event::Unblock { pairs });
     }
 
+    /// Connections that begin from now on agree on this version, as between nodes of the release that has it.
+    pub fn set_release(&mut self, version: u16) {
+        self.cluster.release = version;
+    }
+
     /// A node gets a message as if another one had sent it.
     pub fn forge(&mut self, from: usize, to: usize, message: PeerMessage) {
         let from = self.cluster.nodes[from].identity.store;

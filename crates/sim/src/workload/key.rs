@@ -226,7 +226,11 @@ fn mixed(rng: &mut Rng, key: Bytes, value: Bytes, shard: ShardId, large_bytes: u
         1 => Op::Increment { key, delta: 7 },
         2 => Op::SetRange {
             key,
-            offset: rng.below(100),
+            offset: match rng.below(100) {
+                // Over the border of two chunks.
+                95.. => (64 << 10) - 1,
+                offset => offset,
+            },
             value,
         },
         3 => Op::GetDelete { key },

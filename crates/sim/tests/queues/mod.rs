@@ -24,6 +24,7 @@ macro_rules! scenes {
 }
 
 mod caches;
+mod conversion;
 mod fields;
 mod generated;
 mod messages;
@@ -46,6 +47,7 @@ pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
         subscribers::SCENES,
         fields::SCENES,
         sleep::SCENES,
+        conversion::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

@@ -32,7 +32,10 @@ impl Scene {
     }
 
     pub(super) fn of(setup: Setup, seed: u64) -> Result<Self, Violation> {
-        let mut world = setup.seed(seed).start();
+        Self::in_world(setup.seed(seed).start(), seed)
+    }
+
+    pub(super) fn in_world(mut world: World, seed: u64) -> Result<Self, Violation> {
         world.await_queues()?;
         let leader = world.await_leader(1)?;
         world.set_round_us(MILLISECOND);

@@ -1,0 +1,176 @@
+//! Large keys of an older release get their new forms. At the end of each scene the oracle of structure looks for old ones.
+
+use bytes::Bytes;
+use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
+use quorate_sim::script::MILLISECOND;
+use quorate_sim::{SECOND, Setup, Violation};
+use quorate_store::{Notice, kv};
+
+use super::scene::{ELECTED_US, SOON_US, Scene};
+
+scenes! {
+    a_conversion_survives_a_split_and_its_leader_and_is_not_repeated
+    a_conversion_breaks_no_watch_and_hides_no_write
+    a_conversion_invalidates_no_cache
+    a_key_that_is_renamed_behind_the_walk_is_converted
+    chunks_go_with_their_strings
+}
+
+/// A cluster of the version before, with so many long strings.
+fn begin(seed: u64, strings: u64) -> Result<Scene, Violation> {
+    let mut world = Setup::new(3).seed(seed).start();
+    world.set_release(Feature::LargeKeys.since() - 1);
+    let mut scene = Scene::in_world(world, seed)?;
+    for nth in 0..strings {
+        scene.ask(
+            scene.nodes[0],
+            &format!("setrange {{t}}{nth} 70000 {nth:02}"),
+            "70002",
+        )?;
+    }
+    assert!(!scene.world.is_converted(), "an old cluster converts nothing");
+    Ok(scene)
+}
+
+/// Renews all connections, and returns as soon as the leader knows of the switch.
+fn upgrade(scene: &mut Scene) -> Result<(), Violation> {
+    let (world, [leader, followers @ ..]) = (&mut scene.world, scene.nodes);
+    world.set_release(CLUSTER_VERSION_MAX);
+    let has_switched = |world: &quorate_sim::World| world.knows(leader, Feature::LargeKeys);
+    for node in followers {
+        world.crash(node);
+        world.start_node(node);
+        for _ in 0..500 {
+            if has_switched(world) {
+                return Ok(());
+            }
+            world.run_for(MILLISECOND)?;
+        }
+    }
+    world
+        .wait_until("the cluster switches", 30 * SECOND, |world| has_switched(world))
+        .map(drop)
+}
+
+fn await_end(scene: &mut Scene) -> Result<u64, Violation> {
+    scene
+        .world
+        .wait_until("a conversion ends", 20 * SECOND, |world| world.is_converted())
+}
+
+/// A sorted set that takes many steps.
+fn add_board(scene: &mut Scene, key: &str) -> Result<(), Violation> {
+    let members = Vec::from_iter((0..3000).map(|nth| format!("{nth} m{nth}"))).join(" ");
+    scene.ask(scene.nodes[0], &format!("zadd {key} {members}"), "3000")
+}
+
+fn a_conversion_survives_a_split_and_its_leader_and_is_not_repeated(seed: u64) -> Result<(), Violation> {
+    let mut scene = begin(seed, 4)?;
+    let [leader, other, _] = scene.nodes;
+    add_board(&mut scene, "{t}board")?;
+    upgrade(&mut scene)?;
+    scene.world.run_for(30 * MILLISECOND)?;
+    scene.split()?;
+    assert!(!scene.world.is_converted(), "the conversion is paced");
+    scene.world.crash_power(leader);
+    scene.ask(other, "append {t}0 !", "70003")?;
+    await_end(&mut scene)?;
+    for nth in 0..4 {
+        scene.ask(
+            other,
+            &format!("getrange {{t}}{nth} 70000 70001"),
+            &format!("{nth:02}"),
+        )?;
+    }
+    scene.ask(other, "zrank {t}board m2900", "2900")?;
+
+    let last = |scene: &Scene| {
+        scene
+            .world
+            .replica(other, 1)
+            .map(|replica| replica.applied.0 - replica.term.0)
+    };
+    scene.world.run_for(SECOND)?;
+    let before = last(&scene);
+    scene.world.crash_all();
+    scene.world.start_all();
+    await_end(&mut scene)?;
+    scene.world.run_for(SOON_US)?;
+    assert!(
+        last(&scene) <= before,
+        "a restart adds only the first entries of terms"
+    );
+    scene.end()
+}
+
+fn a_conversion_breaks_no_watch_and_hides_no_write(seed: u64) -> Result<(), Violation> {
+    let mut scene = begin(seed, 2)?;
+    let leader = scene.nodes[0];
+    add_board(&mut scene, "{t}board")?;
+    let kept = scene.watch_all(vec!["{t}0".into(), "{t}board".into()])?;
+    let written = scene.watch_all(vec!["{t}1".into()])?;
+    upgrade(&mut scene)?;
+    await_end(&mut scene)?;
+    scene.ask(leader, "setrange {t}1 0 x", "70002")?;
+    for (watched, expected) in [(kept, "OK"), (written, "nil")] {
+        let transaction = scene.guarded(&watched, "set {t}ran 1");
+        let ticket = scene.world.send(leader, transaction);
+        scene.expect(ticket, ELECTED_US, expected)?;
+    }
+    scene.end()
+}
+
+fn a_conversion_invalidates_no_cache(seed: u64) -> Result<(), Violation> {
+    let mut scene = begin(seed, 2)?;
+    let leader = scene.nodes[0];
+    scene.world.track(leader, true);
+    scene.confirm(leader)?;
+    upgrade(&mut scene)?;
+    await_end(&mut scene)?;
+    scene.ask(leader, "setbit {t}1 0 1", "0")?;
+    scene.world.run_for(SOON_US)?;
+    let mut changed: Vec<Bytes> = Vec::new();
+    for notice in scene.world.take_notices(leader) {
+        if let Notice::KeysChanged { keys, .. } = notice {
+            changed.extend(keys.iter().cloned());
+        }
+    }
+    assert!(
+        changed == ["{t}1"],
+        "only what has changed is invalidated\n{changed:?}"
+    );
+    scene.end()
+}
+
+fn a_key_that_is_renamed_behind_the_walk_is_converted(seed: u64) -> Result<(), Violation> {
+    let mut scene = begin(seed, 0)?;
+    let mut names = Vec::from_iter((0..40).map(|nth| format!("{{t}}{nth}")));
+    names.sort_by_key(|name| std::cmp::Reverse(kv::scan_position(name.as_bytes()).hash));
+    add_board(&mut scene, &names[0])?;
+    upgrade(&mut scene)?;
+    for pair in names.windows(2) {
+        scene.ask(scene.nodes[0], &format!("rename {} {}", pair[0], pair[1]), "OK")?;
+        scene.world.run_for(5 * MILLISECOND)?;
+    }
+    await_end(&mut scene)?;
+    scene.end()
+}
+
+fn chunks_go_with_their_strings(seed: u64) -> Result<(), Violation> {
+    let mut scene = Scene::new(seed)?;
+    await_end(&mut scene)?;
+    let shorter = format!("set {{t}}a {}", "v".repeat(70_000));
+    for (line, reply) in [
+        ("setrange {t}a 100000 x", "100001"),
+        ("copy {t}a {t}b", "1"),
+        (shorter.as_str(), "OK"),
+        ("setbit {t}far 20000000 1", "0"),
+        ("rename {t}b {t}far", "OK"),
+        ("eval return redis.call('append', '{t}far', 'y')", "100002"),
+        ("getrange {t}far -2 -1", "xy"),
+        ("set {t}far short", "OK"),
+    ] {
+        scene.ask(scene.nodes[1], line, reply)?;
+    }
+    scene.end()
+}
