@@ -15,6 +15,7 @@ mod redis;
 mod scan;
 mod scripts;
 mod sessions;
+mod sorted_sets;
 mod stream_backups;
 mod time;
 mod transfer;

@@ -25,6 +25,7 @@ use quorate_proto::Run;
 pub use draft::{Draft, Signals};
 pub use fetched::{Fetched, Need};
 pub use transaction::{Transaction, home_slot, question_about, selected_by};
+pub(crate) use view::unless_page_is_missed;
 
 use crate::commands::{self, Reach};
 use crate::layout::slot_of;

@@ -17,12 +17,18 @@ use super::fetched::{Fetched, Need};
 use super::likeness::Likeness;
 use super::rows::{FETCHED, FLUSHED, collection_of, space_of, with_space, without_space};
 use crate::census::Question;
+use crate::collections::Tree;
 use crate::{home, layout};
 
 /// A range that is missed is asked for with so many rows, and so many more for each that the pass has read there.
 const AHEAD_ROWS: u32 = 32;
 const AHEAD_FACTOR: u32 = 4;
 const AHEAD_ROWS_MAX: u32 = 1 << 16;
+
+/// The way down a tree takes a pass for each page, and these are no small steps.
+const DESCENT_PASSES: u32 = 6;
+
+const READ_OF_A_PAGE: &str = "read of a page";
 
 /// A pass guesses no more once the rows that it has missed have such long names together.
 const GUESSED_BYTES_MAX: usize = 4 << 20;
@@ -48,6 +54,8 @@ pub(super) struct PartialView<'a> {
     /// The collections of which an element was guessed. Their ranges could contradict that, which no command expects.
     guessed: RefCell<BTreeSet<Vec<u8>>>,
     guessed_bytes: Cell<usize>,
+    /// The pages among `needs`. Each change of a tree misses the same upper ones.
+    missed_pages: RefCell<BTreeSet<Bytes>>,
     reads: RefCell<BTreeMap<Region, Reads>>,
 }
 
@@ -63,6 +71,7 @@ impl<'a> PartialView<'a> {
             needs: RefCell::default(),
             guessed: RefCell::default(),
             guessed_bytes: Cell::default(),
+            missed_pages: RefCell::default(),
             reads: RefCell::default(),
         }
     }
@@ -78,6 +87,18 @@ impl<'a> PartialView<'a> {
         unknown()
     }
 
+    /// The same for a row of a tree; see [`unless_page_is_missed`].
+    fn miss_page(&self, row: &Bytes) -> EngineError {
+        if self.missed_pages.borrow_mut().insert(row.clone()) {
+            self.note(Need::Row(row.clone()));
+        }
+        let mut error = unknown();
+        if self.guessed_bytes.get() <= GUESSED_BYTES_MAX {
+            error.action = READ_OF_A_PAGE;
+        }
+        error
+    }
+
     /// Asks for the elements on both sides of the last miss, for a transaction that walks a collection in small steps.
     pub(super) fn read_around(&self, doublings: u32) {
         let row = match self.needs.borrow().last() {
@@ -85,6 +106,10 @@ impl<'a> PartialView<'a> {
             _ => return,
         };
         let Some((prefix, generation)) = collection_of(&row) else {
+            return;
+        };
+        let is_page = Tree::has_row(&row[prefix.len()..]);
+        let Some(doublings) = doublings.checked_sub(if is_page { DESCENT_PASSES } else { 0 }) else {
             return;
         };
         let behind = [
@@ -112,6 +137,7 @@ impl<'a> PartialView<'a> {
     }
 
     pub(super) fn take_needs(&self) -> Vec<Need> {
+        self.missed_pages.take();
         self.needs.take()
     }
 
@@ -141,6 +167,7 @@ impl<'a> PartialView<'a> {
         let guess = match (collection_of(&row), self.likeness.borrow_mut().as_mut()) {
             // Its fields and their deadlines must agree.
             (Some((_, generation)), _) if self.fetched.timed.contains(&generation) => None,
+            (Some((prefix, _)), _) if Tree::has_row(&row[prefix.len()..]) => return Err(self.miss_page(&row)),
             (Some((prefix, _)), _) => {
                 self.guessed.borrow_mut().insert(prefix.to_vec());
                 Some(None)
@@ -266,6 +293,17 @@ impl View for PartialView<'_> {
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.range(start, end, true)
+    }
+}
+
+/// Leaves out a change of a tree whose page is not fetched yet. The pass does not count then, and goes on to find the pages
+/// for further changes, each of which would take passes of its own otherwise.
+pub(crate) fn unless_page_is_missed<T>(
+    change: Result<Option<T>, EngineError>,
+) -> Result<Option<T>, EngineError> {
+    match change {
+        Err(error) if error.action == READ_OF_A_PAGE => Ok(None),
+        change => change,
     }
 }
 

@@ -155,6 +155,11 @@ impl Hash {
         !self.deadlines.is_empty()
     }
 
+    /// [Converts](SortedSet::convert) some of the deadlines.
+    pub(crate) fn convert_deadlines(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        self.deadlines.convert(keys)
+    }
+
     fn lasting(&self) -> u64 {
         self.fields.len() - self.deadlines.len()
     }
@@ -308,13 +313,13 @@ impl Hash {
             if left == 0 {
                 break;
             }
-            let (field, _) = found?;
+            let (field, deadline) = found?;
             left = left.saturating_sub(1 + field.len() / BYTES_PER_FIELD);
-            due.push(field);
+            due.push((field, deadline));
         }
         let mut removed = 0;
         while *budget > 0
-            && let Some(field) = due.get(removed)
+            && let Some((field, _)) = due.get(removed)
         {
             let value = self
                 .fields
@@ -323,7 +328,7 @@ impl Hash {
             *budget = budget.saturating_sub(1 + (field.len() + value.len()) / BYTES_PER_FIELD);
             removed += 1;
         }
-        self.deadlines.remove(keys, &due[..removed])?;
+        self.deadlines.remove_run(keys, &due[..removed])?;
         self.is_unsettled = true;
         self.settle(keys)
     }

@@ -44,11 +44,15 @@ impl<'c> Live<'c> {
             .is_some_and(|deadline| deadline <= expired))
     }
 
-    /// How many they are. With a backlog it counts the deadlines that have passed or the others, whichever are fewer.
+    /// How many they are.
     pub(crate) fn count(self, keys: &Keys<'_, '_>) -> Result<u64, EngineError> {
         let Some((deadlines, expired)) = self.backlog else {
             return Ok(self.all.len());
         };
+        if let Some(ranks) = deadlines.ranks(keys)? {
+            return Ok(self.all.len() - ranks.up_to(expired)?);
+        }
+        // Counts the deadlines that have passed or the others, whichever are fewer.
         let mut to_come = deadlines.by_score(keys, Order::Ascending, expired + 1.0, f64::INFINITY)?;
         let mut count = 0;
         for passed in deadlines.by_score(keys, Order::Ascending, 0.0, expired)? {

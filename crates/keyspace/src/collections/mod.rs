@@ -9,7 +9,6 @@
 //! has is built anew: in its key's value if it fits, otherwise under a new generation.
 
 mod buried;
-mod gaps;
 mod generations;
 mod hash;
 mod list;
@@ -33,7 +32,7 @@ pub(crate) use list::{End, List};
 pub(crate) use live::Live;
 pub(crate) use members::Members;
 pub(crate) use rows::Rows;
-pub(crate) use sorted_set::{Ordered, Scored, SortedSet, score_of};
+pub(crate) use sorted_set::{Ordered, Ranks, Scored, SortedSet, score_of};
 pub(crate) use tree::Tree;
 pub use tree::check_tree;
 

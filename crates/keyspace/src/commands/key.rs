@@ -415,11 +415,9 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
             put_collection(keys, to, copy, stored)
         }
         Kind::SortedSet => {
-            let (set, mut copy) = (SortedSet::decode(&stored.payload, slot)?, SortedSet::default());
-            let members: Vec<_> = set.ordered(keys, Order::Ascending)?.collect::<Result<_, _>>()?;
-            for (member, score) in members {
-                copy.insert(keys, slot_of(to), &member, score)?;
-            }
+            let set = SortedSet::decode(&stored.payload, slot)?;
+            let members = set.ordered(keys, Order::Ascending)?.collect::<Result<_, _>>()?;
+            let copy = SortedSet::of(keys, slot_of(to), members)?;
             put_collection(keys, to, copy, stored)
         }
         Kind::Stream => {

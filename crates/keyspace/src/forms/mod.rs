@@ -4,6 +4,7 @@
 //! A shard creates new forms from its first [`Op::Walked`](quorate_proto::Op::Walked) on. Its leaders then [`search`] its keys
 //! once. Commands handle both forms at any time, because a transaction over shards can bring either.
 
+mod orders;
 mod search;
 mod walk;
 
@@ -26,7 +27,7 @@ pub(crate) use walk::{WALK, Walk};
 pub fn is_old(stored: &Stored) -> bool {
     match stored.kind {
         Kind::String => stored.payload.len() > WHOLE_BYTES_MAX,
-        _ => false,
+        _ => orders::is_old(stored),
     }
 }
 
@@ -34,7 +35,7 @@ pub fn is_old(stored: &Stored) -> bool {
 pub(crate) fn is_new(stored: &Stored) -> bool {
     match stored.kind {
         Kind::String => stored.is_chunked,
-        _ => false,
+        _ => orders::is_new(stored),
     }
 }
 
@@ -46,6 +47,7 @@ fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), E
             keys.txn.put(keys.at(key), chunked.encode());
             Ok(())
         }
+        _ if orders::is_old(stored) => orders::convert(keys, key, stored),
         _ => Ok(()),
     }
 }

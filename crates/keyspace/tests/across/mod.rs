@@ -219,6 +219,26 @@ fn dbsize_fetches_only_the_keys_that_its_batch_has_written() {
 }
 
 #[test]
+fn the_pages_of_a_sorted_set_take_few_passes() {
+    let mut shards = Shards::new();
+    ask(&mut shards, &format!("zadd z {}", many(20_000, "# m#")));
+    for (line, reply, passes_max, bytes_max) in [
+        ("zrank z m12345".to_owned(), ":12345", 6, 4 << 10),
+        ("zadd z 7 m19000".to_owned(), ":0", 6, 8 << 10),
+        (format!("zadd z {}", many(200, "#00 n#")), ":200", 6, 300 << 10),
+        ("zunionstore u 1 z".to_owned(), ":20200", 14, 1 << 20),
+        ("zremrangebyrank z 100 15099".to_owned(), ":15000", 20, 4 << 20),
+    ] {
+        assert_eq!(ask(&mut shards, &line), reply);
+        let (passes, bytes) = (shards.passes, shards.fetched_bytes);
+        assert!(
+            passes <= passes_max && bytes <= bytes_max,
+            "{passes} passes and {bytes} bytes for {reply}"
+        );
+    }
+}
+
+#[test]
 fn strings_that_are_only_replaced_or_removed_are_not_fetched() {
     let mut shards = Shards::new();
     ask(

@@ -61,6 +61,15 @@ fn a_crowd_of_fields_expires_at_once_and_is_removed_in_steps() {
 }
 
 #[test]
+fn hlen_counts_neither_the_expired_fields_nor_the_others() {
+    let mut shard = crowded(0);
+    let all: u64 = shard.run("hlen k")[0].parse().unwrap();
+    shard.now_ms = 1499;
+    assert_eq!(shard.run("hlen k"), [(all / 2).to_string()]);
+    shard.has_cost_at_most(200, "hlen");
+}
+
+#[test]
 fn a_hash_whose_last_field_goes_is_buried_whole() {
     for (database, before, last) in [
         (0, "ping", "ping"),

@@ -19,6 +19,7 @@ mod recovery;
 mod shards;
 mod sleep;
 mod strings;
+mod trees;
 mod types;
 mod users;
 mod watches;
@@ -101,6 +102,7 @@ pub fn mutants() -> Vec<Mutant> {
         watches::MUTANTS,
         counts::MUTANTS,
         fields::MUTANTS,
+        trees::MUTANTS,
         followers::MUTANTS,
         holds::MUTANTS,
         batches::MUTANTS,

@@ -179,7 +179,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a member of a spread sorted set that gets another score stands at both",
         suite: "everything",
         check: "a collection has the rows that it counts",
-        file: "crates/keyspace/src/collections/sorted_set.rs",
+        file: "crates/keyspace/src/collections/sorted_set/mod.rs",
         original: "`self.take_from_order(keys, member, before)?`;",
         replacement: "None",
     },

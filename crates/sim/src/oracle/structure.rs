@@ -1,12 +1,13 @@
 //! The rows of a replica fit together. Equal digests cannot tell: a mistake in a command is the same on every replica.
 //!
 //! - A collection that is spread has as many rows as its key says.
+//! - A tree is ordered, balanced and rightly counted, as [`kv::check_tree`] tells.
 //! - Every element, and every key of a database from 1 on, lies under a generation that lives or is marked as gone.
 //! - No generation has two uses in a slot, and none is above the shard's count.
 //! - Every chunk lies within its string, and a shard that counts as converted has no key in an old form.
 //! - The earliest deadline of each key and its fields is in the expiry index.
 //!
-//! Rows are read as docs/internals/formats-engine.md draws them, not by the code that writes them.
+//! Other rows are read as docs/internals/formats-engine.md draws them, not by the code that writes them.
 
 use std::collections::BTreeMap;
 
@@ -199,10 +200,38 @@ impl Survey<'_> {
         // Long members with equal hashes would share a row; no client here has such.
         let rows = match kind {
             Kind::List => number(4)?.wrapping_sub(number(3)?),
-            Kind::SortedSet => number(3)?.saturating_mul(2),
+            Kind::SortedSet => {
+                let renewal_bytes = if number(2)? >> 63 == 1 { 21 } else { 0 };
+                let (entries, rows) = match payload.get(1 + 4 * 8 + renewal_bytes..) {
+                    Some([254, tree @ ..]) => self.tree(place, number(0)?, tree)?,
+                    _ => (0, 0),
+                };
+                // A member that is not in the tree has a second row.
+                (number(3)?.saturating_mul(2) + rows).wrapping_sub(entries)
+            }
             _ => number(3)?,
         };
         self.claim(number(0)?, place, Use::Collection(rows, 0))
+    }
+
+    /// Checks a tree. Returns the numbers of its entries and of its rows.
+    fn tree(&self, place: Place, generation: u64, tree: &[u8]) -> Result<(u64, u64), Violation> {
+        let prefix = match place {
+            Some(slot) => [&b"e"[..], &self.spaces.data.0.to_be_bytes(), &slot.to_be_bytes()].concat(),
+            None => [&b"E"[..], &self.spaces.sessions.0.to_be_bytes()].concat(),
+        };
+        let row = |name: &[u8]| {
+            self.view
+                .get(&[&prefix[..], &generation.to_be_bytes(), name].concat())
+                .ok()?
+        };
+        let (entries, rows) = kv::check_tree(tree, &row).map_err(|error| {
+            Violation::new(
+                "a tree keeps its invariants",
+                format!("generation {generation}: {error}"),
+            )
+        })?;
+        Ok((entries.len() as u64, rows))
     }
 
     fn element(&mut self, (row, value): &Pair) -> Result<(), Violation> {

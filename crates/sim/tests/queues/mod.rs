@@ -28,6 +28,7 @@ mod conversion;
 mod fields;
 mod generated;
 mod messages;
+mod ranks;
 mod scene;
 mod scripts;
 mod sleep;
@@ -48,6 +49,7 @@ pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
         fields::SCENES,
         sleep::SCENES,
         conversion::SCENES,
+        ranks::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

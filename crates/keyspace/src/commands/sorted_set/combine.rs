@@ -7,10 +7,11 @@ use quorate_proto::ReplyWriter;
 
 use super::range::put;
 use super::{Args, Done, Failure, Function, Scored, SortedSet, Stop, commands, number};
-use crate::collections::{Members, Set, score_of};
+use crate::collections::{Members, Ordered, Set};
 use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
+use crate::txn::Order;
 use crate::value::Kind;
 
 commands! {
@@ -110,27 +111,53 @@ fn zero_if_nan(score: f64) -> f64 {
 
 /// A set to combine.
 struct Source {
-    members: Members,
-    has_scores: bool,
+    set: Input,
     weight: f64,
+}
+
+enum Input {
+    Plain(Members),
+    Sorted(SortedSet),
 }
 
 impl Source {
     fn read(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Self, Stop> {
-        let (members, has_scores) = match keys.find_uncounted(key)?.map(|stored| stored.kind) {
-            Some(Kind::Set) => (keys.read::<Set>(key)?.0, false),
-            _ => (keys.read::<SortedSet>(key)?.members().clone(), true),
+        let set = match keys.find_uncounted(key)?.map(|stored| stored.kind) {
+            Some(Kind::Set) => Input::Plain(keys.read::<Set>(key)?.0),
+            _ => Input::Sorted(keys.read(key)?),
         };
-        Ok(Self {
-            members,
-            has_scores,
-            weight: 1.0,
-        })
+        Ok(Self { set, weight: 1.0 })
     }
 
-    fn weigh(&self, value: &[u8]) -> Result<f64, Stop> {
-        let score = if self.has_scores { score_of(value)? } else { 1.0 };
-        Ok(zero_if_nan(score * self.weight))
+    fn len(&self) -> u64 {
+        match &self.set {
+            Input::Plain(members) => members.len(),
+            Input::Sorted(set) => set.len(),
+        }
+    }
+
+    /// The members with their weighted scores.
+    fn iter<'k>(&'k self, keys: &'k Keys<'_, '_>) -> Result<Ordered<'k>, Stop> {
+        let all: Ordered<'k> = match &self.set {
+            Input::Plain(members) => Box::new(members.iter(keys).map(|found| Ok((found?.0, 1.0)))),
+            Input::Sorted(set) => set.ordered(keys, Order::Ascending)?,
+        };
+        Ok(Box::new(all.map(|found| {
+            found.map(|(member, score)| (member, self.weigh(score)))
+        })))
+    }
+
+    /// The weighted score of a member.
+    fn get(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<f64>, Stop> {
+        let score = match &self.set {
+            Input::Plain(members) => members.get(keys, member)?.map(|_| 1.0),
+            Input::Sorted(set) => set.score(keys, member)?,
+        };
+        Ok(score.map(|score| self.weigh(score)))
+    }
+
+    fn weigh(&self, score: f64) -> f64 {
+        zero_if_nan(score * self.weight)
     }
 }
 
@@ -206,41 +233,75 @@ fn parse(
 
 /// The members that come of it, by score.
 fn combine(keys: &Keys<'_, '_>, asked: &Asked, how: How) -> Result<Vec<Scored>, Stop> {
+    let mut found = match how {
+        How::Union => unite(keys, asked)?,
+        How::Intersection => intersect(keys, asked)?,
+        How::Difference => subtract(keys, asked)?,
+    };
+    // Both zeros are one score.
+    found.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(&b.0)));
+    Ok(found)
+}
+
+fn unite(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
     let mut found: BTreeMap<Bytes, f64> = BTreeMap::new();
+    for source in &asked.sources {
+        for member in source.iter(keys)? {
+            let (member, score) = member?;
+            found
+                .entry(member)
+                .and_modify(|sum| *sum = asked.aggregate.of(*sum, score))
+                .or_insert(score);
+        }
+    }
+    Ok(Vec::from_iter(found))
+}
+
+/// Reads only the smallest set. Scores are still added up in the order of the keys, on which the rounding depends.
+fn intersect(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
+    let (mut found, sources) = (Vec::new(), asked.sources.iter().enumerate());
+    let Some((smallest, driver)) = sources.clone().min_by_key(|(_, source)| source.len()) else {
+        return Ok(found);
+    };
+    'members: for member in driver.iter(keys)? {
+        let ((member, known), mut sum) = (member?, None);
+        for (at, source) in sources.clone() {
+            let score = if at == smallest {
+                Some(known)
+            } else {
+                source.get(keys, &member)?
+            };
+            let Some(score) = score else { continue 'members };
+            sum = Some(sum.map_or(score, |sum| asked.aggregate.of(sum, score)));
+        }
+        found.extend(sum.map(|sum| (member, sum)));
+        if found.len() as u64 == asked.limit {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// Each further set is read or looked into, whichever is less work.
+fn subtract(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
     let Some((first, others)) = asked.sources.split_first() else {
         return Ok(Vec::new());
     };
-    if how == How::Union {
-        for source in &asked.sources {
-            for member in source.members.iter(keys) {
-                let (member, value) = member?;
-                let score = source.weigh(&value)?;
-                found
-                    .entry(member)
-                    .and_modify(|sum| *sum = asked.aggregate.of(*sum, score))
-                    .or_insert(score);
+    let mut left: BTreeMap<Bytes, f64> = first.iter(keys)?.collect::<Result<_, _>>()?;
+    for source in others {
+        if source.len() <= left.len() as u64 {
+            for member in source.iter(keys)? {
+                left.remove(&member?.0);
             }
-        }
-    } else {
-        'members: for member in first.members.iter(keys) {
-            let (member, value) = member?;
-            let mut score = first.weigh(&value)?;
-            for source in others {
-                match (source.members.get(keys, &member)?, how) {
-                    (Some(value), How::Intersection) => {
-                        score = asked.aggregate.of(score, source.weigh(&value)?);
-                    }
-                    (None, How::Difference) => {}
-                    _ => continue 'members,
+        } else {
+            for (member, score) in std::mem::take(&mut left) {
+                if source.get(keys, &member)?.is_none() {
+                    left.insert(member, score);
                 }
             }
-            found.insert(member, score);
         }
     }
-    let mut found: Vec<_> = found.into_iter().collect();
-    // Members of the same score stay in their order.
-    found.sort_by(|a, b| a.1.partial_cmp(&b.1).unwrap_or(std::cmp::Ordering::Equal));
-    Ok(found)
+    Ok(Vec::from_iter(left))
 }
 
 fn look(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: How) -> Done {
@@ -252,10 +313,8 @@ fn look(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: 
 fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: How) -> Done {
     let target = args.get(1)?;
     let asked = parse(keys, args, 2, how, false)?;
-    let mut stored = SortedSet::default();
-    for (member, score) in combine(keys, &asked, how)? {
-        stored.insert(keys, slot_of(target), &member, score)?;
-    }
+    let found = combine(keys, &asked, how)?;
+    let stored = SortedSet::of(keys, slot_of(target), found)?;
     reply.length(stored.len());
     let event = match how {
         How::Union => "zunionstore",
@@ -291,11 +350,6 @@ fn store_difference(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
 
 fn count_intersection(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let asked = parse(keys, args, 1, How::Intersection, true)?;
-    let found = combine(keys, &asked, How::Intersection)?.len() as u64;
-    reply.length(if asked.limit == 0 {
-        found
-    } else {
-        found.min(asked.limit)
-    });
+    reply.length(intersect(keys, &asked)?.len() as u64);
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Sorted sets.
 
+mod bounds;
 pub(super) mod combine;
 pub(super) mod range;
 
@@ -298,7 +299,7 @@ pub(super) fn pop_from(
         .take(usize::try_from(count).unwrap_or(usize::MAX))
         .collect::<Result<_, _>>()?;
     if !first.is_empty() {
-        set.value.remove(keys, first.iter().map(|(member, _)| member))?;
+        set.value.remove_run(keys, &first)?;
         let event = match order {
             Order::Ascending => "zpopmin",
             Order::Descending => "zpopmax",
@@ -388,26 +389,19 @@ fn rank_in(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, or
     let set = keys.read::<SortedSet>(args.get(1)?)?;
     let wanted = args.get(2)?;
     if let Some(score) = set.score(keys, wanted)? {
-        // From both ends, since nothing tells which is nearer.
-        let ends = set
-            .ordered(keys, order)?
-            .zip(set.ordered(keys, order.reversed())?);
-        for (passed, (near, far)) in (0..).zip(ends) {
-            for (member, rank) in [(near?.0, passed), (far?.0, set.len() - 1 - passed)] {
-                if member == *wanted {
-                    if with_score {
-                        reply.array(2);
-                        reply.length(rank);
-                        reply.double(score);
-                    } else {
-                        reply.length(rank);
-                    }
-                    return Ok(());
-                }
-            }
+        let rank = set.rank(keys, wanted, score)?;
+        let rank = match order {
+            Order::Ascending => rank,
+            Order::Descending => set.len().saturating_sub(rank + 1),
+        };
+        if with_score {
+            reply.array(2);
+            reply.length(rank);
+            reply.double(score);
+        } else {
+            reply.length(rank);
         }
-    }
-    if with_score {
+    } else if with_score {
         reply.nil_array();
     } else {
         reply.nil();

@@ -1,8 +1,8 @@
 //! Ranges of a sorted set: by rank, by score, by member.
 
-use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
+use super::bounds::{By, Range};
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{Ordered, Scored, SortedSet};
 use crate::key_events::Class;
@@ -11,7 +11,6 @@ use crate::layout::slot_of;
 use crate::txn::Order;
 
 use crate::commands::limits::check_reply;
-use crate::commands::list::span;
 
 commands! {
     for Function { group: "sorted-set", acl: "sortedset" }
@@ -118,177 +117,6 @@ commands! {
     }
 }
 
-/// How the bounds of a range are given.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum By {
-    Rank,
-    Score,
-    Member,
-}
-
-/// A range.
-enum Range {
-    /// From one rank to another, inclusive; negative ones count from the end.
-    Ranks(i64, i64),
-    /// Scores, and whether the bounds themselves are outside.
-    Scores((f64, bool), (f64, bool)),
-    /// Members.
-    Members(Edge, Edge),
-}
-
-/// A bound of a range of members.
-enum Edge {
-    Lowest,
-    Highest,
-    At(Bytes),
-    /// The range ends before it.
-    Beside(Bytes),
-}
-
-impl Range {
-    fn parse(by: By, min: &Bytes, max: &Bytes) -> Result<Self, Failure> {
-        match by {
-            By::Rank => {
-                let rank = |text: &Bytes| crate::integer::parse(text).ok_or(Failure::NOT_AN_INTEGER);
-                Ok(Self::Ranks(rank(min)?, rank(max)?))
-            }
-            By::Score => {
-                let bound = |text| score_bound(text).ok_or(Failure::new("ERR min or max is not a float"));
-                Ok(Self::Scores(bound(min)?, bound(max)?))
-            }
-            By::Member => {
-                let edge =
-                    |text| edge(text).ok_or(Failure::new("ERR min or max not valid string range item"));
-                Ok(Self::Members(edge(min)?, edge(max)?))
-            }
-        }
-    }
-
-    /// Whether it has all of `count` members, whatever they are.
-    fn has_all(&self, count: u64) -> bool {
-        match self {
-            Self::Ranks(start, end) => span(*start, *end, count) == (0..count),
-            Self::Scores(min, max) => (*min, *max) == ((f64::NEG_INFINITY, false), (f64::INFINITY, false)),
-            Self::Members(min, max) => matches!((min, max), (Edge::Lowest, Edge::Highest)),
-        }
-    }
-
-    /// The members of a set that are in the range, in this order. They are read as they are taken.
-    fn of<'k>(
-        &'k self,
-        keys: &'k Keys<'_, '_>,
-        set: &'k SortedSet,
-        order: Order,
-    ) -> Result<Ordered<'k>, Stop> {
-        match self {
-            Self::Ranks(start, end) => {
-                let range = span(*start, *end, set.len());
-                let (count, behind) = (range.end - range.start, set.len() - range.end);
-                // From the other end they must be turned round in memory, which has to be worth it.
-                if range.start <= behind + count {
-                    return Ok(page(set.ordered(keys, order)?, range.start, count));
-                }
-                let found: Vec<_> = page(set.ordered(keys, order.reversed())?, behind, count).collect();
-                Ok(Box::new(found.into_iter().rev()))
-            }
-            Self::Scores((f64::INFINITY, true), _) | Self::Scores(_, (f64::NEG_INFINITY, true)) => {
-                Ok(Box::new(std::iter::empty()))
-            }
-            Self::Scores(min, max) => {
-                let min = if min.1 { min.0.next_up() } else { min.0 };
-                let max = if max.1 { max.0.next_down() } else { max.0 };
-                Ok(set.by_score(keys, order, min, max)?)
-            }
-            Self::Members(min, max) => between(keys, set, order, min, max),
-        }
-    }
-}
-
-/// The members between two edges. All scores are equal, or the result means nothing.
-fn between<'k>(
-    keys: &'k Keys<'_, '_>,
-    set: &'k SortedSet,
-    order: Order,
-    min: &'k Edge,
-    max: &'k Edge,
-) -> Result<Ordered<'k>, Stop> {
-    let first = set.ordered(keys, Order::Ascending)?.next().transpose()?;
-    let last = set.ordered(keys, Order::Descending)?.next().transpose()?;
-    let ends = first
-        .zip(last)
-        .filter(|(first, last)| max.is_above(&first.0) && min.is_below(&last.0));
-    let Some(((_, lowest), (_, highest))) = ends else {
-        return Ok(Box::new(std::iter::empty()));
-    };
-    let from = if order == Order::Ascending { min } else { max };
-    let members = match from {
-        Edge::At(from) | Edge::Beside(from) if lowest == highest => {
-            set.near_member(keys, order, lowest, from)?
-        }
-        _ => set.ordered(keys, order)?,
-    };
-    let is_before = move |member: &Bytes, order| match order {
-        Order::Ascending => !min.is_below(member),
-        Order::Descending => !max.is_above(member),
-    };
-    let members = members
-        .skip_while(move |found| matches!(found, Ok((member, _)) if is_before(member, order)))
-        .take_while(move |found| !matches!(found, Ok((member, _)) if is_before(member, order.reversed())));
-    Ok(Box::new(members))
-}
-
-/// So many members behind the first `offset`. Unlike `skip`, it loses no error of the engine.
-fn page(members: Ordered<'_>, offset: u64, count: u64) -> Ordered<'_> {
-    let rest = (0..)
-        .zip(members)
-        .filter(move |(at, member)| *at >= offset || member.is_err());
-    Box::new(
-        rest.map(|(_, member)| member)
-            .take(usize::try_from(count).unwrap_or(usize::MAX)),
-    )
-}
-
-impl Edge {
-    fn is_below(&self, member: &Bytes) -> bool {
-        match self {
-            Edge::Lowest => true,
-            Edge::Highest => false,
-            Edge::At(edge) => edge <= member,
-            Edge::Beside(edge) => edge < member,
-        }
-    }
-
-    fn is_above(&self, member: &Bytes) -> bool {
-        match self {
-            Edge::Lowest => false,
-            Edge::Highest => true,
-            Edge::At(edge) => edge >= member,
-            Edge::Beside(edge) => edge > member,
-        }
-    }
-}
-
-/// A score, behind `(` if it is outside the range itself. As C reads numbers: blanks in front do not count, and nothing is 0.
-fn score_bound(text: &[u8]) -> Option<(f64, bool)> {
-    let (text, is_outside) = match text {
-        [b'(', rest @ ..] => (rest, true),
-        _ => (text, false),
-    };
-    let text = std::str::from_utf8(text).ok()?.trim_start();
-    let score: f64 = if text.is_empty() { 0.0 } else { text.parse().ok()? };
-    (!score.is_nan()).then_some((score, is_outside))
-}
-
-fn edge(text: &Bytes) -> Option<Edge> {
-    match text.first()? {
-        b'-' if text.len() == 1 => Some(Edge::Lowest),
-        b'+' if text.len() == 1 => Some(Edge::Highest),
-        b'[' => Some(Edge::At(text.slice(1..))),
-        b'(' => Some(Edge::Beside(text.slice(1..))),
-        _ => None,
-    }
-}
-
 /// Replies with members, and their scores if they are wanted.
 pub(super) fn put(reply: &mut ReplyWriter, members: Vec<Scored>, with_scores: bool) {
     if with_scores {
@@ -369,13 +197,13 @@ impl Asked {
     }
 
     fn of<'k>(&'k self, keys: &'k Keys<'_, '_>, set: &'k SortedSet) -> Result<Ordered<'k>, Stop> {
-        let found = self.range.of(keys, set, self.order)?;
-        Ok(match self.limit {
-            None => found,
-            Some((..0, _)) => Box::new(std::iter::empty()),
+        let (offset, count) = match self.limit {
+            None => (0, u64::MAX),
+            Some((..0, _)) => (0, 0),
             // A negative count is no limit.
-            Some((offset, count)) => page(found, offset.unsigned_abs(), count.cast_unsigned()),
-        })
+            Some((offset, count)) => (offset.unsigned_abs(), count.cast_unsigned()),
+        };
+        self.range.members(keys, set, self.order, offset, count)
     }
 }
 
@@ -427,11 +255,8 @@ fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     let target = args.get(1)?;
     let asked = Asked::parse(args, 3, None, None, true)?;
     let set = keys.read::<SortedSet>(args.get(2)?)?;
-    let mut stored = SortedSet::default();
-    let found: Vec<_> = asked.of(keys, &set)?.collect::<Result<_, _>>()?;
-    for (member, score) in found {
-        stored.insert(keys, slot_of(target), &member, score)?;
-    }
+    let found = asked.of(keys, &set)?.collect::<Result<_, _>>()?;
+    let stored = SortedSet::of(keys, slot_of(target), found)?;
     reply.length(stored.len());
     keys.store(target, stored, Class::SortedSet, "zrangestore")
 }
@@ -439,14 +264,7 @@ fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
 fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, by: By) -> Done {
     let range = Range::parse(by, args.get(2)?, args.get(3)?)?;
     let set = keys.read::<SortedSet>(args.get(1)?)?;
-    let count = if range.has_all(set.len()) {
-        set.len()
-    } else {
-        range
-            .of(keys, &set, Order::Ascending)?
-            .try_fold(0, |count, member| member.map(|_| count + 1))?
-    };
-    reply.length(count);
+    reply.length(range.count(keys, &set)?);
     Ok(())
 }
 
@@ -467,7 +285,11 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, by:
         By::Score => "zremrangebyscore",
         By::Member => "zremrangebylex",
     };
-    if range.has_all(set.value.len()) {
+    let (all, ranks) = (
+        0..set.value.len(),
+        range.ranks(keys, &set.value, Order::Ascending)?,
+    );
+    if range.has_all(all.end) || ranks.is_some_and(|(_, ranks)| ranks == all) {
         reply.length(set.value.len());
         if keys.delete(key)? {
             keys.notify(Class::SortedSet, event, key);
@@ -476,13 +298,13 @@ fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, by:
         return Ok(());
     }
     let found: Vec<_> = range
-        .of(keys, &set.value, Order::Ascending)?
+        .members(keys, &set.value, Order::Ascending, 0, u64::MAX)?
         .collect::<Result<_, _>>()?;
     reply.length(found.len() as u64);
     if found.is_empty() {
         return Ok(());
     }
-    set.value.remove(keys, found.iter().map(|(member, _)| member))?;
+    set.value.remove_run(keys, &found)?;
     keys.close_with(key, set, Class::SortedSet, event);
     Ok(())
 }

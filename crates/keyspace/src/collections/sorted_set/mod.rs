@@ -1,0 +1,460 @@
+//! Sorted sets: members with scores, and an order by score and member.
+//!
+//! One that is spread has its [`Members`], whose values are the scores, and a [`Tree`] for the order. The keys of that are a
+//! score in eight bytes and the member. Before cluster version 11 the order was [`Uncounted`]. While a set is converted it has
+//! both, with each member in one of them:
+//!
+//! ```text
+//! members  [254 tree]  [gaps of the uncounted order]
+//! ```
+
+mod gaps;
+mod ranks;
+mod uncounted;
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use self::uncounted::Uncounted;
+use super::members::{SPREAD_BYTES, position_of};
+use super::{Collection, Members, Rows, SMALL_ELEMENTS_MAX, Tree, to_copy};
+use crate::across::unless_page_is_missed;
+use crate::keys::Keys;
+use crate::txn::Order;
+use crate::value::{Kind, malformed};
+
+pub(crate) use ranks::Ranks;
+
+/// Gaps never begin with this byte.
+const HAS_TREE: u8 = 254;
+
+/// A step of a conversion ends with so many members, or bytes of them.
+const CONVERTED_MAX: usize = 1024;
+const CONVERTED_BYTES_MAX: usize = 1 << 20;
+
+/// A member and its score.
+pub(crate) type Scored = (Bytes, f64);
+
+/// Members with their scores, in some order.
+pub(crate) type Ordered<'k> = Box<dyn Iterator<Item = Result<Scored, EngineError>> + 'k>;
+
+/// A sorted set. A small one has only its members.
+#[derive(Debug, Default)]
+pub(crate) struct SortedSet {
+    members: Members,
+    tree: Tree,
+    uncounted: Option<Uncounted>,
+}
+
+impl Collection for SortedSet {
+    const KIND: Kind = Kind::SortedSet;
+
+    fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
+        let at = if super::form_of(payload)?.0 {
+            SPREAD_BYTES.min(payload.len())
+        } else {
+            payload.len()
+        };
+        let (members, mut rest) = (Members::decode(&payload.slice(..at), slot)?, payload.slice(at..));
+        let mut tree = Tree::default();
+        if rest.first() == Some(&HAS_TREE) {
+            tree = Tree::decode(&rest[1..])?;
+            rest = rest.slice(1 + Tree::ENCODED_BYTES..);
+        }
+        let uncounted = (!rest.is_empty()).then(|| Uncounted::decode(rest)).transpose()?;
+        Ok(Self {
+            members,
+            tree,
+            uncounted,
+        })
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.members.encode(out);
+        if self.has_tree() {
+            out.push(HAS_TREE);
+            self.tree.encode(out);
+        }
+        if let Some(uncounted) = &self.uncounted {
+            uncounted.encode(out);
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+impl SortedSet {
+    /// A set of these members, which differ. `slot` is the key's.
+    pub(crate) fn of(keys: &mut Keys<'_, '_>, slot: u16, mut all: Vec<Scored>) -> Result<Self, EngineError> {
+        let mut set = Self::default();
+        if all.len() <= SMALL_ELEMENTS_MAX || !keys.has_new_forms()? {
+            for (member, score) in all {
+                set.insert(keys, slot, &member, score)?;
+            }
+            return Ok(set);
+        }
+        for (member, score) in by_position(&all) {
+            set.members.insert(keys, slot, member, value_of(*score))?;
+        }
+        set.plant(keys, &mut all)?;
+        Ok(set)
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.members.len()
+    }
+
+    /// The members, whose values [`score_of`] reads.
+    pub(crate) fn members(&self) -> &Members {
+        &self.members
+    }
+
+    pub(crate) fn score(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<f64>, EngineError> {
+        self.members
+            .get(keys, member)?
+            .map(|score| score_of(&score))
+            .transpose()
+    }
+
+    // ---- changes ----
+
+    /// Adds a member, or gives one another score. Returns the score before.
+    pub(crate) fn insert(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        slot: u16,
+        member: &Bytes,
+        score: f64,
+    ) -> Result<Option<f64>, EngineError> {
+        let was_spread = self.members.rows().is_some();
+        let before = self.members.insert(keys, slot, member, value_of(score))?;
+        let before = before.map(|score| score_of(&score)).transpose()?;
+        if was_spread {
+            if before != Some(score) {
+                self.put_in_order(keys, member, score)?;
+                if let Some(before) = before {
+                    let edge = self.take_from_order(keys, member, before)?;
+                    self.after_removal(keys, edge.as_slice(), 1)?;
+                }
+            }
+        } else if self.members.rows().is_some() {
+            let mut all: Vec<_> = self.unordered(keys).collect::<Result<_, _>>()?;
+            if keys.has_new_forms()? {
+                self.plant(keys, &mut all)?;
+            } else {
+                self.uncounted = Some(Uncounted::default());
+                for (member, score) in all {
+                    self.put_in_order(keys, &member, score)?;
+                }
+            }
+        }
+        Ok(before)
+    }
+
+    /// Removes members. Returns how many of them were there.
+    pub(crate) fn remove<'m>(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        members: impl IntoIterator<Item = &'m Bytes>,
+    ) -> Result<u64, EngineError> {
+        let (mut count, mut edges) = (0, Vec::new());
+        for member in members {
+            if let Some(score) = self.members.take(keys, member)? {
+                edges.extend(self.take_from_order(keys, member, score_of(&score)?)?);
+                count += 1;
+            }
+        }
+        if count > 0 && !self.is_empty() {
+            self.after_removal(keys, &edges, count)?;
+        }
+        Ok(count)
+    }
+
+    /// Removes members that follow each other in the order, or in the reverse one.
+    pub(crate) fn remove_run(&mut self, keys: &mut Keys<'_, '_>, run: &[Scored]) -> Result<(), EngineError> {
+        let (Some(ranks), [first, .., last]) = (self.ranks(keys)?, run) else {
+            return self.remove(keys, run.iter().map(|(member, _)| member)).map(drop);
+        };
+        let (member, score) = std::cmp::min_by_key(first, last, |end| place_of(end));
+        let start = ranks.before(*score, member)?;
+        for (member, _) in by_position(run) {
+            self.members.take(keys, member)?;
+        }
+        self.tree
+            .remove_range(rows_of(&mut self.members)?, keys, start..start + run.len() as u64)
+    }
+
+    /// Builds the order of a set that has just been spread.
+    fn plant(&mut self, keys: &mut Keys<'_, '_>, all: &mut [Scored]) -> Result<(), EngineError> {
+        all.sort_unstable_by(|a, b| place_of(a).cmp(&place_of(b)));
+        let entries = all.iter().map(|(member, score)| (key_of(*score, member), b""));
+        self.tree.append(rows_of(&mut self.members)?, keys, entries)
+    }
+
+    fn put_in_order(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        member: &[u8],
+        score: f64,
+    ) -> Result<(), EngineError> {
+        let (has_tree, rows) = (self.has_tree(), rows_of(&mut self.members)?);
+        match &mut self.uncounted {
+            Some(uncounted) if !has_tree => uncounted.put(rows, keys, member, score + 0.0),
+            _ => unless_page_is_missed(self.tree.insert(rows, keys, &key_of(score, member), b"")).map(drop),
+        }
+    }
+
+    /// Returns what [`Uncounted::take`] does.
+    fn take_from_order(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        member: &[u8],
+        score: f64,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let Some(rows) = self.members.rows_mut() else {
+            return Ok(None);
+        };
+        let removed = self.tree.remove(rows, keys, &key_of(score, member));
+        match (&self.uncounted, removed) {
+            (Some(uncounted), Ok(None)) => uncounted.take(rows, keys, member, score),
+            (_, removed) => unless_page_is_missed(removed).map(|_| None),
+        }
+    }
+
+    // ---- the order ----
+
+    /// Those of a set that is spread and not [old](Self::is_old). In any other, members must be counted one by one.
+    pub(crate) fn ranks<'k, 't, 'v>(
+        &'k self,
+        keys: &'k Keys<'t, 'v>,
+    ) -> Result<Option<Ranks<'k, 't, 'v>>, EngineError> {
+        match self.members.rows().filter(|_| !self.is_old()) {
+            // Not an assertion: it also follows from a wrong guess at the coordinator, whose pass must end here.
+            Some(_) if self.tree.len() != self.len() => Err(malformed("order of a sorted set")),
+            rows => Ok(rows.map(|rows| Ranks {
+                tree: self.tree,
+                rows,
+                keys,
+            })),
+        }
+    }
+
+    /// The members by score, and by their bytes where scores are equal.
+    pub(crate) fn ordered<'k>(
+        &'k self,
+        keys: &'k Keys<'_, '_>,
+        order: Order,
+    ) -> Result<Ordered<'k>, EngineError> {
+        self.by_score(keys, order, f64::NEG_INFINITY, f64::INFINITY)
+    }
+
+    /// Those of them with scores from `min` to `max`, inclusive.
+    pub(crate) fn by_score<'k>(
+        &'k self,
+        keys: &'k Keys<'_, '_>,
+        order: Order,
+        min: f64,
+        max: f64,
+    ) -> Result<Ordered<'k>, EngineError> {
+        if let Some(ranks) = self.ranks(keys)? {
+            return ranks.by_score(order, min, max);
+        }
+        if let (Some(rows), Some(uncounted)) = (self.members.rows(), &self.uncounted) {
+            let is_exact = keys.is_corrected || self.has_tree();
+            let left = uncounted.named(rows, keys, &uncounted::of_scores(min, max), order, is_exact);
+            let moved = Ranks {
+                tree: self.tree,
+                rows,
+                keys,
+            };
+            return Ok(merge(left, moved.by_score(order, min, max)?, order));
+        }
+        let mut all: Vec<_> = self.unordered(keys).collect::<Result<_, _>>()?;
+        all.retain(|(_, score)| (min..=max).contains(score));
+        all.sort_unstable_by(|a, b| place_of(a).cmp(&place_of(b)));
+        if order == Order::Descending {
+            all.reverse();
+        }
+        Ok(Box::new(all.into_iter().map(Ok)))
+    }
+
+    /// In a set whose members all have this score: those from one on. A few before it may come first.
+    pub(crate) fn near_member<'k>(
+        &'k self,
+        keys: &'k Keys<'_, '_>,
+        order: Order,
+        score: f64,
+        member: &[u8],
+    ) -> Result<Ordered<'k>, EngineError> {
+        let Some(rows) = self.members.rows() else {
+            return self.ordered(keys, order);
+        };
+        let moved = Ranks {
+            tree: self.tree,
+            rows,
+            keys,
+        };
+        let ranks = match order {
+            Order::Ascending => moved.before(score, member)?..self.tree.len(),
+            Order::Descending => 0..moved.through(score, member)?,
+        };
+        let moved = moved.members(ranks, order);
+        let Some(uncounted) = &self.uncounted else {
+            return Ok(moved);
+        };
+        let (names, is_exact) = (
+            uncounted::near(score, member, order),
+            keys.is_corrected || self.has_tree(),
+        );
+        Ok(merge(
+            uncounted.named(rows, keys, &names, order, is_exact),
+            moved,
+            order,
+        ))
+    }
+
+    /// How many members come before this one, which the set has with this score.
+    pub(crate) fn rank(&self, keys: &Keys<'_, '_>, member: &[u8], score: f64) -> Result<u64, EngineError> {
+        if let Some(ranks) = self.ranks(keys)? {
+            return ranks.before(score, member);
+        }
+        // From both ends, since nothing tells which is nearer.
+        let ends = self
+            .ordered(keys, Order::Ascending)?
+            .zip(self.ordered(keys, Order::Descending)?);
+        for (passed, (low, high)) in (0..self.len()).zip(ends) {
+            for (found, rank) in [(low?.0, passed), (high?.0, self.len() - 1 - passed)] {
+                if found == member {
+                    return Ok(rank);
+                }
+            }
+        }
+        Err(malformed("order of a sorted set"))
+    }
+
+    fn unordered<'k>(&'k self, keys: &'k Keys<'_, '_>) -> Ordered<'k> {
+        let scored = |(member, score): (Bytes, Bytes)| Ok((member, score_of(&score)?));
+        Box::new(self.members.iter(keys).map(move |found| found.and_then(scored)))
+    }
+
+    // ---- the form before cluster version 11 ----
+
+    /// Whether it is still to be converted.
+    pub(crate) fn is_old(&self) -> bool {
+        self.uncounted.is_some()
+    }
+
+    /// Whether any of its order is in the new form.
+    pub(crate) fn has_tree(&self) -> bool {
+        self.tree.len() > 0
+    }
+
+    /// Moves a bounded number of members into the tree.
+    pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        let (Some(rows), Some(uncounted)) = (self.members.rows_mut(), &mut self.uncounted) else {
+            return Ok(());
+        };
+        let moved = uncounted.take_first(rows, keys, CONVERTED_MAX, CONVERTED_BYTES_MAX)?;
+        for (member, score) in &moved {
+            self.tree.insert(rows, keys, &key_of(*score, member), b"")?;
+        }
+        if self.tree.len() == self.len() {
+            self.uncounted = None;
+        } else if moved.is_empty() {
+            return Err(malformed("order of a sorted set"));
+        }
+        Ok(())
+    }
+
+    /// Makes gaps around `edges`, which are among `count` rows that were removed, and builds an old set anew if that is due.
+    fn after_removal(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        edges: &[Bytes],
+        count: u64,
+    ) -> Result<(), EngineError> {
+        let (Some(rows), Some(uncounted)) = (self.members.rows(), &mut self.uncounted) else {
+            return Ok(());
+        };
+        uncounted.make_gaps(rows, keys, edges, count)?;
+        if keys.has_new_forms()? {
+            return Ok(());
+        }
+        let Some(slot) = self.members.take_worn() else {
+            return Ok(());
+        };
+        let all = to_copy(self.ordered(keys, Order::Ascending)?, |(member, _)| member.len())?;
+        if let Some(all) = all {
+            std::mem::take(self).remove(keys, all.iter().map(|(member, _)| member))?;
+            *self = Self::of(keys, slot, all)?;
+        }
+        Ok(())
+    }
+}
+
+/// A score as its member's value.
+pub(crate) fn score_of(value: &[u8]) -> Result<f64, EngineError> {
+    let bytes = value.first_chunk().ok_or_else(|| malformed("score"))?;
+    Ok(f64::from_le_bytes(*bytes))
+}
+
+fn value_of(score: f64) -> Bytes {
+    // There is one zero.
+    Bytes::copy_from_slice(&(score + 0.0).to_le_bytes())
+}
+
+/// A number whose order is that of scores.
+fn sortable(score: f64) -> u64 {
+    let bits = (score + 0.0).to_bits();
+    if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
+}
+
+/// What the order goes by.
+fn place_of((member, score): &Scored) -> (u64, &[u8]) {
+    (sortable(*score), member)
+}
+
+/// The same as a key of the tree.
+fn key_of(score: f64, member: &[u8]) -> Vec<u8> {
+    [&sortable(score).to_be_bytes(), member].concat()
+}
+
+fn scored_of(key: &Bytes) -> Result<Scored, EngineError> {
+    let number = u64::from_be_bytes(*key.first_chunk().ok_or_else(|| malformed("score"))?);
+    let bits = if number >> 63 == 0 {
+        !number
+    } else {
+        number ^ 1 << 63
+    };
+    Ok((key.slice(size_of::<u64>()..), f64::from_bits(bits)))
+}
+
+fn rows_of(members: &mut Members) -> Result<&mut Rows, EngineError> {
+    members
+        .rows_mut()
+        .ok_or_else(|| malformed("order of a small sorted set"))
+}
+
+/// In the order of their rows, in which an engine finds and stores many of them faster.
+fn by_position(members: &[Scored]) -> Vec<&Scored> {
+    let mut members = Vec::from_iter(members);
+    members.sort_by_cached_key(|(member, _)| {
+        position_of(member)
+            .into_iter()
+            .fold(0, |high, byte| high << 8 | u64::from(byte))
+    });
+    members
+}
+
+fn merge<'k>(one: Ordered<'k>, other: Ordered<'k>, order: Order) -> Ordered<'k> {
+    let (mut one, mut other) = (one.peekable(), other.peekable());
+    Box::new(std::iter::from_fn(move || match (one.peek(), other.peek()) {
+        (Some(Ok(a)), Some(Ok(b))) if (place_of(a) < place_of(b)) == (order == Order::Ascending) => {
+            one.next()
+        }
+        (Some(Err(_)), _) | (_, None) => one.next(),
+        _ => other.next(),
+    }))
+}

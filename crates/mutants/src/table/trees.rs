@@ -1,0 +1,46 @@
+//! The counted trees of large collections.
+
+use super::Mutant;
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        area: "collections",
+        name: "merged-page-stays",
+        breaks: "a page that was merged into its neighbor is never removed",
+        suite: "scenes",
+        check: "a collection has the rows that it counts",
+        file: "crates/keyspace/src/collections/tree/edit.rs",
+        original: "`self.free(parent.page.child(right)?.root);`",
+        replacement: "",
+    },
+    Mutant {
+        area: "collections",
+        name: "tail-of-a-border-stays",
+        breaks: "two leaves merge, and the tail of the key between them is never removed",
+        suite: "scenes",
+        check: "a collection has the rows that it counts",
+        file: "crates/keyspace/src/collections/tree/edit.rs",
+        original: "`self.free_key(border);`",
+        replacement: "",
+    },
+    Mutant {
+        area: "collections",
+        name: "thin-pages-stay",
+        breaks: "pages merge only when they are nearly empty",
+        suite: "scenes",
+        check: "a tree keeps its invariants",
+        file: "crates/keyspace/src/collections/tree/edit.rs",
+        original: "if `page.bytes.len() < PAGE_BYTES_MIN` {",
+        replacement: "page.len() < 2 - usize::from(page.is_leaf())",
+    },
+    Mutant {
+        area: "collections",
+        name: "rank-skips-a-subtree",
+        breaks: "a rank leaves out the first subtree of each page",
+        suite: "scenes",
+        check: "a command has the reply that the scene expects",
+        file: "crates/keyspace/src/collections/tree/search.rs",
+        original: "for at in `0`..step.at {",
+        replacement: "1",
+    },
+];
