@@ -5,7 +5,7 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::{
     collections::ALWAYS_DUE,
-    layout::{EXPIRY, Space, Spaces, expiry_key, expiry_range, is_own, split_expiry_key},
+    layout::{EXPIRY, HEADER_BYTES, Space, Spaces, expiry_key, expiry_range, is_own, split_expiry_key},
     value::malformed,
 };
 
@@ -52,7 +52,8 @@ pub fn due<V: View + ?Sized>(
 ) -> Result<Due, EngineError> {
     let spaces = spaces.into();
     let (mut start, end_of_index) = expiry_range(spaces.data);
-    if let Some(after) = after {
+    // One of another space is from before a flush.
+    if let Some(after) = after.filter(|after| after.starts_with(&start)) {
         // The least key behind it.
         start = [after, &[0]].concat();
     }
@@ -81,13 +82,13 @@ pub fn due<V: View + ?Sized>(
     Ok(due)
 }
 
-/// The earliest deadline in a space, if there is any.
+/// The earliest deadline in a space from `from_ms` on, if there is any.
 ///
 /// # Errors
 ///
 /// The engine's, and damage found in it.
-pub fn first_deadline(view: &impl View, space: Space) -> Result<Option<u64>, EngineError> {
-    let (start, end) = expiry_range(space);
+pub fn first_deadline(view: &impl View, space: Space, from_ms: u64) -> Result<Option<u64>, EngineError> {
+    let (start, end) = (expiry_key(space, from_ms, b""), expiry_range(space).1);
     let first = view.scan(&start, &end).next();
     first
         .map(|pair| {
@@ -96,6 +97,20 @@ pub fn first_deadline(view: &impl View, space: Space) -> Result<Option<u64>, Eng
             Ok(deadline_ms)
         })
         .transpose()
+}
+
+/// The earliest deadline that changes give to a key of database 0.
+#[must_use]
+pub fn earliest_deadline(changes: &[(Bytes, Option<Bytes>)]) -> Option<u64> {
+    let entries = changes.iter().filter(|change| needs_sweep(change));
+    entries
+        .filter_map(|(entry, _)| {
+            entry[HEADER_BYTES..]
+                .first_chunk()
+                .copied()
+                .map(u64::from_be_bytes)
+        })
+        .min()
 }
 
 /// Whether a change gives a key of database 0 a deadline.

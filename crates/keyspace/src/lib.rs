@@ -85,7 +85,7 @@ pub use commands::{Part, part};
 pub use counts::KeyCounts;
 pub use databases::{DATABASES, database_sweep, first_database_deadline};
 pub use digest::digest;
-pub use expiry::{Due, due, first_deadline, needs_sweep};
+pub use expiry::{Due, due, earliest_deadline, first_deadline, needs_sweep};
 pub use frontier::Frontier;
 pub use glob::glob_match;
 pub use home::ranges as database_ranges;

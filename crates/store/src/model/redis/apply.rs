@@ -133,8 +133,12 @@ impl Redis {
         descriptor: &Descriptor,
         changes: &Changes<'_>,
     ) -> Result<(), EngineError> {
-        if changes.needs_sweep {
-            self.expiry.no_keys_due = None;
+        if changes.needs_sweep
+            && let Some(known) = &mut self.expiry.no_keys_due
+        {
+            known.until_ms = known
+                .until_ms
+                .min(kv::earliest_deadline(changes.rows).unwrap_or(0));
         }
         self.expiry.frontiers.note(changes.rows);
         self.looks.note(changes);

@@ -43,12 +43,12 @@ pub(crate) struct Expiry {
     pub(super) is_sweeping: bool,
     pub(super) is_sweeping_elements: bool,
     pub(super) is_sweeping_databases: bool,
-    /// Whether the last search has met the rows of expired fields. Then there is one in each tick.
+    /// Whether the last search has left keys or the rows of expired fields. Then there is one in each tick.
     pub(super) has_backlog: bool,
-    /// The time before which no key expires.
+    /// The time before which no key expires. Searches begin there, and not among the entries that were removed.
     pub(super) no_keys_due: Option<NothingDue>,
     pub(super) frontiers: Frontiers,
-    /// The engine key behind which the search for expired keys continues, if other shards use the same space.
+    /// The engine key behind which the search for expired keys continues.
     pub(super) swept_through: Option<Bytes>,
 }
 

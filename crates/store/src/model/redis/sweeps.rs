@@ -62,20 +62,27 @@ impl Redis {
         if now.is_covered_by(self.expiry.no_keys_due) {
             return Ok(None);
         }
-        let after = self.expiry.swept_through.as_deref();
-        let mut found = kv::due(view, spaces, now_ms, after, SWEEP_MAX)?;
-        self.expiry.has_backlog = found.has_backlog();
+        let after = match &self.expiry.swept_through {
+            Some(entry) => entry.to_vec(),
+            None => {
+                let known = self
+                    .expiry
+                    .no_keys_due
+                    .filter(|known| (known.term, known.space) == (now.term, now.space));
+                let from_ms = known.map_or(0, |known| known.until_ms);
+                let until_ms = kv::first_deadline(view, spaces.data, from_ms)?.unwrap_or(u64::MAX);
+                self.expiry.no_keys_due = Some(NothingDue { until_ms, ..now });
+                kv::expiry_key(spaces.data, until_ms.saturating_sub(1), &[u8::MAX])
+            }
+        };
+        let mut found = kv::due(view, spaces, now_ms, Some(&after), SWEEP_MAX)?;
+        self.expiry.has_backlog = found.has_backlog() || found.more.is_some();
+        // No time says where to go on among the keys of other shards, or among many that have one deadline.
+        let has_one_deadline = found.entries.windows(2).all(|pair| pair[0].0 == pair[1].0);
+        let goes_on = spaces.only.is_some() || has_one_deadline && !found.has_backlog();
+        self.expiry.swept_through = found.more.take().filter(|_| goes_on);
         found.reach(now_ms);
-        let kv::Due {
-            entries: mut due,
-            more,
-        } = found;
-        if due.is_empty() && more.is_none() {
-            let until_ms = kv::first_deadline(view, spaces.data)?.unwrap_or(u64::MAX);
-            self.expiry.no_keys_due = Some(NothingDue { until_ms, ..now });
-        }
-        // Keys of other shards in the same space are skipped, so the next search continues behind them.
-        self.expiry.swept_through = more.filter(|_| spaces.only.is_some());
+        let mut due = found.entries;
         due.retain(|(_, key)| !self.holds.is_stalled(kv::slot_of(key)));
         self.expiry.is_sweeping = !due.is_empty();
         Ok(self.expiry.is_sweeping.then_some(Op::Sweep { due }))
