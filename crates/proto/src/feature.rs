@@ -59,6 +59,8 @@ pub enum Feature {
     LargeKeys,
     /// Idle shards stop their heartbeats.
     Sleep,
+    /// Each worker has connections of its own. It holds between two stores that know it, also before the switch.
+    Strands,
 }
 
 impl Feature {
@@ -93,7 +95,7 @@ impl Feature {
             | Feature::LimitedReads => 8,
             Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups | Feature::ScriptReads => 9,
             Feature::CrossShard => 10,
-            Feature::LargeKeys | Feature::Sleep => 11,
+            Feature::LargeKeys | Feature::Sleep | Feature::Strands => 11,
         }
     }
 }

@@ -96,6 +96,43 @@ fn the_number_of_workers_changes_at_a_restart_and_nothing_is_lost() {
 }
 
 #[test]
+fn workers_reach_their_peers_without_the_first_one() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    for (node, workers) in cluster.nodes.iter_mut().zip([WORKERS, 2, WORKERS]) {
+        set_workers(node, workers);
+        node.start();
+    }
+    for round in 1..=2 {
+        cluster.wait_ready();
+        let mut clients = one_on_each(&cluster);
+        for key in 0..32 {
+            assert_eq!(
+                ask(&mut clients[key % WORKERS], &format!("INCR {key}")),
+                Reply::Int(round)
+            );
+        }
+        if round == 1 {
+            cluster.nodes[1].kill();
+            cluster.nodes[1].start();
+        }
+    }
+    until("the node with fewer workers hands messages on", || {
+        metric(&cluster.nodes[1], "store_messages_handed_on_total") > 0.0
+    });
+    for node in &cluster.nodes {
+        assert_eq!(metric(node, "store_messages_relayed_total"), 0.0);
+    }
+    // A probe is among the few messages that are relayed.
+    let mut subscribers = one_on_each(&cluster);
+    subscribers
+        .iter_mut()
+        .for_each(|client| drop(ask(client, "SUBSCRIBE news")));
+    until("probes are counted", || {
+        metric(&cluster.nodes[0], "store_messages_relayed_total") > 0.0
+    });
+}
+
+#[test]
 fn every_connection_sees_the_whole_node() {
     let mut cluster = alone(&[]);
     let mut clients = one_on_each(&cluster);

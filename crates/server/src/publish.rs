@@ -10,7 +10,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::LsmEngine;
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReplicaStatus, Standing, Store, Times};
-use quorate_transport::Peers;
+use quorate_transport::{Peers, Strands};
 
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::Connections;
@@ -61,6 +61,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) connections: &'a Connections,
     pub(crate) log: &'a LogWriter,
     pub(crate) peers: Option<&'a Peers>,
+    pub(crate) strands: &'a Strands,
     pub(crate) latencies: &'a Latencies,
 }
 
@@ -320,9 +321,10 @@ fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaSta
     if from.store.worker().is_first() {
         counters.error_replies = quorate_resp::error_replies();
     }
+    (counters.peer_read_bytes, counters.peer_written_bytes) = from.strands.bytes();
     if let Some(peers) = from.peers.map(Peers::stats) {
-        counters.peer_read_bytes = peers.bytes_in;
-        counters.peer_written_bytes = peers.bytes_out;
+        counters.peer_read_bytes += peers.bytes_in;
+        counters.peer_written_bytes += peers.bytes_out;
         counters.peers_connected = from.view.peers_connected();
     }
     counters.log_syncs = log.syncs;

@@ -1,5 +1,5 @@
 //! The reactor: the thread of a worker. It owns some of the clients' sockets and some of the shards, and drives them in
-//! turns. The first worker also has the ports, the peers and the logins.
+//! turns. The first worker also has the ports, the handshakes with peers and the logins.
 //!
 //! A turn reads all input and hands it to the store, sends appends, applies and replies, then writes the log, and then
 //! sends the acknowledgements (`docs/internals/architecture.md`, "A turn"). The thread never sleeps and blocks only on
@@ -19,6 +19,7 @@ mod ports;
 mod settings;
 mod slice;
 mod stop;
+mod strands;
 mod trackers;
 mod tracking;
 mod users;
@@ -33,6 +34,7 @@ use mio::{Events, Poll, Token};
 use quorate_resp::client::LatencyEvent;
 use quorate_storage::engine::LsmEngine;
 use quorate_store::{Input, Registration, Store, Times};
+use quorate_transport::Strands;
 
 use self::client_lists::ClientLists;
 pub(crate) use self::disk::Disk;
@@ -67,6 +69,8 @@ const LISTENER: Token = Token(1);
 const FIRST_CLIENT_TOKEN: usize = 2;
 /// Tokens from here on are the transport's.
 pub(crate) const FIRST_PEER_TOKEN: usize = 1 << 24;
+/// And from here on those of the worker's own connections to peers.
+pub(crate) const FIRST_STRAND_TOKEN: usize = usize::MAX / 2;
 /// How often [`Reactor::gather`] polls before a sync, and how many log operations must wait for the sync.
 const GATHER_ROUNDS: usize = 4;
 const GATHER_ENTRIES: usize = 2;
@@ -84,6 +88,7 @@ pub(crate) struct Parts {
     pub(crate) ports: Ports,
     pub(crate) calls: Calls,
     pub(crate) links: Option<Links>,
+    pub(crate) strands: Strands,
     pub(crate) users: Users,
     pub(crate) store: Store<LsmEngine>,
     pub(crate) disk: Disk,
@@ -111,6 +116,7 @@ pub(crate) struct Reactor {
     jobs: Jobs,
     scripts: ScriptWorkers,
     links: Option<Links>,
+    strands: Strands,
     company: Company,
 
     // The clients.
@@ -145,6 +151,7 @@ impl Reactor {
             jobs: parts.jobs,
             scripts: parts.scripts,
             links: parts.links,
+            strands: parts.strands,
             company: Company::new(worker, parts.post),
             ports: parts.ports,
             connections: Connections::new(FIRST_CLIENT_TOKEN, clients_bytes_max, worker),
@@ -182,6 +189,7 @@ impl Reactor {
             let has_work = self.connections.unfinished()
                 || self.ports.has_more()
                 || self.links.as_ref().is_some_and(Links::has_events)
+                || !self.strands.events().is_empty()
                 || self.exchange.has_postponed();
             let look = self.look_for_letters(!has_work);
             if look == Look::Closed {
@@ -211,7 +219,8 @@ impl Reactor {
             match event.token() {
                 WAKE => is_woken = true,
                 LISTENER => self.ports.note_arrival(),
-                Token(FIRST_PEER_TOKEN..) => {
+                Token(FIRST_STRAND_TOKEN..) => self.strands.on_event(event, self.times.mono_us),
+                Token(FIRST_PEER_TOKEN..FIRST_STRAND_TOKEN) => {
                     if let Some(links) = &mut self.links {
                         links.on_event(event, self.times.mono_us);
                     }
@@ -235,6 +244,7 @@ impl Reactor {
         self.take_letters()?;
         self.end_answered(self.times.mono_us);
         self.disk.take_completed(&mut self.store, self.times)?;
+        self.take_strand_events()?;
         self.take_peer_events()?;
         // The other workers go on with that while this one serves its clients.
         self.post();
@@ -373,6 +383,7 @@ impl Reactor {
             connections: &self.connections,
             log: self.disk.log(),
             peers: self.links.as_ref().map(Links::peers),
+            strands: &self.strands,
             latencies: self.exchange.latencies(),
         };
         if let Some(account) = self.publisher.account(&sources, &mut self.counters) {
@@ -388,6 +399,7 @@ impl Reactor {
         if self.poller.is_tidy_due(self.times.mono_us) {
             self.connections.free_buffers();
             self.links.iter_mut().for_each(Links::free_buffers);
+            self.strands.free_buffers();
             self.company.free_buffers();
             self.store.free_buffers();
             self.exchange.free_buffers();
@@ -407,6 +419,8 @@ impl Reactor {
             links.on_timer(self.times.mono_us);
         }
         self.take_peer_events()?;
+        self.strands
+            .on_timer(self.times.mono_us, |store| self.store.link(store));
         self.begin_shutdown()?;
         self.disk.check_space(&mut self.store, &self.config, self.times)?;
         self.keep_deferred();

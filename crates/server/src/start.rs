@@ -9,7 +9,7 @@ use quorate_storage::Identity;
 use quorate_storage::engine::{Engine, LsmEngine};
 use quorate_store::Store;
 use quorate_store::rsm::StateMachine;
-use quorate_transport::{PeerConfig, Peers};
+use quorate_transport::{PeerConfig, Peers, Strands};
 
 use crate::address_book::AddressBook;
 use crate::calls::Calls;
@@ -19,7 +19,7 @@ use crate::engine_worker::EngineWorker;
 use crate::job_threads::{JobThreads, Jobs};
 use crate::log_writer::LogWriter;
 use crate::post::Post;
-use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, Links, Parts, Ports, WAKE};
+use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, FIRST_STRAND_TOKEN, Links, Parts, Ports, WAKE};
 use crate::run::{Opened, RunError, random_u128};
 use crate::script_workers::{ScriptThreads, ScriptWorkers};
 use crate::status::Shared;
@@ -70,7 +70,8 @@ impl Node {
         let wakers = wakers
             .collect::<Result<Vec<_>, _>>()
             .map_err(RunError::os("eventfd"))?;
-        let peers = self.bind_peers(identity, process, &stores[0], &polls[0])?;
+        let mut peers = self.bind_peers(identity, process, &stores[0], &polls[0])?;
+        peers.set_workers(stores.len() as u8);
         let ports = Ports::bind(config, Arc::clone(&self.certificates), polls[0].registry())?;
         let shared = Shared::new();
         let calls = wakers
@@ -105,7 +106,7 @@ impl Node {
             let worker = store.worker();
             let wake = move || drop(waker.wake());
             let log_sync = match config.log_sync {
-                // What the others exchange with peers would wait for its syncs.
+                // What it relays for the others would wait for its syncs.
                 LogSync::Auto if worker.is_first() && worker.has_company() => LogSync::Thread,
                 log_sync => log_sync,
             };
@@ -117,6 +118,7 @@ impl Node {
             let users = Users::spawn(changes, identity.cluster.0, wake.clone())
                 .map_err(RunError::os("starting the thread for passwords"))?;
             changes = for_the_next;
+            let registry = poll.registry().try_clone().map_err(RunError::os("epoll"))?;
             workers.push(Parts {
                 config: config.clone(),
                 poll,
@@ -124,6 +126,7 @@ impl Node {
                 ports: Ports::none(Arc::clone(&self.certificates)),
                 calls,
                 links: None,
+                strands: Strands::new(registry, FIRST_STRAND_TOKEN),
                 grpc_map: None,
                 users,
                 disk: Disk::new(log, engine),

@@ -3,7 +3,7 @@
 
 use quorate_proto::{PeerMessage, Service};
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
-use quorate_store::{Bootstrap, ClientOutcome, Input, RequestId, ShardRoute};
+use quorate_store::{Bootstrap, ClientOutcome, RequestId, ShardRoute};
 
 use crate::cluster::{Clock, Cluster, Event, Network, Node, Sim, node_of};
 use crate::counts::Counts;
@@ -175,10 +175,11 @@ impl World {
             Event::Due { node, what, .. } => return cluster.due(node, what),
             Event::Deliver {
                 from,
+                sender,
                 to,
                 number,
                 message,
-            } => self.deliver(from, to, number, *message),
+            } => self.deliver((from, sender), to, number, *message),
             Event::Start { node } => {
                 if cluster.start(node)? {
                     oracles.started(cluster, node)?;
@@ -219,14 +220,17 @@ impl World {
     }
 
     /// A message arrives; it counts if its connection is still open.
-    fn deliver(&mut self, from: usize, to: usize, number: u64, message: PeerMessage) {
+    fn deliver(&mut self, (from, sender): (usize, usize), to: usize, number: u64, message: PeerMessage) {
         let cluster = &mut self.cluster;
         if cluster.arrives(from, to, number, &message) {
             if matches!(message, PeerMessage::SnapshotChunk(_)) {
                 self.faults.piece_arrives(cluster, to);
             }
             let from = cluster.nodes[from].identity.store;
-            cluster.input(to, Input::Peer { from, message });
+            let process = cluster.nodes[to].process.as_ref();
+            if let Some(input) = process.and_then(|process| process.input_of(from, sender, message)) {
+                cluster.input(to, input);
+            }
         }
     }
 
@@ -251,8 +255,11 @@ impl World {
         self.faults
             .turned(cluster, node, &turn, self.oracles.configs.newest().num);
         self.queues.turned(cluster, node, &mut turn)?;
-        for (to, message) in turn.sends.drain(..) {
-            cluster.network.send(&mut cluster.sim, node, node_of(to), message);
+        for ((to, message), sender) in turn.sends.drain(..).zip(turn.senders.drain(..)) {
+            let Some(sender) = sender else { continue };
+            cluster
+                .network
+                .send(&mut cluster.sim, (node, sender), node_of(to), message);
         }
         for (id, outcome) in turn.replies.drain(..) {
             self.answered(node, id, &outcome)?;

@@ -1,7 +1,7 @@
 //! What workers of one store do to each other at moments that whole clusters hardly ever meet.
 
 use quorate_controller::Controller;
-use quorate_proto::{CLUSTER_VERSION_MAX, Command, Op, PeerMessage, RaftEnvelope, Split};
+use quorate_proto::{CLUSTER_VERSION_MAX, Command, Feature, Op, PeerMessage, RaftEnvelope, Split};
 use quorate_raft::{Entry, Index, Message, MessageBody, Payload, ReplicaId, Term};
 use quorate_request::Address;
 use quorate_storage::disk::SimDisk;
@@ -65,7 +65,7 @@ fn pass_mail(from: &mut Store<ModelEngine>, to: &mut Store<ModelEngine>) {
 pub(crate) fn send_late() {
     let up = Input::PeerUp {
         store: PEER,
-        version: CLUSTER_VERSION_MAX,
+        version: Feature::Strands.since() - 1,
         timing: None,
     };
     for reconnects in [false, true] {
@@ -87,6 +87,55 @@ pub(crate) fn send_late() {
             "a message goes out on the connection that its worker knew of"
         );
     }
+}
+
+/// K3. A question comes on a strand that the second worker or another reads. The connection is replaced before it is
+/// read, before the second worker has it, before that has sent its answer, or never.
+pub(crate) fn use_an_old_strand() {
+    let up = Input::PeerUp {
+        store: PEER,
+        version: CLUSTER_VERSION_MAX,
+        timing: None,
+    };
+    for (number, replaced_at) in [(1, 0), (1, 1), (1, 2), (2, 0), (2, 2)] {
+        let [mut first, mut second] = two_workers();
+        first.handle(TIMES, up.clone()).unwrap();
+        pass_mail(&mut first, &mut second);
+        let message = PeerMessage::ShardQuery { shard: ShardId(1) };
+        let question = Input::Strand {
+            from: PEER,
+            link: first.link(PEER).unwrap(),
+            number,
+            message,
+        };
+        // It stands for a third worker, whose mail keeps no order with the first one's.
+        let [mut reader, _] = two_workers();
+        reader.handle(TIMES, up.clone()).unwrap();
+        reader.mail().clear();
+        for step in 0..2 {
+            if step == replaced_at {
+                first.handle(TIMES, Input::PeerDown { store: PEER }).unwrap();
+                first.handle(TIMES, up.clone()).unwrap();
+                pass_mail(&mut first, &mut second);
+            }
+            if step == 0 {
+                let reading = if number == 1 { &mut second } else { &mut reader };
+                reading.handle(TIMES, question.clone()).unwrap();
+                pass_mail(&mut reader, &mut second);
+            }
+        }
+        let mut sent = second.effects().sends.iter();
+        let is_answered = sent.any(|(_, message)| matches!(message, PeerMessage::ShardInfo(_)));
+        assert!(
+            is_answered == (replaced_at == 2),
+            "a strand ends with its connection: {number}, {replaced_at}"
+        );
+    }
+}
+
+#[test]
+fn nothing_passes_from_the_strands_of_one_connection_to_the_next() {
+    use_an_old_strand();
 }
 
 #[test]

@@ -79,6 +79,8 @@ counters! {
             reads_left_to_leader: "Reads that a follower here was asked for, and passed to the leader.",
             commands_across_shards: "Commands of this node's clients that were sent to the coordinator.",
             forwards: "Requests forwarded to a shard's leader.",
+            messages_relayed: "Messages to peers that the first worker has sent for another.",
+            messages_handed_on: "Messages of peers that came to one worker and were for another.",
             proposals: "Entries proposed here.",
             scripts: "Commands and transactions with scripts that shards led here have run.",
             script_rounds: "Rounds of scripts begun here.",

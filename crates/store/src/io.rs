@@ -36,6 +36,17 @@ pub enum Input {
         /// The message.
         message: PeerMessage,
     },
+    /// A worker of a peer sent a message on its own connection. Any worker may get these.
+    Strand {
+        /// The peer.
+        from: StoreId,
+        /// The [link](crate::Store::link) that the strand has begun with.
+        link: u64,
+        /// The number of the sending worker.
+        number: usize,
+        /// The message.
+        message: PeerMessage,
+    },
     /// The connection to a peer is ready.
     PeerUp {
         /// The peer.

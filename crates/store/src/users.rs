@@ -4,7 +4,7 @@
 //! which half of the stores or the controller renew by saying that they know nothing newer. A change is answered when no
 //! lease for older users can be left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_proto::{
@@ -70,6 +70,8 @@ pub struct UserCopy {
     users: Users,
     durable: Edition,
     peers: BTreeMap<StoreId, Peer>,
+    /// The workers of peers that have said on their strands that they have users.
+    vouched: BTreeSet<(StoreId, usize)>,
     lease_end_us: u64,
     /// Since when newer users are known to exist.
     behind_us: Option<u64>,
@@ -127,6 +129,7 @@ impl UserCopy {
             end_us: self.lease_end_us,
             behind_us: self.behind_us,
             doubt_us: self.doubt_us,
+            grace_end_us: self.grace_end_us,
             came_late: self.came_late,
         }
     }
@@ -147,6 +150,7 @@ impl UserCopy {
             end_us: self.lease_end_us,
             behind_us: self.behind_us,
             doubt_us: self.doubt_us,
+            grace_end_us: self.grace_end_us,
             came_late: self.came_late,
         } = lease;
     }
@@ -161,6 +165,26 @@ impl UserCopy {
         !self.are_none()
             && now_us >= self.grace_end_us
             && self.peers.get(&store).is_none_or(|peer| peer.has.change == 0)
+    }
+
+    /// U3 on a strand, which keeps no order with the first worker's connection. So its own worker says there that it has
+    /// users, by a question that is not answered.
+    pub(crate) fn admits(&mut self, sender: (StoreId, usize), message: &PeerMessage, now_us: u64) -> bool {
+        if matches!(message, PeerMessage::Users(_)) {
+            self.vouched.insert(sender);
+            return false;
+        }
+        self.are_none() || now_us < self.grace_end_us || self.vouched.contains(&sender)
+    }
+
+    /// Says that on this worker's strands: as soon as it is so, and as often as the first worker asks.
+    pub(crate) fn vouch<E: Engine>(&mut self, host: &mut Host<E>, now_us: u64) {
+        if !self.are_none() && now_us >= self.next_ask_us {
+            self.next_ask_us = now_us + ASK_EVERY_US;
+            for store in Vec::from_iter(host.peers.all_up().filter(|store| host.peers.has_strands(*store))) {
+                self.ask(host, store, now_us);
+            }
+        }
     }
 
     /// Asks a store what it has. On a new connection this comes first, so that nothing behind it is shunned.
@@ -191,6 +215,7 @@ impl UserCopy {
     }
 
     pub(crate) fn peer_down(&mut self, store: StoreId) {
+        self.vouched.retain(|(of, _)| *of != store);
         self.peers.remove(&store);
     }
 

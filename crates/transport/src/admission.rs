@@ -140,6 +140,8 @@ mod tests {
             http_address: String::new(),
             peer_address: String::new(),
             settings: String::new(),
+            workers: 1,
+            strand: 0,
         }
     }
 

@@ -28,4 +28,6 @@ pub(crate) enum Close {
     Replaced,
     #[error("this node has other settings to tell")]
     Outdated,
+    #[error("on the connection of a worker: {0}")]
+    Strand(String),
 }

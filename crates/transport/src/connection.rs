@@ -1,7 +1,8 @@
 //! One socket with its buffers, its phase and its last signs of life.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 
 use bytes::Bytes;
 use mio::net::TcpStream;
@@ -10,14 +11,35 @@ use quorate_storage::StoreId;
 use quorate_tls::Stream;
 
 use crate::close::Close;
+use crate::frame::FrameError;
 use crate::greeting::{Greeting, Hello};
 use crate::inbox::{Inbox, ReadEnd};
 use crate::outbox::{MessageTooLong, Outbox};
 use crate::pieces::{Incoming, PIECES_FROM};
 use crate::{Channel, PeerCodec, PeerStats};
 
+/// A connection with more than this waiting to be sent is closed. The peer does not keep up, and Raft can bring it up
+/// to date from the log or by a snapshot with less memory.
+pub(crate) const PENDING_BYTES_MAX: usize = 256 << 20;
+/// After so many bytes from one connection, the others get their turn.
+pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
+/// A handshake that takes longer is given up. The time to connect counts.
+const HANDSHAKE_US_MAX: u64 = 2_000_000;
+/// After this long without sending, a ping is sent.
+const IDLE_US_MAX: u64 = 500_000;
+/// After this long without any input, pings included, the connection is closed.
+const SILENCE_US_MAX: u64 = 3_000_000;
+/// A longer gap between two calls means that this process was paused, or was busy for long. It could not read anything
+/// then, so the gap does not count as silence of the peers.
+pub(crate) const PAUSE_US_MIN: u64 = 500_000;
+
+const _: () = assert!(
+    IDLE_US_MAX * 3 < SILENCE_US_MAX,
+    "a lost ping or two must not break a connection"
+);
+
 /// The phase of a connection.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Phase {
     /// Dialed; the TCP connection is not there yet.
     Connecting,
@@ -25,6 +47,10 @@ pub(crate) enum Phase {
     AwaitHello,
     /// The dialing side's hello was answered. Waits for its accept: then both sides know that both agree.
     AwaitAccept(Box<Hello>),
+    /// The dialing side has the other's hello and versions. It accepts once all strands rest.
+    AwaitStrands(Box<Hello>, (u16, u16)),
+    /// A strand on which both sides have said hello. It is not read until its channel is up.
+    Resting,
     /// Frames go both ways.
     Up {
         /// The peer.
@@ -48,6 +74,10 @@ pub(crate) struct Connection {
     /// The store that this side dialed; `None` if the other side dialed.
     pub(crate) dialed: Option<(StoreId, Channel)>,
     pub(crate) phase: Phase,
+    /// If it is a strand: the token of its channel, and its number.
+    pub(crate) strand_of: Option<(usize, u8)>,
+    /// If it is a channel that is not up yet: the strands that rest, by number.
+    pub(crate) strands: BTreeMap<u8, Box<Connection>>,
     pub(crate) inbox: Inbox,
     /// Long messages that are coming in.
     pub(crate) incoming: Incoming,
@@ -82,6 +112,8 @@ impl Connection {
             token,
             dialed,
             phase,
+            strand_of: None,
+            strands: BTreeMap::new(),
             inbox: Inbox::default(),
             incoming: Incoming::default(),
             outbox: Outbox::default(),
@@ -90,6 +122,20 @@ impl Connection {
             sent_us: now_us,
             overflowed: false,
         })
+    }
+
+    /// Goes on with another thread's registry.
+    pub(crate) fn register(&mut self, registry: &Registry, token: Token, now_us: u64) -> io::Result<()> {
+        (self.token, self.heard_us) = (token, now_us);
+        registry.register(
+            self.stream.socket(),
+            token,
+            Interest::READABLE | Interest::WRITABLE,
+        )
+    }
+
+    pub(crate) fn peer_address(&mut self) -> io::Result<SocketAddr> {
+        self.stream.socket().peer_addr()
     }
 
     /// Whether the TCP connection is there.
@@ -190,8 +236,25 @@ impl Connection {
         })
     }
 
+    /// Queues a ping if one is due, and fails if a deadline has passed.
+    pub(crate) fn keep_alive(&mut self, now_us: u64, was_paused: bool) -> Result<(), Close> {
+        if was_paused {
+            self.heard_us = now_us;
+            self.opened_us = now_us;
+        }
+        let up = matches!(self.phase, Phase::Up { .. });
+        if !up && now_us.saturating_sub(self.opened_us) >= HANDSHAKE_US_MAX {
+            return Err(Close::Deadline);
+        } else if up && now_us.saturating_sub(self.heard_us) >= SILENCE_US_MAX {
+            return Err(Close::Silent);
+        } else if up && now_us.saturating_sub(self.sent_us) >= IDLE_US_MAX {
+            self.ping();
+        }
+        Ok(())
+    }
+
     /// Queues a ping, unless something else is waiting to be sent.
-    pub(crate) fn ping(&mut self) {
+    fn ping(&mut self) {
         if self.outbox.pending() == 0 {
             self.outbox.push_ping();
         }
@@ -219,6 +282,30 @@ impl Connection {
     pub(crate) fn deregister(&mut self, registry: &Registry) {
         // A socket that cannot be deregistered is closed a moment later, which does the same.
         let _ = registry.deregister(self.stream.socket());
+    }
+
+    /// Takes the messages of all frames that have arrived.
+    pub(crate) fn take_messages<M: PeerCodec>(
+        &mut self,
+        length_max: usize,
+        stats: &mut PeerStats,
+        mut take: impl FnMut(M),
+    ) -> Result<(), Close> {
+        let pieces = self.takes_pieces();
+        while let Some((mut frame, is_piece)) = self.inbox.take_frame(length_max, pieces)? {
+            stats.frames_in += 1;
+            if is_piece {
+                let Some(whole) = self.incoming.take(frame, length_max)? else {
+                    continue;
+                };
+                frame = whole;
+            }
+            for message in M::decode_all(frame) {
+                take(message.map_err(FrameError::from)?);
+                stats.messages_in += 1;
+            }
+        }
+        Ok(())
     }
 
     /// Takes the next handshake message.

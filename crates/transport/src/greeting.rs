@@ -65,6 +65,10 @@ pub(crate) struct Hello {
     pub(crate) peer_address: String,
     /// See [`Peers::tell_settings`](crate::Peers::tell_settings). Versions before 8 send none.
     pub(crate) settings: String,
+    /// How many workers the sender has.
+    pub(crate) workers: u8,
+    /// The number of the [`Strand`](crate::Strand) that this connection is to be; 0 on a channel itself.
+    pub(crate) strand: u8,
 }
 
 /// Why one side refuses the other.
@@ -203,6 +207,9 @@ impl Hello {
         put_text(out, &self.http_address);
         put_text(out, &self.peer_address);
         put_text(out, &self.settings);
+        if (self.workers, self.strand) != (1, 0) {
+            out.put_slice(&[self.workers, self.strand]);
+        }
     }
 
     fn parse(body: &mut &[u8]) -> Result<Hello, GreetingError> {
@@ -219,6 +226,8 @@ impl Hello {
             http_address: get_text(body)?,
             peer_address: get_appended_text(body)?,
             settings: get_appended_text(body)?,
+            workers: body.try_get_u8().unwrap_or(1),
+            strand: body.try_get_u8().unwrap_or(0),
         })
     }
 }
@@ -317,6 +326,8 @@ mod tests {
             http_address: String::new(),
             peer_address: "host:7".into(),
             settings: "tick_ms=8".into(),
+            workers: 4,
+            strand: 3,
         };
         let refusal = Refusal {
             code: RefusalCode::Incarnation,
@@ -370,6 +381,7 @@ mod tests {
         };
         hello.peer_address.clear();
         hello.settings.clear();
+        (hello.workers, hello.strand) = (1, 0);
         let mut bytes = vec![];
         greeting.encode(&mut bytes);
         // Without the lengths of the last two texts.

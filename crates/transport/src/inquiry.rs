@@ -78,6 +78,8 @@ pub fn inquire_with(
         http_address: String::new(),
         peer_address: String::new(),
         settings: String::new(),
+        workers: 1,
+        strand: 0,
     };
     let mut bytes = vec![];
     let greeting = Greeting {

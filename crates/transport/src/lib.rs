@@ -12,6 +12,8 @@
 //! Only a message whose [`Order`] asks for it waits for the long one. Peers of protocol version 1 get a long message in
 //! one frame.
 //!
+//! A node with several workers also has a [`Strand`] to each peer for each further worker, which drives it as [`Strands`].
+//!
 //! The frames can carry any [`PeerCodec`]: stores send [`PeerMessage`](quorate_proto::PeerMessage), members of a
 //! `quorate-node` group [`NodeMessage`](quorate_proto::NodeMessage).
 //!
@@ -34,6 +36,7 @@ mod peers;
 mod pieces;
 mod repeats;
 mod resolve;
+mod strands;
 
 pub use api::{Channel, FRAME_BYTES_MAX_DEFAULT, PeerCodec, PeerConfig, PeerEvent, PeerStats};
 pub use greeting::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
@@ -41,3 +44,4 @@ pub use inquiry::{Inquiry, inquire, inquire_with};
 pub use order::Order;
 pub use peers::Peers;
 pub use resolve::{Resolve, SystemResolver};
+pub use strands::{Strand, StrandEvent, Strands};

@@ -135,10 +135,11 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             own_answers::run(seed);
             across::run(seed);
         }),
-        "workers" => component(&mut || match seed % 4 {
+        "workers" => component(&mut || match seed % 5 {
             0 => workers::send_late(),
             1 => log_set::damage_one_log(),
             2 => workers::hear_of_a_child_early(),
+            3 => workers::use_an_old_strand(),
             _ => log_set::crash_at_each_step(),
         }),
         "batches" | "databases" | "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing"

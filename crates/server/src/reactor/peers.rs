@@ -22,7 +22,7 @@ const FEED_PATIENCE_US: u64 = 1_000_000;
 /// waiting is closed, and many clients would lose their answers with it.
 const BULK_BYTES_WAITING_MAX: usize = 64 << 20;
 
-/// The connections to the other nodes. The first worker has them.
+/// The connections to the other nodes. The first worker has them, and gives the others their strands.
 pub(crate) struct Links {
     peers: Peers,
     /// The cluster's version. Peers that do not know it are refused.
@@ -78,6 +78,14 @@ impl Reactor {
                             timing,
                         },
                     )?;
+                    if let Some(link) = self.store.link(store) {
+                        self.company.hand_out(
+                            links.peers.take_strands(),
+                            link,
+                            &mut self.strands,
+                            self.times.mono_us,
+                        );
+                    }
                 }
                 PeerEvent::Down { store } => {
                     has_changed = true;
@@ -165,6 +173,9 @@ impl Reactor {
                 self.times.mono_us,
                 self.config.request_timeout_ms,
             );
+        } else if !self.store.effects().sends.is_empty() {
+            let number = self.worker().number;
+            self.strands.send(number, self.store.effects().sends.drain(..));
         }
     }
 }
@@ -231,6 +242,10 @@ impl Links {
 
     pub(super) fn reconnect(&mut self) {
         self.peers.reconnect(&mut self.events);
+    }
+
+    pub(super) fn sever(&mut self, store: StoreId, reason: String) {
+        self.peers.sever(store, reason, &mut self.events);
     }
 
     pub(super) fn has_events(&self) -> bool {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_store::{Worker, WorkerMessage};
+use quorate_transport::{Strand, Strands};
 
 use super::{Parts, Reactor};
 use crate::clock;
@@ -26,6 +27,8 @@ type Task = Box<dyn FnOnce(&mut Reactor) -> Result<(), RunError> + Send>;
 pub(crate) enum Letter {
     Store(WorkerMessage),
     Task(Task),
+    /// With its link. It is no task, because it must be there before the store's first message for it is sent.
+    Strand(Strand, u64),
 }
 
 /// A worker's end of the queues.
@@ -58,6 +61,16 @@ impl Company {
     /// See [`Post::assign`].
     pub(super) fn assign(&self, own: Tally, most: u64) -> Assigned {
         self.post.assign(own, most)
+    }
+
+    /// Gives each strand of a new link to the worker that reads it. `own` are those of this one.
+    pub(super) fn hand_out(&mut self, strands: Vec<Strand>, link: u64, own: &mut Strands, now_us: u64) {
+        for strand in strands {
+            match strand.number() % self.worker.count {
+                worker if worker == self.worker.number => own.adopt(strand, link, now_us),
+                worker => self.asked.push((worker, Letter::Strand(strand, link))),
+            }
+        }
     }
 
     fn wait_for_stuck(&self, now_us: u64) {
@@ -118,7 +131,7 @@ pub(crate) fn run_all(mut workers: Vec<Parts>, started: impl FnOnce()) -> Result
                     .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
             );
         }
-        ended
+        ended.map(drop)
     })
 }
 
@@ -127,12 +140,13 @@ impl Reactor {
         self.company.worker
     }
 
-    /// The others hear of a failure before this one waits for its log's and engine's threads.
-    fn run_or_end_all(mut self) -> Result<(), RunError> {
+    /// The others hear of a failure before this one waits for its log's and engine's threads. Its strands stay open
+    /// until the first worker has ended: with one of them, a peer would close all.
+    fn run_or_end_all(mut self) -> Result<Strands, RunError> {
         let mut alarm = Alarm(Some(Arc::clone(&self.company.post)));
         self.run()?;
         alarm.0 = None;
-        Ok(())
+        Ok(self.strands)
     }
 
     /// Has another worker do something.
@@ -199,6 +213,7 @@ impl Reactor {
             match letter {
                 Letter::Store(message) => self.store.receive(self.times, message)?,
                 Letter::Task(task) => company.tasks.push(task),
+                Letter::Strand(strand, link) => self.strands.adopt(strand, link, self.times.mono_us),
             }
         }
         self.update_view();

@@ -17,6 +17,8 @@ pub(crate) enum Event {
     /// A message arrives, if its connection is still open.
     Deliver {
         from: usize,
+        /// The worker that has sent it.
+        sender: usize,
         to: usize,
         number: u64,
         message: Box<PeerMessage>,

@@ -4,6 +4,7 @@
 //! its own time. A message belongs to the connection that it was sent on and is delivered only while the
 //! receiver still regards that one as open. Consensus messages may be repeated and overtake each other;
 //! requests, answers and snapshot chunks keep their order (each on a channel of its own), as on a stream.
+//! That holds for one worker's messages: each has a strand of the connection, and strands keep no order with each other.
 
 use std::collections::BTreeMap;
 
@@ -31,8 +32,8 @@ struct Link {
     is_cut: bool,
     /// What each message takes in addition, and until when.
     slow: (u64, u64),
-    /// The newest delivery of each ordered channel.
-    last_us: [u64; 4],
+    /// The newest delivery of each ordered channel of each worker.
+    last_us: BTreeMap<(usize, Channel), u64>,
     /// Until when large messages fill it. Others go between their pieces.
     filled_until_us: u64,
     /// The newest delivery of each shard's appends: one that follows a large one does not overtake it.
@@ -136,7 +137,11 @@ impl Network {
 
     /// When all that was sent in order until now has arrived.
     pub(crate) fn arrived_us(&self) -> u64 {
-        self.links.iter().flat_map(|link| link.last_us).max().unwrap_or(0)
+        self.links
+            .iter()
+            .flat_map(|link| link.last_us.values().copied())
+            .max()
+            .unwrap_or(0)
     }
 
     /// Stops or restores one direction; faults may overlap.
@@ -173,7 +178,7 @@ impl Network {
     pub(crate) fn connect(&mut self, a: usize, b: usize) -> u64 {
         for link in [(a, b), (b, a)] {
             let link = self.link_mut(link.0, link.1);
-            link.last_us = [0; 4];
+            link.last_us.clear();
             link.filled_until_us = 0;
             link.appends_us.clear();
         }
@@ -229,7 +234,13 @@ impl Network {
     }
 
     /// A node sends a message: it arrives once, twice or never.
-    pub(crate) fn send(&mut self, sim: &mut Sim, from: usize, to: usize, message: PeerMessage) {
+    pub(crate) fn send(
+        &mut self,
+        sim: &mut Sim,
+        (from, sender): (usize, usize),
+        to: usize,
+        message: PeerMessage,
+    ) {
         let bulk = &sim.plan.bulk;
         let bytes = if self.counts_bytes || bulk.bytes_per_ms > 0 {
             message::encoded_len(&message)
@@ -237,6 +248,7 @@ impl Network {
             0
         };
         let sent = Sent {
+            sender,
             channel: Channel::of(&message),
             is_answer: message::is_answer(&message),
             takes_us: if bytes >= PIECE_BYTES {
@@ -285,6 +297,7 @@ impl Network {
                 at_us,
                 Event::Deliver {
                     from,
+                    sender,
                     to,
                     number,
                     message,
@@ -343,7 +356,7 @@ impl Network {
         let mut at = now_us + delay;
         if sent.channel != Channel::Consensus || !(plan.reorder || plan.late_answers) {
             if sent.channel != Channel::Consensus || sent.takes_us == 0 {
-                let last = &mut link.last_us[sent.channel as usize];
+                let last = link.last_us.entry((sent.sender, sent.channel)).or_default();
                 at = at.max(*last);
                 *last = at;
             }
@@ -365,6 +378,8 @@ impl Network {
 /// What the network needs to know of a message.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
+    /// The worker.
+    sender: usize,
     channel: Channel,
     is_answer: bool,
     /// How long its bytes take; zero unless they are many.
@@ -410,6 +425,7 @@ mod tests {
     use super::*;
 
     const CONSENSUS: Sent = Sent {
+        sender: 0,
         channel: Channel::Consensus,
         is_answer: false,
         takes_us: 0,
@@ -456,6 +472,7 @@ mod tests {
             let mut last = 0;
             for now in 0..200 {
                 let sent = Sent {
+                    sender: 0,
                     channel: Channel::Requests,
                     is_answer: false,
                     takes_us: 0,

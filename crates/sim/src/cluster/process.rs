@@ -3,13 +3,15 @@
 //! In a turn of the process, workers take turns in any order until none has anything left to do. But now and then one rests,
 //! as a thread does that is not scheduled: until the next tick at most.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_controller::Controller;
-use quorate_proto::Labels;
+use quorate_proto::{Labels, PeerMessage};
 use quorate_storage::disk::{Disk, SimDisk, is_down};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
 use quorate_storage::log::{LogOptions, LogSet, OpenError};
-use quorate_storage::{Identity, ShardId};
+use quorate_storage::{Identity, ShardId, StoreId};
 use quorate_store::rsm::StateMachine;
 use quorate_store::{
     Bootstrap, Counters, Input, Registration, ReplicaStatus, Store, StoreOptions, Times, worker_of,
@@ -36,6 +38,11 @@ pub(crate) struct Process {
     pub(crate) next_tick_us: u64,
     /// Decides which worker runs, and nothing else.
     rng: Rng,
+    /// The connections that are open, numbered as the workers will, and how many there have been.
+    links: BTreeMap<StoreId, u64>,
+    link_count: u64,
+    /// What has come on strands, by its reader. It waits while the first worker has yet to hand strands out.
+    unread: Vec<(usize, Input)>,
     /// Of all workers, after the last turn.
     pub(crate) counters: Counters,
     pub(crate) notes: Vec<String>,
@@ -122,6 +129,9 @@ impl Process {
             workers: workers.collect(),
             next_tick_us: times.mono_us + startup.options.tick_us,
             rng: Rng::new(startup.process),
+            links: BTreeMap::new(),
+            link_count: 0,
+            unread: Vec::new(),
             counters: Counters::default(),
             notes,
         };
@@ -147,7 +157,7 @@ impl Process {
         Ok(process)
     }
 
-    /// The worker that has the connections to other nodes, and the controller's shard.
+    /// The worker that speaks for the store, and has the controller's shard.
     pub(crate) fn first(&self) -> &Store<ModelEngine> {
         &self.workers[0].store
     }
@@ -171,6 +181,19 @@ impl Process {
         !self.workers.iter().any(Worker::has_mail)
     }
 
+    /// The input for a message that a worker of a peer has sent on the open connection.
+    pub(crate) fn input_of(&self, from: StoreId, sender: usize, message: PeerMessage) -> Option<Input> {
+        Some(match sender {
+            0 => Input::Peer { from, message },
+            number => Input::Strand {
+                from,
+                link: *self.links.get(&from)?,
+                number,
+                message,
+            },
+        })
+    }
+
     /// Gives an input to the workers that it is for.
     pub(crate) fn input(&mut self, input: Input) {
         let count = self.workers.len();
@@ -181,6 +204,16 @@ impl Process {
                     .iter_mut()
                     .for_each(|worker| worker.inbox.push_back(input.clone()));
             }
+            Input::PeerUp { store, .. } => {
+                self.link_count += 1;
+                self.links.insert(*store, self.link_count);
+                0
+            }
+            Input::PeerDown { store } => {
+                self.links.remove(store);
+                0
+            }
+            Input::Strand { number, .. } => return self.unread.push((number % count, input)),
             Input::Client(request) => (request.stream % count as u64) as usize,
             Input::AskController { id, .. } => (id.0 % count as u64) as usize,
             Input::TransferLeader { shard, .. } => worker_of(*shard, count),
@@ -241,13 +274,28 @@ impl Process {
     fn work(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         let count = self.workers.len();
         for _ in 0..ROUNDS_MAX {
+            if !self.workers[0]
+                .inbox
+                .iter()
+                .any(|input| matches!(input, Input::PeerUp { .. }))
+            {
+                for (reader, input) in self.unread.drain(..) {
+                    self.workers[reader].inbox.push_back(input);
+                }
+            }
             let first = self.rng.below(count as u64) as usize;
             let mut numbers = (first..count).chain(0..first);
             let runs = |worker: &Worker| worker.has_work() && worker.rests_until_us <= times.mono_us;
             let Some(number) = numbers.find(|number| runs(&self.workers[*number])) else {
                 return Ok(());
             };
-            self.workers[number].work(times, turn)?;
+            let worked = self.workers[number].work(times, turn);
+            for (to, _) in &turn.sends[turn.senders.len()..] {
+                let is_open =
+                    number == 0 || self.workers[number].store.link(*to) == self.links.get(to).copied();
+                turn.senders.push(is_open.then_some(number));
+            }
+            worked?;
             for (to, message) in std::mem::take(self.workers[number].store.mail()) {
                 self.workers[to].mail.push_back(message);
             }

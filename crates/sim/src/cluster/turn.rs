@@ -68,6 +68,8 @@ pub(crate) struct Turn {
     /// Requests of clients that it took.
     pub(crate) taken: Vec<RequestId>,
     pub(crate) sends: Vec<(StoreId, PeerMessage)>,
+    /// For each of those, the worker on whose connection it goes out; `None` if that has ended, and the worker has not heard.
+    pub(crate) senders: Vec<Option<usize>>,
     pub(crate) replies: Vec<(RequestId, ClientOutcome)>,
     /// Stores whose connection it was told of, and whether that began or ended.
     pub(crate) peers: Vec<(StoreId, bool)>,

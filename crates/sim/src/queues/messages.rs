@@ -162,7 +162,7 @@ impl Messages {
                 owed.remove(&(published.shard, published.index));
             }
         }
-        // What a worker sends goes through the first one.
+        // A worker may not have heard of the connection yet.
         if node.process.as_ref().is_some_and(|process| !process.is_settled()) {
             return;
         }

@@ -51,7 +51,7 @@ use crate::pending::waiters::Waiter;
 use crate::records::versions::{self, ClusterVersion};
 use crate::shared::Shared;
 use crate::time::Times;
-use crate::workers::division::{FIRST_WORKER, Worker};
+use crate::workers::division::{FIRST_WORKER, Worker, is_relayed};
 use crate::workers::notes::Note;
 use crate::workers::roster::Roster;
 use crate::workers::team::Team;
@@ -140,7 +140,7 @@ impl<E: Engine> Host<E> {
     }
 
     pub(crate) fn send(&mut self, (to, message): (StoreId, PeerMessage)) {
-        if self.worker().is_first() {
+        if self.worker().is_first() || self.peers.has_strands(to) && !is_relayed(&message) {
             self.out.sends.push((to, message));
         } else if let Some(link) = self.peers.link(to) {
             self.team.tell(FIRST_WORKER, Note::Send { to, link, message });

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_proto::Feature;
 use quorate_storage::StoreId;
 
 /// The peers that are connected.
@@ -53,6 +54,11 @@ impl PeerTable {
     /// The number of a peer's connection; `None` if it is not connected.
     pub(crate) fn link(&self, store: StoreId) -> Option<u64> {
         self.up.get(&store).map(|link| link.number)
+    }
+
+    /// Whether a peer is connected, and each worker has a connection of its own to it.
+    pub(crate) fn has_strands(&self, store: StoreId) -> bool {
+        self.version(store) >= Some(Feature::Strands.since())
     }
 
     /// The protocol version of a peer's connection; `None` if it is not connected.

@@ -122,6 +122,12 @@ impl<E: Engine> Store<E> {
         match input {
             Input::Client(request) => self.client(times, request)?,
             Input::Peer { from, message } => self.peer(times, from, message)?,
+            Input::Strand {
+                from,
+                link,
+                number,
+                message,
+            } => self.strand(times, (from, number), link, message)?,
             Input::PeerUp {
                 store,
                 version,

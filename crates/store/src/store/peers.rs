@@ -34,6 +34,8 @@ impl<E: Engine> Store<E> {
         if self.host.worker().is_first() {
             self.users.ask(&mut self.host, store, times.mono_us);
             self.control.tell_atomic(&mut self.host, store);
+        } else if self.host.peers.has_strands(store) {
+            self.users.ask(&mut self.host, store, times.mono_us);
         }
         self.control.peer_connected(self.host.ticks());
         self.host.tell_health_to(store);
@@ -72,18 +74,53 @@ impl<E: Engine> Store<E> {
         if self.users.shuns(from, times.mono_us) && !matches!(message, PeerMessage::Users(_)) {
             return Ok(());
         }
+        self.hand_on(times, from, message, |message| Note::Peer { from, message })
+    }
+
+    /// The number of the connection to a peer, if there is one. It is the same at all workers, and is never used again.
+    #[must_use]
+    pub fn link(&self, store: StoreId) -> Option<u64> {
+        self.host.peers.link(store)
+    }
+
+    /// Takes a message from the strand of a peer's worker.
+    pub(super) fn strand(
+        &mut self,
+        times: Times,
+        sender: (StoreId, usize),
+        link: u64,
+        message: PeerMessage,
+    ) -> Result<(), StoreError> {
+        let (from, _) = sender;
+        // K3: it could come behind messages of a later connection, or of a later process.
+        if self.link(from) != Some(link) || !self.users.admits(sender, &message, times.mono_us) {
+            return Ok(());
+        }
+        self.hand_on(times, from, message, |message| Note::Strand {
+            from,
+            link,
+            message,
+        })
+    }
+
+    #[inline]
+    fn hand_on(
+        &mut self,
+        times: Times,
+        from: StoreId,
+        message: PeerMessage,
+        note: impl FnOnce(PeerMessage) -> Note,
+    ) -> Result<(), StoreError> {
         let host = &mut self.host;
         if host.worker().has_company() {
             match host.worker().addressee(&message) {
                 Some(worker) if worker == host.worker().number => {}
                 Some(worker) => {
-                    host.team.tell(worker, Note::Peer { from, message });
+                    host.counters.messages_handed_on += 1;
+                    host.team.tell(worker, note(message));
                     return Ok(());
                 }
-                None => host.team.tell_all(Note::Peer {
-                    from,
-                    message: message.clone(),
-                }),
+                None => host.team.tell_all(note(message.clone())),
             }
         }
         self.take_message(times, from, message)

@@ -68,6 +68,7 @@ impl<E: Engine> Store<E> {
         let question = if host.worker().is_first() {
             self.store_tick(times)?
         } else {
+            self.users.vouch(&mut self.host, times.mono_us);
             None
         };
         let safe_point = self.safe_point_to_collect(times);

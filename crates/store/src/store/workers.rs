@@ -53,9 +53,15 @@ impl<E: Engine> Store<E> {
         let host = &mut self.host;
         match message.note {
             Note::Peer { from, message } => self.take_message(times, from, message)?,
+            Note::Strand { from, link, message } => {
+                if self.link(from) == Some(link) {
+                    self.take_message(times, from, message)?;
+                }
+            }
             Note::Send { to, link, message } => {
                 // K3: on a new connection it could overtake what was lost with the old one.
                 if host.peers.link(to) == Some(link) {
+                    host.counters.messages_relayed += 1;
                     host.send((to, message));
                 }
             }
@@ -64,7 +70,11 @@ impl<E: Engine> Store<E> {
                 version,
                 timing,
             } => self.peer_up(times, store, version, timing)?,
-            Note::PeerDown { store } => self.peer_down(store),
+            Note::PeerDown { store } => {
+                // K3: the driver would send them on the next strand.
+                host.out.sends.retain(|(to, _)| *to != store);
+                self.peer_down(store);
+            }
             Note::Condition(condition) => {
                 host.version.note(condition.version);
                 host.deadlines.hold_up_until(condition.held_up_until_us);
@@ -83,6 +93,7 @@ impl<E: Engine> Store<E> {
             Note::Birth(birth) => take_birth(host, &mut self.shards, *birth)?,
             Note::Users(lease) => self.update_users(|store| {
                 store.users.follow(*lease);
+                store.users.vouch(&mut store.host, times.mono_us);
                 Ok(())
             })?,
             Note::UsersRecorded { id, answer } => {

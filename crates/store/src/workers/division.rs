@@ -1,12 +1,14 @@
 //! Which worker has a shard, and which one a message is for.
 
-use quorate_proto::{PeerMessage, PubSubMessage};
+use quorate_proto::{Outcome, PeerMessage, PubSubMessage};
 use quorate_storage::ShardId;
+
+use crate::io::BULK_ANSWER_BYTES_MIN;
 
 /// The most workers of a store.
 pub const WORKERS_MAX: usize = 32;
 
-/// The worker that has the connections to other stores.
+/// The worker that speaks for the whole store.
 pub(crate) const FIRST_WORKER: usize = 0;
 
 /// The worker that has a shard, in a store of `count` workers (K1). The logs on disk are divided by this.
@@ -26,6 +28,20 @@ pub fn worker_of(shard: ShardId, count: usize) -> usize {
     (sum % base) as usize
 }
 
+/// K5: whether a worker leaves a message to the first one, although it has a connection of its own.
+pub(crate) fn is_relayed(message: &PeerMessage) -> bool {
+    match message {
+        // These take the bulk connection.
+        PeerMessage::SnapshotChunk(_) | PeerMessage::SnapshotAck(_) => true,
+        PeerMessage::Response(response) => {
+            matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN)
+        }
+        // E4: it must come behind what the first worker tells of subscribers and settings.
+        PeerMessage::PubSub(message) => matches!(**message, PubSubMessage::Probe(_)),
+        _ => false,
+    }
+}
+
 /// One of the workers of a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Worker {
@@ -36,7 +52,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Whether it has the connections to other stores.
+    /// Whether it speaks for the whole store.
     #[must_use]
     pub fn is_first(self) -> bool {
         self.number == FIRST_WORKER

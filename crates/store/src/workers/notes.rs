@@ -33,6 +33,12 @@ pub(crate) enum Note {
         from: StoreId,
         message: PeerMessage,
     },
+    /// The same from a strand. It counts only while the connection with this number is up (K3).
+    Strand {
+        from: StoreId,
+        link: u64,
+        message: PeerMessage,
+    },
     /// For the first worker: send this, if the connection with this number is still up (K3).
     Send {
         to: StoreId,
@@ -135,5 +141,6 @@ pub(crate) struct UserLease {
     pub(crate) end_us: u64,
     pub(crate) behind_us: Option<u64>,
     pub(crate) doubt_us: u64,
+    pub(crate) grace_end_us: u64,
     pub(crate) came_late: bool,
 }

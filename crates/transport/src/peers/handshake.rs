@@ -26,7 +26,12 @@ impl<M: PeerCodec> Peers<M> {
     pub(super) fn begin_handshake(&self, connection: &mut Connection) {
         if let Some((target, channel)) = connection.dialed {
             connection.phase = Phase::AwaitHello;
-            connection.greet(&self.greeting(GreetingBody::Hello(self.hello(target, channel))));
+            let strand = connection.strand_of.map_or(0, |(_, number)| number);
+            let hello = Hello {
+                strand,
+                ..self.hello(target, channel)
+            };
+            connection.greet(&self.greeting(GreetingBody::Hello(hello)));
         }
     }
 
@@ -50,6 +55,13 @@ impl<M: PeerCodec> Peers<M> {
                     }
                 } else if connection.dialed.is_some_and(|(store, _)| self.is_called(store)) {
                     return Err(GreetingError::Order.into());
+                } else if hello.strand > 0 || connection.strand_of.is_some() {
+                    self.greet_strand(connection, &hello, greeting.versions)?;
+                } else if connection.dialed.is_some()
+                    && let count @ 1.. = self.strand_count(&hello, greeting.versions)
+                {
+                    connection.phase = Phase::AwaitStrands(Box::new(hello), greeting.versions);
+                    self.dial_strands(connection, count)?;
                 } else if connection.dialed.is_some() {
                     connection.greet(&self.greeting(GreetingBody::Accept));
                     self.establish(connection, hello, greeting.versions, out);
@@ -65,7 +77,9 @@ impl<M: PeerCodec> Peers<M> {
                 }
                 Ok(())
             }
-            (Phase::AwaitAccept(hello), GreetingBody::Accept) => {
+            (Phase::AwaitAccept(hello), GreetingBody::Accept)
+                if connection.strands.len() == self.strand_count(&hello, greeting.versions) =>
+            {
                 // Checked again: another connection may have bound the id to another incarnation meanwhile.
                 match self.check(connection, greeting.versions, &hello) {
                     Err(refusal) => self.refuse(connection, hello.identity.store, refusal, out),
@@ -115,14 +129,14 @@ impl<M: PeerCodec> Peers<M> {
         )
     }
 
-    fn greeting(&self, body: GreetingBody) -> Greeting {
+    pub(super) fn greeting(&self, body: GreetingBody) -> Greeting {
         Greeting {
             versions: self.versions,
             body,
         }
     }
 
-    fn hello(&self, target: StoreId, channel: Channel) -> Hello {
+    pub(super) fn hello(&self, target: StoreId, channel: Channel) -> Hello {
         Hello {
             identity: self.config.identity,
             process: self.config.process,
@@ -132,11 +146,13 @@ impl<M: PeerCodec> Peers<M> {
             http_address: self.config.http_address.clone(),
             peer_address: self.own_address().to_owned(),
             settings: self.settings.clone(),
+            workers: self.workers.unwrap_or(1),
+            strand: 0,
         }
     }
 
     /// Both sides agree: the connection is up. `versions` are the oldest and the newest that the other side speaks.
-    fn establish(
+    pub(super) fn establish(
         &mut self,
         connection: &mut Connection,
         hello: Hello,
@@ -185,6 +201,7 @@ impl<M: PeerCodec> Peers<M> {
             tracing::info!(%store, ?channel, process, version, tls = connection.is_encrypted(), "peer connection ready");
         }
         if channel == Channel::Raft {
+            self.release_strands(connection, store);
             out.push(PeerEvent::Up {
                 store,
                 process,

@@ -3,10 +3,11 @@
 mod dialing;
 mod handshake;
 mod reading;
+mod stranding;
 mod timer;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
@@ -22,18 +23,13 @@ use quorate_tls::PeerTls;
 use crate::admission::Bindings;
 use crate::backoff::GOOD_US;
 use crate::close::Close;
-use crate::connection::{Connection, Phase};
+use crate::connection::{Connection, PENDING_BYTES_MAX, Phase, READ_BYTES_MAX};
 use crate::greeting::{ADDRESS_BYTES_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 use crate::repeats::Repeats;
 use crate::resolve::{Resolve, SystemResolver};
-use crate::{Channel, PeerCodec, PeerConfig, PeerEvent, PeerStats};
+use crate::{Channel, PeerCodec, PeerConfig, PeerEvent, PeerStats, Strand};
 use dialing::Dial;
 
-/// A connection with more than this waiting to be sent is closed. The peer does not keep up, and Raft can bring it up
-/// to date from the log or by a snapshot with less memory.
-const PENDING_BYTES_MAX: usize = 256 << 20;
-/// After so many bytes from one connection, the others get their turn.
-const READ_BYTES_MAX: usize = 1 << 20;
 /// The most connections that may wait to be accepted. Linux reduces it to `net.core.somaxconn`.
 const LISTEN_QUEUE: i32 = 4096;
 
@@ -45,6 +41,10 @@ pub struct Peers<M = PeerMessage> {
     bindings: Bindings,
     settings: String,
     tls: Option<PeerTls>,
+    /// `None` if the caller takes no strands.
+    workers: Option<u8>,
+    /// For each [`PeerEvent::Up`], until they are taken.
+    strands: VecDeque<Vec<Strand>>,
     registry: Registry,
     listener: TcpListener,
     /// Accepting failed because file descriptors or memory were short. The timer tries again.
@@ -163,6 +163,8 @@ impl<M: PeerCodec> Peers<M> {
             bindings,
             settings: String::new(),
             tls: None,
+            workers: None,
+            strands: VecDeque::new(),
             registry,
             listener,
             accept_again: false,
@@ -269,6 +271,7 @@ impl<M: PeerCodec> Peers<M> {
             return;
         };
         match self.work(&mut connection, event, out) {
+            Ok(()) if matches!(connection.phase, Phase::Resting) => self.attach(connection, out),
             Ok(()) => {
                 self.connections.insert(connection.token.0, connection);
             }
@@ -354,6 +357,9 @@ impl<M: PeerCodec> Peers<M> {
     /// dials.
     fn close(&mut self, mut connection: Connection, reason: &Close, out: &mut Vec<PeerEvent<M>>) {
         connection.deregister(&self.registry);
+        if let Some((channel, _)) = connection.strand_of {
+            return self.close_all(vec![(channel, Close::Strand(reason.to_string()))], out);
+        }
         let mut good = false;
         match connection.phase {
             Phase::Up {
@@ -383,7 +389,7 @@ impl<M: PeerCodec> Peers<M> {
             Phase::Ended => {
                 tracing::debug!(dialed = ?connection.dialed, %reason, "peer connection closed");
             }
-            Phase::AwaitHello | Phase::AwaitAccept(_) => {
+            Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitStrands(..) | Phase::Resting => {
                 let (store, channel) = connection.dialed.unzip();
                 let what = "peer handshake failed";
                 if self.repeats.is_news(self.now_us, what, store, channel, reason) {

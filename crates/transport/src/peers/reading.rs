@@ -5,7 +5,6 @@ use mio::event::Event;
 use super::Peers;
 use crate::close::Close;
 use crate::connection::{Connection, Phase};
-use crate::frame::FrameError;
 use crate::inbox::ReadEnd;
 use crate::{PeerCodec, PeerEvent};
 
@@ -53,7 +52,7 @@ impl<M: PeerCodec> Peers<M> {
             self.consume(connection, out)?;
             // A short read has emptied the socket, and more data brings a new event, so no further read is needed. But
             // the end of the input is reported only once, so if it was, it must be read now.
-            if matches!(end, ReadEnd::Short(_)) && !ending {
+            if matches!(end, ReadEnd::Short(_)) && !ending || matches!(connection.phase, Phase::Resting) {
                 return Ok(());
             }
             if total >= self.read_bytes_max {
@@ -70,7 +69,8 @@ impl<M: PeerCodec> Peers<M> {
                     connection.inbox.clear();
                     return Ok(());
                 }
-                Phase::AwaitHello | Phase::AwaitAccept(_) => {
+                Phase::Resting => return Ok(()),
+                Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitStrands(..) => {
                     let Some(greeting) = connection.take_greeting()? else {
                         return Ok(());
                     };
@@ -81,22 +81,8 @@ impl<M: PeerCodec> Peers<M> {
                     }
                 }
                 Phase::Up { store, .. } => {
-                    let (length_max, pieces) = (self.config.frame_bytes_max, connection.takes_pieces());
-                    let Some((mut frame, is_piece)) = connection.inbox.take_frame(length_max, pieces)? else {
-                        return Ok(());
-                    };
-                    self.stats.frames_in += 1;
-                    if is_piece {
-                        let Some(whole) = connection.incoming.take(frame, length_max)? else {
-                            continue;
-                        };
-                        frame = whole;
-                    }
-                    for message in M::decode_all(frame) {
-                        let message = message.map_err(FrameError::from)?;
-                        self.stats.messages_in += 1;
-                        out.push(PeerEvent::Message { from: store, message });
-                    }
+                    let take = |message| out.push(PeerEvent::Message { from: store, message });
+                    return connection.take_messages(self.config.frame_bytes_max, &mut self.stats, take);
                 }
             }
         }

@@ -153,3 +153,51 @@ fn names_are_resolved_again_at_every_attempt() {
         n[0].0.is_up(StoreId(2)) && n[1].0.is_up(StoreId(1))
     });
 }
+
+#[test]
+fn both_sides_have_all_strands_when_they_are_up_and_hear_when_one_breaks() {
+    let before = quorate_proto::Feature::Strands.since() - 1;
+    for (workers, version, count) in [
+        ([4, 1], PROTOCOL_VERSION_MAX, 3),
+        ([2, 3], PROTOCOL_VERSION_MAX, 2),
+        ([4, 4], before, 0),
+    ] {
+        let mut now_us = 0;
+        let mut nodes = pair(&mut now_us);
+        nodes[0].0.versions.1 = version;
+        for ((peers, _), workers) in nodes.iter_mut().zip(workers) {
+            peers.set_workers(workers);
+            peers.reconnect(&mut vec![]);
+        }
+        until(&mut nodes, &mut now_us, |n| {
+            n[0].0.is_up(StoreId(2)) && n[1].0.is_up(StoreId(1))
+        });
+        let [(mut sender, _), (mut receiver, mut poll)] = nodes.each_mut().map(|(peers, _)| {
+            let (taken, poll) = (peers.take_strands(), Poll::new().unwrap());
+            assert!(taken.iter().map(Strand::number).eq(1..=count));
+            let mut strands = crate::Strands::new(poll.registry().try_clone().unwrap(), 0);
+            taken
+                .into_iter()
+                .for_each(|strand| strands.adopt(strand, 7, now_us));
+            (strands, poll)
+        });
+        (1..=count).for_each(|number| sender.send(number, [(StoreId(2), message(number))].into_iter()));
+        sender.on_timer(now_us, |_| None);
+        let mut events = Events::with_capacity(16);
+        while receiver.events().len() < 2 * count {
+            poll.poll(&mut events, Some(Duration::from_secs(60))).unwrap();
+            assert!(!events.is_empty(), "waited in vain");
+            events.iter().for_each(|event| receiver.on_event(event, now_us));
+        }
+        for number in 1..=count {
+            let own = receiver
+                .events()
+                .iter()
+                .filter(|event| (event.link, event.number) == (7, number));
+            assert!(
+                own.map(|event| event.what.clone().ok())
+                    .eq([Some(message(number)), None])
+            );
+        }
+    }
+}

@@ -1,25 +1,9 @@
 //! Deadlines, pings and dialing.
 
 use super::Peers;
-use crate::close::Close;
-use crate::connection::Phase;
+use crate::connection::PAUSE_US_MIN;
 use crate::repeats::{Ended, Trouble};
 use crate::{PeerCodec, PeerEvent};
-
-/// A handshake that takes longer is given up. The time to connect counts.
-const HANDSHAKE_US_MAX: u64 = 2_000_000;
-/// After this long without sending, a ping is sent.
-const IDLE_US_MAX: u64 = 500_000;
-/// After this long without any input, pings included, the connection is closed.
-const SILENCE_US_MAX: u64 = 3_000_000;
-/// A longer gap between two calls means that this process was paused, or was busy for long. It could not read anything
-/// then, so the gap does not count as silence of the peers.
-const PAUSE_US_MIN: u64 = 500_000;
-
-const _: () = assert!(
-    IDLE_US_MAX * 3 < SILENCE_US_MAX,
-    "a lost ping or two must not break a connection"
-);
 
 impl<M: PeerCodec> Peers<M> {
     /// Sends pings, closes silent connections and dials. To be called every 10 to 50 ms.
@@ -31,17 +15,8 @@ impl<M: PeerCodec> Peers<M> {
         self.timer_us = Some(now_us);
         let mut broken = vec![];
         for connection in self.connections.values_mut() {
-            if paused {
-                connection.heard_us = now_us;
-                connection.opened_us = now_us;
-            }
-            let up = matches!(connection.phase, Phase::Up { .. });
-            if !up && now_us.saturating_sub(connection.opened_us) >= HANDSHAKE_US_MAX {
-                broken.push((connection.token.0, Close::Deadline));
-            } else if up && now_us.saturating_sub(connection.heard_us) >= SILENCE_US_MAX {
-                broken.push((connection.token.0, Close::Silent));
-            } else if up && now_us.saturating_sub(connection.sent_us) >= IDLE_US_MAX {
-                connection.ping();
+            if let Err(reason) = connection.keep_alive(now_us, paused) {
+                broken.push((connection.token.0, reason));
             }
         }
         self.close_all(broken, out);
