@@ -27,6 +27,7 @@ mod functions;
 mod grpc;
 mod http_rights;
 mod joins;
+mod key_counts;
 mod key_spaces;
 mod kill_loop;
 mod large_values;
