@@ -34,6 +34,9 @@ pub const BYTES_MAX: usize = 32 << 20;
 /// The fingerprint of a key that does not exist.
 const ABSENT: u128 = 0;
 
+/// Stands for a fingerprint that a job is reading.
+const UNREAD: u128 = BROKEN;
+
 /// The state of a shard from which a WATCH is answered.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
@@ -93,11 +96,40 @@ impl Watches {
         }))
     }
 
+    /// The same before the fingerprints are read. Returns the marks for [`Self::complete`].
+    pub fn begin(&mut self, (database, run): (u8, &Run), origin: Origin) -> Vec<u128> {
+        let keys = run.commands.iter().filter_map(|args| args.get(1));
+        keys.map(|key| self.mark(database, key, UNREAD, origin)).collect()
+    }
+
+    /// Takes the fingerprints that the keys had at [`Self::begin`]. Returns the answer with the marks in their place.
+    pub fn complete(&mut self, (database, run): (u8, &Run), answer: &Answer, marks: &[u128]) -> Answer {
+        let keys = run.commands.iter().filter_map(|args| args.get(1));
+        Answer::Reply(Reply::of(|reply| {
+            for ((key, fingerprint), mark) in keys.zip(numbers(answer)).zip(marks) {
+                if self.find(database, key, *mark).is_some() {
+                    self.learn(database, key, fingerprint);
+                }
+                reply.bulk(&mark.to_le_bytes());
+            }
+        }))
+    }
+
+    /// A key was read, and has not been written since.
+    fn learn(&mut self, database: u8, key: &[u8], fingerprint: u128) {
+        let mut watches = self.keys.get_mut(key).into_iter().flatten();
+        match watches.find(|watch| watch.database == database && watch.fingerprint != fingerprint) {
+            Some(watch) if watch.fingerprint == UNREAD => watch.fingerprint = fingerprint,
+            // A deadline by the shard's time ends a key without a write.
+            Some(_) => self.forget(key, |watch| watch.database == database),
+            None => {}
+        }
+    }
+
     fn mark(&mut self, database: u8, key: &[u8], fingerprint: u128, origin: Origin) -> u128 {
-        // A deadline by the shard's time ends a key without a write.
-        self.forget(key, |watch| {
-            watch.database == database && watch.fingerprint != fingerprint
-        });
+        if fingerprint != UNREAD {
+            self.learn(database, key, fingerprint);
+        }
         // A slice would keep the whole request in memory.
         let watches = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
         if let Some(watch) = watches.iter_mut().find(|watch| watch.database == database) {

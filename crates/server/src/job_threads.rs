@@ -17,6 +17,8 @@ use rustix::process::{getpriority_process, setpriority_process};
 /// With a disk of 2 ms a read, these make 32,000 reads in a second.
 const SHORT_THREADS: usize = 64;
 const APPLY_THREADS: usize = 16;
+/// Or one for each core, if those are more.
+const MEDIUM_THREADS: usize = 4;
 /// Each may hold a large answer.
 const LONG_THREADS: usize = 4;
 const BACKGROUND_THREADS: usize = 4;
@@ -85,6 +87,7 @@ impl Inbox {
 /// The threads of a node. They are started when they are needed.
 pub(crate) struct JobThreads {
     short: Arc<Pool>,
+    medium: Arc<Pool>,
     long: Arc<Pool>,
     apply: Arc<Pool>,
     background: Arc<Pool>,
@@ -97,8 +100,10 @@ impl JobThreads {
             .ok()
             .filter(|_| cfg!(target_os = "linux"));
         let lower = own.map(|nice| nice + LOWER_PRIORITY);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Arc::new(Self {
             short: Pool::new("jobs-short", SHORT_THREADS, None),
+            medium: Pool::new("jobs-medium", MEDIUM_THREADS.max(cores), lower),
             long: Pool::new("jobs-long", LONG_THREADS, lower),
             apply: Pool::new("jobs-apply", APPLY_THREADS, lower),
             background: Pool::new("jobs-background", BACKGROUND_THREADS, lower),
@@ -108,6 +113,7 @@ impl JobThreads {
     fn pool(&self, kind: JobKind) -> &Arc<Pool> {
         match kind {
             JobKind::Short => &self.short,
+            JobKind::Medium => &self.medium,
             JobKind::Long => &self.long,
             JobKind::Apply => &self.apply,
             JobKind::Background => &self.background,
@@ -118,7 +124,13 @@ impl JobThreads {
 impl Drop for JobThreads {
     /// Waits for the jobs that run, since they hold views of the engine.
     fn drop(&mut self) {
-        for pool in [&self.short, &self.long, &self.apply, &self.background] {
+        for pool in [
+            &self.short,
+            &self.medium,
+            &self.long,
+            &self.apply,
+            &self.background,
+        ] {
             pool.close();
         }
     }

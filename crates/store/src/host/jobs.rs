@@ -15,6 +15,7 @@ impl<E: Engine> Host<E> {
     ) -> Awaited<T> {
         *match kind {
             JobKind::Short => &mut self.counters.short_jobs,
+            JobKind::Medium => &mut self.counters.medium_jobs,
             JobKind::Long => &mut self.counters.long_jobs,
             JobKind::Apply => &mut self.counters.apply_jobs,
             JobKind::Background => &mut self.counters.background_jobs,

@@ -45,6 +45,7 @@ use crate::error::StoreError;
 use crate::io::{Effects, StoreOptions};
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::CONTROLLER;
+use crate::pending::allowance::Allowance;
 use crate::pending::deadlines::Deadlines;
 use crate::pending::routed::Ticket;
 use crate::pending::waiters::Waiter;
@@ -61,6 +62,7 @@ pub(crate) struct Host<E: Engine> {
     pub(crate) process: Process,
     pub(crate) team: Team,
     pub(crate) turn: Turn,
+    pub(crate) allowance: Allowance,
     pub(crate) errands: Errands,
     pub(crate) options: StoreOptions,
     pub(crate) engine: E,
@@ -87,6 +89,7 @@ impl<E: Engine> Host<E> {
             version: ClusterVersion::load(&engine)?,
             turn: Turn::new(process.number()),
             spaces: SpaceList::new(team.common().next_space.clone()),
+            allowance: Allowance::new(options.work_rows_max, options.turn_rows_max()),
             process,
             team,
             options,

@@ -4,14 +4,21 @@
 //! was split, has got another leader or has left this store.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use quorate_keyspace::ReadTime;
 use quorate_keyspace::backup::{self, Cursor};
+use quorate_keyspace::{KeyCounts, ReadTime};
 use quorate_ordered::{BackupCursor, Shard};
 use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, Wholes, encode_moment};
+use quorate_request::Span;
 use quorate_shard::{Space, Spaces};
 use quorate_storage::StoreId;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::{Engine, EngineError, View};
+
+use super::reading::{Found, Reading};
+use super::verdicts::Served;
+use crate::pending::jobs::JobKind;
+use crate::shared::Shared;
 
 /// The most that are kept of one shard. Each holds on to memtables and files of the engine.
 const VIEWS_MAX: usize = 16;
@@ -26,16 +33,20 @@ pub(crate) struct BackupViews<E: Engine> {
 }
 
 struct Opened<E: Engine> {
-    snapshot: E::Snapshot,
+    snapshot: Arc<E::Snapshot>,
     moment: Moment,
-    /// The number of pages that were read.
-    pages: u64,
-    /// Where the last of them begins, and where the next one does.
-    last: Option<Place>,
-    next: Option<Place>,
+    /// Only jobs lock it.
+    pages: Shared<Pages>,
     asked_us: u64,
     /// A batch has opened it and may have been dropped: no client has asked for it yet.
     is_unclaimed: bool,
+}
+
+struct Pages {
+    read: u64,
+    /// Where the last of those begins, and where the next one does.
+    last: Option<Place>,
+    next: Option<Place>,
 }
 
 /// Who opens a view.
@@ -83,11 +94,13 @@ impl<E: Engine> BackupViews<E> {
         let number = self.next;
         self.next = number.wrapping_add(1);
         let opened = Opened {
-            snapshot: engine.snapshot(),
+            snapshot: Arc::new(engine.snapshot()),
             moment: moment.clone(),
-            pages: 0,
-            last: None,
-            next: Some(first),
+            pages: Shared::new(Pages {
+                read: 0,
+                last: None,
+                next: Some(first),
+            }),
             asked_us: now_us,
             is_unclaimed: by == Opener::Batch,
         };
@@ -106,22 +119,27 @@ impl<E: Engine> BackupViews<E> {
         Answer::Reply(reply.finish())
     }
 
-    /// Answers a query about a view; `None` unless the view is here.
-    pub(crate) fn answer(&mut self, step: BackupStep, now_us: u64) -> Result<Option<Answer>, EngineError> {
+    /// Serves a query about a view; `None` unless the view is here.
+    pub(crate) fn serve(&mut self, step: BackupStep, now_us: u64) -> Option<Served> {
         let (BackupStep::Page { view, .. } | BackupStep::Keep { view } | BackupStep::Close { view }) = step
         else {
-            return Ok(None);
+            return None;
         };
-        let Some(opened) = self.open.get_mut(&view) else {
-            return Ok(None);
-        };
+        let opened = self.open.get_mut(&view)?;
         (opened.asked_us, opened.is_unclaimed) = (now_us, false);
         match step {
-            BackupStep::Page { page, .. } => return opened.page(page).map(Some),
+            BackupStep::Page { page, .. } => {
+                let (pages, span) = (opened.pages.clone(), opened.moment.span.clone());
+                let reading = Reading::of(Arc::<E::Snapshot>::clone(&opened.snapshot), move |view| {
+                    let answer = pages.lock().page(view, &span, page)?;
+                    Ok(Found::Answer(answer, KeyCounts::default()))
+                });
+                return Some(Served::Job(reading, JobKind::Background));
+            }
             BackupStep::Close { .. } => drop(self.open.remove(&view)),
             BackupStep::Open | BackupStep::Keep { .. } => {}
         }
-        Ok(Some(Answer::Ok))
+        Some(Served::answer(Answer::Ok))
     }
 
     /// Lets those go whose client has gone.
@@ -131,20 +149,19 @@ impl<E: Engine> BackupViews<E> {
     }
 }
 
-impl<E: Engine> Opened<E> {
+impl Pages {
     /// The next page, or the last one again, whose answer may have been lost.
-    fn page(&mut self, number: u64) -> Result<Answer, EngineError> {
-        if number == self.pages {
+    fn page(&mut self, view: &dyn View, span: &Span, number: u64) -> Result<Answer, EngineError> {
+        if number == self.read {
             self.last = self.next.take();
-            self.pages += 1;
-        } else if Some(number) != self.pages.checked_sub(1) {
+            self.read += 1;
+        } else if Some(number) != self.read.checked_sub(1) {
             return Ok(Answer::Nil);
         }
-        let span = &self.moment.span;
         match &self.last {
             None => Ok(Answer::Ok),
             Some(Place::Slots(state, from)) => {
-                let page = backup::page(&self.snapshot, *state, &span.slots(), from)?;
+                let page = backup::page(view, *state, &span.slots(), from)?;
                 self.next = page.next.map(|next| Place::Slots(*state, next));
                 Ok(Answer::Bulk(page.records))
             }
@@ -154,7 +171,7 @@ impl<E: Engine> Opened<E> {
                     start: span.start_key(),
                     end: span.end_key(),
                 };
-                let (piece, next) = from.read(&self.snapshot, shard)?;
+                let (piece, next) = from.read(view, shard)?;
                 self.next = next.map(|next| Place::Raw(*space, next));
                 let mut bytes = Vec::new();
                 piece.encode(&mut bytes);

@@ -13,6 +13,7 @@ use super::backup_views::{Opener, Place};
 use super::redis::pubsub::Outbox;
 use super::rsm::StateMachine;
 use super::services::Services;
+use super::verdicts::Served;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
@@ -62,21 +63,12 @@ pub(crate) struct Context<'a, E: Engine> {
 
 impl<E: Engine> Context<'_, E> {
     /// Answers a step of a backup that reads the shard from `start` on. The first page of a new view begins at `first`.
-    pub(super) fn serve_backup(
-        &self,
-        start: &Address,
-        step: BackupStep,
-        first: Place,
-    ) -> Result<Answer, EngineError> {
+    pub(super) fn serve_backup(&self, start: &Address, step: BackupStep, first: Place) -> Served {
         if step == BackupStep::Open {
-            return Ok(self.open_view(start, first, Opener::Client));
+            return Served::answer(self.open_view(start, first, Opener::Client));
         }
-        Ok(self
-            .services
-            .backup_views
-            .lock()
-            .answer(step, self.times.mono_us)?
-            .unwrap_or(Answer::Nil))
+        let served = self.services.backup_views.lock().serve(step, self.times.mono_us);
+        served.unwrap_or(Served::answer(Answer::Nil))
     }
 
     pub(super) fn open_view(&self, start: &Address, first: Place, by: Opener) -> Answer {

@@ -12,6 +12,8 @@ use quorate_storage::engine::{Engine, EngineError, View};
 
 use super::context::{Applying, Changes, Context, ShardState, Tick};
 use super::coordinator::decisions;
+use super::following::reading_as_follower;
+use super::reading::{Found, Reading};
 use super::redis::Redis;
 use super::redis::participant::holds::HoldCounts;
 use super::redis::round::{Round, Rounded};
@@ -171,10 +173,12 @@ impl Model {
     }
 
     /// Serves a read from the applied state. The leadership is confirmed, and the shard has the read's address.
+    /// If `view` postpones it, nothing has changed.
     #[inline]
     pub(crate) fn serve<E: Engine>(
         &mut self,
         context: &mut Context<'_, E>,
+        view: &dyn View,
         read: &PendingRead,
     ) -> Result<Served, EngineError> {
         match (self, &read.query) {
@@ -182,13 +186,45 @@ impl Model {
                 Self::Controller(_),
                 Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. },
             ) => Ok(controller::serve(context, &read.query)),
-            (Self::Controller(keys) | Self::Redis(keys), _) => keys.serve(context, read),
+            (Self::Controller(keys) | Self::Redis(keys), _) => keys.serve(context, view, read),
             (Self::Ordered(_), Query::RawBackup { start, step }) => {
-                ordered::serve_backup(context, start, *step)
+                Ok(ordered::serve_backup(context, start, *step))
             }
             (Self::Coordinator, _) => Ok(Served::Done(Outcome::Done(Answer::Nil))),
-            (Self::Ordered(_), _) => ordered::serve(context.engine, context.shard.descriptor, read),
+            (Self::Ordered(_), _) => ordered::serve(view, context.shard.descriptor, read),
         }
+    }
+
+    /// What a job is to do for a read that was postponed just now.
+    #[cold]
+    pub(crate) fn reading<E: Engine>(
+        &mut self,
+        context: &Context<'_, E>,
+        read: &PendingRead,
+    ) -> Box<Reading> {
+        let (shard, wall_ms) = (&context.shard, context.times.wall_ms);
+        match self.keys_mut() {
+            Some(keys) => keys.reading(context, read),
+            // Ordered keys are read alike by all replicas.
+            None => reading_as_follower(
+                context.engine,
+                shard.descriptor,
+                *shard.applied,
+                wall_ms,
+                &read.query,
+            ),
+        }
+    }
+
+    /// Goes on with what a reading has found. The replica has led ever since the view was taken, and was not split.
+    pub(crate) fn conclude<E: Engine>(
+        &mut self,
+        context: &mut Context<'_, E>,
+        read: &PendingRead,
+        reading: &Reading,
+        found: Found,
+    ) -> Served {
+        self.holder().conclude(context, read, reading, found)
     }
 
     /// The reads that waited for an index were sent back.

@@ -2,9 +2,10 @@
 
 use quorate_keyspace::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, ForwardBody, Query, RunIn};
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::{Engine, EngineError, View};
 
 use super::ordered;
+use super::reading::{Found, Reading};
 use super::requests::needs_quorum;
 use crate::records::descriptor::{Applied, Descriptor};
 
@@ -25,6 +26,22 @@ pub(crate) fn suits_follower(body: &ForwardBody) -> bool {
         Query::Ordered(_) => !needs_quorum(query),
         _ => false,
     }
+}
+
+/// [`serve_as_follower`] for a job.
+pub(crate) fn reading_as_follower(
+    engine: &impl Engine,
+    descriptor: &Descriptor,
+    applied: Applied,
+    wall_ms: u64,
+    query: &Query,
+) -> Box<Reading> {
+    let (descriptor, query) = (descriptor.clone(), query.clone());
+    Reading::now(engine, move |view| {
+        let mut counts = KeyCounts::default();
+        let answer = serve_as_follower(view, &descriptor, applied, wall_ms, &query, &mut counts)?;
+        Ok(answer.map_or(Found::ForLeader, |answer| Found::Answer(answer, counts)))
+    })
 }
 
 /// Answers such a read; `None` if it turns out to need the leader.

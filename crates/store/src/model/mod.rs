@@ -11,6 +11,7 @@
 //! | `requests` | what the store asks about a request, wherever its shard is: its address, for example |
 //! | `rows`, `garbage` | a shard's rows of every kind, for snapshots, digests and removal |
 //! | `backup_views` | the views of shards that backups read |
+//! | `reading` | a read that any thread can do |
 //! | `following` | the reads that a follower can serve |
 //! | `services`, `post` | what the models of a worker share, and how that reaches other stores |
 //! | `controller`, [`rsm`] | the controller's model, and the state machine behind it |
@@ -29,6 +30,7 @@ mod following;
 pub(crate) mod garbage;
 mod ordered;
 mod post;
+mod reading;
 mod redis;
 mod requests;
 mod rounds;
@@ -41,10 +43,12 @@ pub(crate) mod wholes;
 
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, bound_memory};
-pub(crate) use following::{serve_as_follower, suits_follower};
+pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
 pub(crate) use post::Post;
 /// Redis's commands, for the crates above the store.
 pub use quorate_keyspace as kv;
+pub(crate) use quorate_keyspace::slot_of_query;
+pub(crate) use reading::{Found, Reading};
 pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub(crate) use redis::participant::prepared;

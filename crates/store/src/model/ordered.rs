@@ -62,15 +62,9 @@ pub(super) fn serve(view: &dyn View, of: &Descriptor, read: &PendingRead) -> Res
     Ok(Served::Done(Outcome::Done(answer)))
 }
 
-pub(super) fn serve_backup<E: Engine>(
-    context: &Context<'_, E>,
-    start: &Address,
-    step: BackupStep,
-) -> Result<Served, EngineError> {
+pub(super) fn serve_backup<E: Engine>(context: &Context<'_, E>, start: &Address, step: BackupStep) -> Served {
     let first = Place::Raw(context.shard.descriptor.space, BackupCursor::default());
-    Ok(Served::Done(Outcome::Done(
-        context.serve_backup(start, step, first)?,
-    )))
+    context.serve_backup(start, step, first)
 }
 
 /// `parent` ends at the border already.

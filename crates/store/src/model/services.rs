@@ -12,6 +12,7 @@ use super::post::Post;
 use super::redis::listings::Listings;
 use super::redis::long_replies::LongReplies;
 use super::redis::pubsub::{Outbox, PubSub};
+use super::verdicts::Served;
 use crate::shared::Shared;
 
 pub(crate) struct Services<E: Engine> {
@@ -19,8 +20,8 @@ pub(crate) struct Services<E: Engine> {
     pub(crate) pubsub: PubSub,
     /// Of the shards that were led here, so that each counts once in the cluster.
     pub(crate) key_counts: KeyCounts,
-    pub(super) long_replies: LongReplies<E>,
-    pub(super) listings: Listings<E>,
+    pub(super) long_replies: LongReplies,
+    pub(super) listings: Listings,
     /// A backup comes back for its view to the node, not to a worker.
     pub(super) backup_views: Shared<BackupViews<E>>,
 }
@@ -50,15 +51,31 @@ impl<E: Engine> Services<E> {
 
     /// Answers a request that is not to be routed: a view is read where it was taken, whoever leads its shard by now.
     #[inline]
-    pub(crate) fn answer_here(&self, body: &ForwardBody, now_us: u64) -> Result<Option<Answer>, EngineError> {
+    pub(crate) fn serve_here(&self, body: &ForwardBody, now_us: u64) -> Option<Served> {
         match body {
-            ForwardBody::Read(Query::Backup(query)) => self.backup_views.lock().answer(query.step, now_us),
+            ForwardBody::Read(Query::Backup(query)) => self.backup_views.lock().serve(query.step, now_us),
             // What is too large reaches neither a peer nor a log.
-            ForwardBody::Write(Op::Ordered(write)) => {
-                Ok(write.check().err().map(|error| OrderedAnswer::from(error).into()))
-            }
-            _ => Ok(None),
+            ForwardBody::Write(Op::Ordered(write)) => write
+                .check()
+                .err()
+                .map(|error| Served::answer(OrderedAnswer::from(error).into())),
+            _ => None,
         }
+    }
+
+    /// Counts the keys of a read, unless its answer is too long and it will be made again.
+    #[inline]
+    pub(crate) fn answer_within(
+        &mut self,
+        answer: Answer,
+        counts: KeyCounts,
+        bytes_max: Option<u32>,
+    ) -> Served {
+        if bytes_max.is_some_and(|max| answer.bytes() > max as usize) {
+            return Served::TooLong(answer.bytes() as u32);
+        }
+        self.key_counts += counts;
+        Served::answer(answer)
     }
 
     /// Adds to a write what only its leader knows: how many get its messages.

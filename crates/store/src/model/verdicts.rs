@@ -3,6 +3,8 @@
 use quorate_proto::{Answer, CommandError, Op, Outcome};
 use quorate_raft::Index;
 
+use super::reading::Reading;
+use crate::pending::jobs::JobKind;
 use crate::pending::waiters::{NewWrite, PendingRead, QueuedWrite, Waiter};
 
 /// Whether a leader takes a write.
@@ -22,10 +24,21 @@ pub(crate) enum Served {
     Elsewhere,
     /// It is served again once this index is applied. The write, if there is one, is to be proposed now, and gets it.
     After(Index, Option<Box<Op>>),
-    /// It must wait behind the writes that are held back: `Model::hold_read`.
-    Behind,
+    /// It must wait behind the writes that are held back: `Model::hold_read`. So must the write that it needs.
+    Behind(Option<Box<Op>>),
+    /// Its rows are still to be read.
+    Reading(Box<Reading>),
+    /// The same, and not on the store's thread.
+    Job(Box<Reading>, JobKind),
     /// The model answers it in its own time: `Model::adopt_read`.
     Adopted,
+}
+
+impl Served {
+    #[inline]
+    pub(super) fn answer(answer: Answer) -> Self {
+        Self::Done(Outcome::Done(answer))
+    }
 }
 
 /// What a model has held back, when its turn has come.

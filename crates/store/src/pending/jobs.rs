@@ -5,13 +5,19 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorate_shard::Budgeted;
 use quorate_storage::ShardId;
+use quorate_storage::engine::View;
+
+use super::waiters::ReadPlace;
 
 /// Jobs of one kind never wait for those of another.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum JobKind {
     /// Reads a bounded number of rows, and spends its time waiting for the disk.
     Short,
+    /// A client's read that computes for a bounded time.
+    Medium,
     /// A client's read of any length.
     Long,
     /// Applies entries. Their shard waits for it.
@@ -20,11 +26,23 @@ pub enum JobKind {
     Background,
 }
 
+impl JobKind {
+    /// The kind for a read that this view of the reactor has postponed.
+    pub(crate) fn after(view: &Budgeted<'_, impl View + ?Sized>) -> Self {
+        if view.is_spent() {
+            Self::Medium
+        } else {
+            Self::Short
+        }
+    }
+}
+
 /// What the store looks at when a job has ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wake {
     /// Its owner asks at each tick.
     Nobody,
+    Read(ReadPlace, JobKind),
     /// The shard's replica gets a turn.
     Replica(ShardId),
 }

@@ -5,8 +5,10 @@
 //! | `routed` | a request of this node's client, and its place among those of its connection |
 //! | `waiters` | a write or a read at a leader, and who waits for it |
 //! | `deadlines` | when a request is late |
+//! | `allowance` | how much a turn may read |
 //! | `jobs` | work that another thread does, and its result |
 
+pub(crate) mod allowance;
 pub(crate) mod deadlines;
 pub(crate) mod jobs;
 pub(crate) mod routed;

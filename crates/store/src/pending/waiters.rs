@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::{Op, Query, SessionWrite};
 use quorate_storage::{ShardId, StoreId};
 
-use super::routed::{Routed, Ticket};
+use super::routed::{LaneKey, Routed, Ticket};
 
 /// The receiver of an outcome.
 #[derive(Clone, Debug)]
@@ -49,6 +49,8 @@ pub(crate) struct PendingRead {
     pub(crate) query: Query,
     /// How long its answer may be.
     pub(crate) bytes_max: Option<u32>,
+    /// Whether earlier requests of its connection were under way when it came.
+    pub(crate) in_order: bool,
     /// It judges deadlines by no later time than this.
     pub(crate) wall_ms_max: u64,
     /// The client's request, which is tried elsewhere if this replica no longer leads.
@@ -75,12 +77,31 @@ pub(crate) struct FollowerRead {
     pub(crate) worker: usize,
     /// Its id among that worker's forwards.
     pub(crate) id: u64,
+    pub(crate) lane: LaneKey,
+    pub(crate) deadline_us: u64,
     pub(crate) shard: ShardId,
     pub(crate) query: Query,
     /// How long its answer may be.
     pub(crate) bytes_max: Option<u32>,
     pub(crate) may_be_stale: bool,
 }
+
+/// Reads that may be of one lane, and are answered in order although jobs do them (J2).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Line {
+    /// Those of a client of this worker, at a leader.
+    Lane(LaneKey),
+    /// Those of a client of some worker, at a follower.
+    Following(usize, LaneKey),
+    /// Those that a store has forwarded for a slot, or for a shard.
+    Slot(StoreId, u16),
+    Shard(StoreId, ShardId),
+    /// Those that need no order.
+    None,
+}
+
+/// A line, and a number that rises with each read.
+pub(crate) type ReadPlace = (Line, u64);
 
 impl NewWrite {
     /// A write of the store itself.

@@ -32,6 +32,8 @@ impl Requests {
         let read = Box::new(FollowerRead {
             worker: worker.number,
             id,
+            lane: routed.ticket().lane,
+            deadline_us: routed.deadline_us,
             shard,
             query: query.clone(),
             bytes_max: routed.room.bytes_max(),

@@ -6,16 +6,19 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{Answer, ForwardBody, Outcome, Query, ReadIndex};
+use quorate_shard::Budgeted;
 use quorate_shard::counts::KeyCounts;
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 
 use super::Store;
 use super::follower_reads::{Batch, QUESTIONS};
+use super::read_lines::Reader;
 use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 use crate::error::StoreError;
-use crate::model;
-use crate::pending::waiters::FollowerRead;
+use crate::model::{self, Served};
+use crate::pending::jobs::JobKind;
+use crate::pending::waiters::{FollowerRead, Line};
 use crate::replica::Replica;
 use crate::time::Times;
 use crate::workers::notes::Note;
@@ -40,7 +43,7 @@ impl<E: Engine> Store<E> {
         for read in std::mem::take(&mut self.follower_reads.new) {
             if read.may_be_stale {
                 let outcome = self.read_as_follower(&read, times.wall_ms)?;
-                self.answer_as_follower(&read, outcome);
+                self.served_as_follower(times, read, outcome);
             } else {
                 by_shard.entry(read.shard).or_default().push(read);
             }
@@ -122,16 +125,15 @@ impl<E: Engine> Store<E> {
                 }
                 // R6: the most that the leader's clock shows by now. By a slow clock here, keys would outlive their deadline.
                 let waited_ms = times.mono_us.saturating_sub(batch.asked_us).div_ceil(1000);
-                for read in &batch.reads {
+                for read in batches.pop_front().into_iter().flat_map(|batch| batch.reads) {
                     let outcome = match reached {
                         Some(index) => {
-                            self.read_as_follower(read, index.wall_ms.saturating_add(waited_ms))?
+                            self.read_as_follower(&read, index.wall_ms.saturating_add(waited_ms))?
                         }
-                        None => None,
+                        None => Served::Elsewhere,
                     };
-                    self.answer_as_follower(read, outcome);
+                    self.served_as_follower(times, read, outcome);
                 }
-                batches.pop_front();
             }
         }
         waiting.retain(|_, batches| !batches.is_empty());
@@ -139,51 +141,63 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    /// Reads the applied state; `None` if only a leader can answer.
-    fn read_as_follower(&mut self, read: &FollowerRead, wall_ms: u64) -> Result<Option<Outcome>, StoreError> {
+    /// Reads the applied state; `Elsewhere` if only a leader can answer.
+    fn read_as_follower(&mut self, read: &FollowerRead, wall_ms: u64) -> Result<Served, StoreError> {
         let Some(replica) = self
             .shards
             .get(read.shard)
             .filter(|replica| replica.is_readable())
         else {
-            return Ok(None);
+            return Ok(Served::Elsewhere);
         };
         // R6: after a split the key's rows are still in this space, but the index says nothing about the shard that has them.
         let descriptor = replica.descriptor();
         if model::address_of_query(&read.query).is_some_and(|address| !descriptor.has(&address)) {
-            return Ok(None);
+            return Ok(Served::Elsewhere);
         }
         if descriptor
             .gave_away(|| model::wholes::of_query(&read.query))
             .is_some()
         {
-            return Ok(None);
+            return Ok(Served::Elsewhere);
         }
-        let mut counts = KeyCounts::default();
-        let Some(answer) = model::serve_as_follower(
-            &self.host.engine,
-            descriptor,
-            replica.applied(),
-            wall_ms,
-            &read.query,
-            &mut counts,
-        )?
-        else {
-            return Ok(None);
-        };
-        if read.bytes_max.is_some_and(|max| answer.bytes() > max as usize) {
-            return Ok(Some(Outcome::TooLong(answer.bytes() as u32)));
-        }
-        self.services.key_counts += counts;
-        if read.may_be_stale {
-            self.host.counters.reads_stale += 1;
-        } else {
-            self.host.counters.reads_by_follower += 1;
-        }
-        Ok(Some(Outcome::Done(answer)))
+        let (rows, mut counts) = (self.host.allowance.rows(), KeyCounts::default());
+        let (view, applied) = (Budgeted::new(&self.host.engine, rows), replica.applied());
+        let answer = model::serve_as_follower(&view, descriptor, applied, wall_ms, &read.query, &mut counts);
+        self.host.allowance.spend(rows - view.left());
+        Ok(match answer {
+            Err(error) if error.is_postponed() => {
+                let reading =
+                    model::reading_as_follower(&self.host.engine, descriptor, applied, wall_ms, &read.query);
+                Served::Job(reading, JobKind::after(&view))
+            }
+            answer => match answer? {
+                Some(answer) => self.services.answer_within(answer, counts, read.bytes_max),
+                None => Served::Elsewhere,
+            },
+        })
     }
 
-    fn answer_as_follower(&mut self, read: &FollowerRead, outcome: Option<Outcome>) {
+    fn served_as_follower(&mut self, times: Times, read: FollowerRead, served: Served) {
+        let line = Line::Following(read.worker, read.lane);
+        if matches!(served, Served::Job(..)) || self.read_lines.first_of(line).is_some() {
+            self.line_up(times, line, Reader::Follower(read), served);
+        } else {
+            self.answer_as_follower(&read, served);
+        }
+    }
+
+    pub(super) fn answer_as_follower(&mut self, read: &FollowerRead, served: Served) {
+        let outcome = match served {
+            Served::Done(outcome) => Some(outcome),
+            Served::TooLong(bytes) => Some(Outcome::TooLong(bytes)),
+            _ => None,
+        };
+        match outcome {
+            Some(Outcome::Done(_)) if read.may_be_stale => self.host.counters.reads_stale += 1,
+            Some(Outcome::Done(_)) => self.host.counters.reads_by_follower += 1,
+            _ => {}
+        }
         if read.worker == self.host.worker().number {
             self.requests.follower_answered(&mut self.host, read.id, outcome);
         } else {

@@ -1,16 +1,21 @@
 //! How a leader here takes requests.
 
 use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query, Session, SessionWrite};
-use quorate_storage::engine::Engine;
+use quorate_raft::Index;
+use quorate_shard::Budgeted;
+use quorate_storage::engine::{Engine, EngineError};
 
 use super::Store;
+use super::read_jobs::line_of;
+use super::read_lines::Reader;
 use crate::api::{ClientOutcome, ClientRequest, Refusal};
 use crate::error::StoreError;
 use crate::host::errands::RequestEvent;
 use crate::membership::manage::manage;
 use crate::model::{self, Admission, Context, Model, Served};
+use crate::pending::jobs::JobKind;
 use crate::pending::routed::Room;
-use crate::pending::waiters::{NewWrite, PendingRead, Waiter};
+use crate::pending::waiters::{Line, NewWrite, PendingRead, Waiter};
 use crate::requests::ForLeader;
 use crate::time::Times;
 
@@ -31,11 +36,9 @@ impl<E: Engine> Store<E> {
 
     /// Takes a request of a client of this node.
     pub(super) fn client(&mut self, times: Times, request: ClientRequest) -> Result<(), StoreError> {
-        if let Some(answer) = self.services.answer_here(&request.body, times.mono_us)? {
-            self.host
-                .out
-                .replies
-                .push((request.id, ClientOutcome::Done(answer)));
+        if let Some(served) = self.services.serve_here(&request.body, times.mono_us) {
+            let deadline_us = times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000);
+            self.line_up(times, Line::None, Reader::Here(request.id, deadline_us), served);
             return Ok(());
         }
         match self
@@ -79,6 +82,7 @@ impl<E: Engine> Store<E> {
                     deadline_us,
                     query,
                     bytes_max,
+                    in_order,
                     wall_ms_max: u64::MAX,
                     request,
                 };
@@ -163,6 +167,9 @@ impl<E: Engine> Store<E> {
                 self.serve_read(times, at, read)?;
             }
         }
+        if !self.read_lines.put_off.is_empty() {
+            self.serve_put_off(times)?;
+        }
         Ok(())
     }
 
@@ -173,17 +180,11 @@ impl<E: Engine> Store<E> {
         at: usize,
         read: PendingRead,
     ) -> Result<(), StoreError> {
-        let replica = &self.shards[at];
-        let descriptor = replica.descriptor();
-        let request = read.request.as_deref();
-        if request.is_some_and(|routed| self.requests.is_premature(routed)) {
-            if request.is_some_and(|routed| self.requests.follows_deferred(routed)) {
-                self.defer_read(read, 0);
-            } else {
-                replica.retry_read(&mut self.host, read);
-            }
+        if self.is_premature(&read) {
+            self.return_premature(read);
             return Ok(());
         }
+        let descriptor = self.shards[at].descriptor();
         // R2: the shard may have been split since the read came.
         let address = model::address_of_query(&read.query);
         let gone = address.filter(|address| !descriptor.has(address));
@@ -193,34 +194,91 @@ impl<E: Engine> Store<E> {
             self.reroute_read(read, outcome);
             return Ok(());
         }
+        let is_behind_job = read.in_order
+            && !self.read_lines.is_empty()
+            && self
+                .read_lines
+                .first_of(line_of(descriptor.shard, &read))
+                .is_some();
+        match self.try_read(times, at, &read)? {
+            served if is_behind_job => self.line_up_at_leader(times, at, read, served),
+            Served::Done(outcome) => self.host.answer(read.waiter, outcome),
+            Served::TooLong(bytes) => self.defer_read(read, bytes),
+            Served::Elsewhere => self.shards[at].retry_read(&mut self.host, read),
+            Served::Behind(_) => self.shards[at].hold_read(&mut self.host, read.put_off(times.wall_ms)),
+            Served::Adopted => self.shards[at].adopt_read(&mut self.host, times, read),
+            Served::After(index, write) => {
+                self.propose_for_read(times, at, index, write);
+                let reads = self.shards[at].raft.reads_mut();
+                reads.wait_for(index, read.put_off(times.wall_ms));
+            }
+            served @ Served::Job(..) => self.line_up_at_leader(times, at, read, served),
+            Served::Reading(_) => unreachable!("it was tried"),
+        }
+        Ok(())
+    }
+
+    /// Has the model serve a read, within the budget (J1).
+    #[inline(always)]
+    pub(super) fn try_read(
+        &mut self,
+        times: Times,
+        at: usize,
+        read: &PendingRead,
+    ) -> Result<Served, EngineError> {
         if matches!(read.query, Query::Barrier | Query::ReadIndex) {
             let answer = match read.query {
                 Query::ReadIndex => Answer::ReadIndex(self.shards[at].give_read_index(times)),
                 _ => Answer::Ok,
             };
-            self.host.answer(read.waiter, Outcome::Done(answer));
-            return Ok(());
+            return Ok(Served::Done(Outcome::Done(answer)));
         }
+        let rows = self.host.allowance.rows();
         let (model, mut context) = self.lend(times, at);
-        match model.serve(&mut context, &read)? {
-            Served::Done(outcome) => self.host.answer(read.waiter, outcome),
-            Served::TooLong(bytes) => self.defer_read(read, bytes),
-            Served::Elsewhere => self.shards[at].retry_read(&mut self.host, read),
-            Served::After(index, write) => {
-                let replica = &mut self.shards[at];
-                if let Some(op) = write {
-                    let taken = replica.take_own_write(&mut self.host, times, *op);
-                    assert_eq!(taken, index, "a read waits for the write that it has caused");
-                }
-                replica
-                    .raft
-                    .reads_mut()
-                    .wait_for(index, read.put_off(times.wall_ms));
-            }
-            Served::Behind => self.shards[at].hold_read(&mut self.host, read.put_off(times.wall_ms)),
-            Served::Adopted => self.shards[at].adopt_read(&mut self.host, times, read),
+        let view = Budgeted::new(context.engine, rows);
+        let mut served = model.serve(&mut context, &view, read);
+        if served.as_ref().is_err_and(EngineError::is_postponed) {
+            served = Ok(Served::Job(model.reading(&context, read), JobKind::after(&view)));
         }
-        Ok(())
+        let used = rows - view.left();
+        self.host.allowance.spend(used);
+        match served {
+            Ok(Served::Reading(reading)) => self.try_reading(times, at, read, reading),
+            served => served,
+        }
+    }
+
+    /// Proposes the write of a [`Served::After`].
+    pub(super) fn propose_for_read(&mut self, times: Times, at: usize, index: Index, write: Option<Box<Op>>) {
+        if let Some(op) = write {
+            let taken = self.shards[at].take_own_write(&mut self.host, times, *op);
+            assert_eq!(taken, index, "a read waits for the write that it has caused");
+        }
+    }
+
+    /// Whether an earlier request of its connection has come back (rule 5 of `lanes`).
+    #[inline]
+    pub(super) fn is_premature(&self, read: &PendingRead) -> bool {
+        let request = read.request.as_deref();
+        request.is_some_and(|routed| self.requests.is_premature(routed))
+    }
+
+    pub(super) fn return_premature(&mut self, read: PendingRead) {
+        let request = read.request.as_deref();
+        if request.is_some_and(|routed| self.requests.follows_deferred(routed)) {
+            self.defer_read(read, 0);
+        } else {
+            self.return_read(read);
+        }
+    }
+
+    /// Has a read made again.
+    pub(super) fn return_read(&mut self, read: PendingRead) {
+        match read.request {
+            // At once, so that the next read of its lane finds it there.
+            Some(routed) => self.requests.not_proposed(*routed),
+            None => self.host.answer(read.waiter, Outcome::Busy),
+        }
     }
 
     /// The read's slot belongs to another shard by now, which `outcome` names.

@@ -14,6 +14,7 @@
 //! | `workers`, `telling` | exchange messages with the other workers of the store |
 //! | `lead` | takes requests as a leader |
 //! | `follow`, `follower_reads` | serve reads as a follower |
+//! | `read_jobs`, `read_lines` | have long and cold reads done by jobs |
 //! | `rounds` | takes what a model has held back, and has the driver run its rounds |
 //! | `jobs` | takes what other threads have done |
 //! | `prepared`, `inquiries` | ask the coordinator about batches that stay prepared |
@@ -41,6 +42,8 @@ mod naps;
 mod open;
 mod peers;
 mod prepared;
+mod read_jobs;
+mod read_lines;
 mod regions;
 mod rounds;
 mod sleep;
@@ -87,6 +90,7 @@ use crate::snapshots::Snapshots;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::inquiries::Inquiries;
 use crate::store::naps::Naps;
+use crate::store::read_lines::ReadLines;
 use crate::store::telling::Telling;
 use crate::time::{SteadyClock, Times};
 use crate::users::{self, UserCopy};
@@ -99,6 +103,7 @@ pub struct Store<E: Engine> {
     shards: Shards,
     requests: Requests,
     follower_reads: FollowerReads,
+    read_lines: ReadLines,
     inquiries: Inquiries,
     snapshots: Snapshots<E>,
     control: Control,
@@ -444,6 +449,7 @@ impl<E: Engine> Store<E> {
     /// Answers all requests with what is known of them, for example because the node stops without being drained.
     pub fn abandon(&mut self) {
         self.abandon_transactions();
+        self.abandon_read_jobs();
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
             self.shards[at].return_held(&mut self.host);

@@ -124,6 +124,7 @@ impl<E: Engine> Store<E> {
                 naps: Naps::default(),
                 coordinator: Default::default(),
                 follower_reads: FollowerReads::default(),
+                read_lines: Default::default(),
                 inquiries: Inquiries::default(),
                 to_apply: Vec::new(),
                 buffers: Buffers::new(),

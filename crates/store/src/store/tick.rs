@@ -45,6 +45,8 @@ impl<E: Engine> Store<E> {
             }
             self.shards[at].mark_dirty(&mut self.host);
         }
+        self.end_late_read_jobs(times);
+        self.serve_put_off(times)?;
         self.tick_coordinator(times);
         // First, so that requests that came back at their deadline are ended below.
         self.run_queues(times)?;

@@ -3,14 +3,19 @@
 //! while the coordinator holds them all.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Range;
+use std::sync::Arc;
 
 use quorate_keyspace::{self as kv, Read, ReadTime};
-use quorate_proto::{Answer, Outcome, Query, ScanIn, ScanPosition};
+use quorate_proto::{Answer, Query, ScanIn, ScanPosition};
 use quorate_raft::Term;
 use quorate_shard::Spaces;
 use quorate_storage::ShardId;
-use quorate_storage::engine::{Engine, EngineError, View};
+use quorate_storage::engine::Engine;
+
+use crate::model::reading::{Found, Reading, SharedView, Step};
+use crate::model::verdicts::Served;
 
 /// The most that are kept at a time. Others have to wait.
 const KEPT_MAX: usize = 64;
@@ -25,18 +30,18 @@ const SPREAD_IDLE_US_MAX: u64 = 60_000_000;
 pub(crate) type Part = (u64, ShardId, Term);
 
 /// Views are kept by term too: a request that was sent twice may have left one with an earlier leader.
-pub(crate) struct Listings<E: Engine> {
-    together: BTreeMap<(Term, u64), Kept<E>>,
-    spread: BTreeMap<Part, (Kept<E>, Range<u16>)>,
+pub(crate) struct Listings {
+    together: BTreeMap<(Term, u64), Kept>,
+    spread: BTreeMap<Part, (Kept, Range<u16>)>,
 }
 
-struct Kept<E: Engine> {
-    view: E::Snapshot,
+struct Kept {
+    view: SharedView,
     state: (Spaces, ReadTime),
     asked_us: u64,
 }
 
-impl<E: Engine> Listings<E> {
+impl Listings {
     pub(crate) fn new() -> Self {
         Self {
             together: BTreeMap::new(),
@@ -47,7 +52,7 @@ impl<E: Engine> Listings<E> {
     /// Takes the view of a shard whose slots are all held.
     pub(crate) fn open(
         &mut self,
-        engine: &E,
+        engine: &impl Engine,
         part: Part,
         state: (Spaces, ReadTime),
         slots: Range<u16>,
@@ -59,7 +64,7 @@ impl<E: Engine> Listings<E> {
                 part,
                 (
                     Kept {
-                        view: engine.snapshot(),
+                        view: Arc::new(engine.snapshot()),
                         state,
                         asked_us: now_us,
                     },
@@ -69,74 +74,69 @@ impl<E: Engine> Listings<E> {
         }
     }
 
-    fn spread_page(&mut self, part: Part, page: &ScanIn, now_us: u64) -> Result<Answer, EngineError> {
+    fn spread_page(&mut self, part: Part, page: &ScanIn, now_us: u64) -> Served {
         let all_parts = (part.0, ShardId(0), Term(0))..=(part.0, ShardId(u64::MAX), Term(0));
         for (_, (kept, _)) in self.spread.range_mut(all_parts) {
             kept.asked_us = now_us;
         }
         let Some((kept, slots)) = self.spread.get(&part) else {
-            return Ok(Answer::Nil);
+            return Served::answer(Answer::Nil);
         };
-        let end_slot = page.end_slot.min(slots.end);
-        let mut answer = read(
-            &kept.view,
-            kept.state,
-            &Query::ScanIn(Box::new(ScanIn {
-                end_slot,
-                ..page.clone()
-            })),
-        )?;
-        if let Answer::Page {
-            next: next @ None, ..
-        } = &mut answer
-        {
-            // The node may not know of a split yet.
-            *next = Some(ScanPosition {
-                slot: end_slot,
-                hash: 0,
-            });
-            self.spread.remove(&part);
-        }
-        Ok(answer)
+        kept.read(ScanIn {
+            end_slot: page.end_slot.min(slots.end),
+            ..page.clone()
+        })
     }
 
-    /// Answers a [`Query::Listing`].
+    /// Serves a [`Query::Listing`].
     pub(crate) fn page(
         &mut self,
-        engine: &E,
+        engine: &impl Engine,
         state: (Spaces, ReadTime),
-        (shard, term): (ShardId, Term),
-        query: &Query,
+        part: Part,
+        page: &ScanIn,
         now_us: u64,
-    ) -> Result<Outcome, EngineError> {
-        let Query::Listing { number, page } = query else {
-            unreachable!("{query:?} is no listing")
-        };
+    ) -> Served {
         if page.database == 0 {
-            return self
-                .spread_page((*number, shard, term), page, now_us)
-                .map(Outcome::Done);
+            return self.spread_page(part, page, now_us);
         }
-        let kept = self.together.remove(&(term, *number));
-        let answer = match &kept {
-            Some(kept) => read(&kept.view, kept.state, query)?,
-            None if page.from != ScanPosition::default() => Answer::Nil,
-            None if self.together.len() >= KEPT_MAX => return Ok(Outcome::Busy),
-            None => read(engine, state, query)?,
+        let (number, _, term) = part;
+        let is_full = self.together.len() >= KEPT_MAX;
+        let kept = match self.together.entry((term, number)) {
+            Entry::Occupied(kept) => kept.into_mut(),
+            Entry::Vacant(_) if page.from != ScanPosition::default() => return Served::answer(Answer::Nil),
+            Entry::Vacant(_) if is_full => return Served::Elsewhere,
+            Entry::Vacant(place) => place.insert(Kept {
+                view: Arc::new(engine.snapshot()),
+                state,
+                asked_us: now_us,
+            }),
         };
-        if matches!(answer, Answer::Page { next: Some(_), .. }) {
-            let (view, state) =
-                kept.map_or_else(|| (engine.snapshot(), state), |kept| (kept.view, kept.state));
-            self.together.insert(
-                (term, *number),
-                Kept {
-                    view,
-                    state,
-                    asked_us: now_us,
-                },
-            );
+        kept.asked_us = now_us;
+        kept.read(page.clone())
+    }
+
+    /// That page was read. Returns it as its client gets it.
+    pub(crate) fn page_read(&mut self, part: Part, page: &ScanIn, mut answer: Answer) -> Answer {
+        let Answer::Page {
+            next: next @ None, ..
+        } = &mut answer
+        else {
+            return answer;
+        };
+        if page.database > 0 {
+            self.together.remove(&(part.2, part.0));
+            return answer;
         }
-        Ok(Outcome::Done(answer))
+        let Some((_, slots)) = self.spread.remove(&part) else {
+            return Answer::Nil;
+        };
+        // The node may not know of a split yet.
+        *next = Some(ScanPosition {
+            slot: page.end_slot.min(slots.end),
+            hash: 0,
+        });
+        answer
     }
 
     pub(crate) fn tick(&mut self, now_us: u64) {
@@ -147,9 +147,14 @@ impl<E: Engine> Listings<E> {
     }
 }
 
-fn read(view: &impl View, (spaces, time): (Spaces, ReadTime), query: &Query) -> Result<Answer, EngineError> {
-    match kv::query(view, spaces, time, query)? {
-        Read::Answer(answer) => Ok(answer),
-        Read::ExpiredByWall { .. } => unreachable!("a page leaves expired keys out"),
+impl Kept {
+    fn read(&self, page: ScanIn) -> Served {
+        let ((spaces, time), query) = (self.state, Query::ScanIn(Box::new(page)));
+        Served::Reading(Reading::of(Arc::clone(&self.view), move |view| match kv::query(
+            view, spaces, time, &query,
+        )? {
+            Read::Answer(answer) => Ok(Found::Step(Step::Next(answer))),
+            Read::ExpiredByWall { .. } => unreachable!("a page leaves expired keys out"),
+        }))
     }
 }

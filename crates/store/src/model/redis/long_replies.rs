@@ -2,11 +2,16 @@
 //! it is asked. So the reply is what the collection held at one moment, and neither side has all of it in memory.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use quorate_keyspace::{self as kv, KeyCounts, ReadTime};
+use quorate_keyspace::{self as kv, KeyCounts, Part, ReadTime};
 use quorate_proto::{Answer, Outcome, Query, Rest};
 use quorate_shard::Spaces;
-use quorate_storage::engine::{Engine, EngineError};
+
+use crate::model::reading::{Found, Reading, SharedView, Step};
+use crate::model::verdicts::Served;
+use crate::pending::waiters::PendingRead;
+use crate::records::descriptor::Descriptor;
 
 /// The most that are kept at a time. Others have to wait.
 const KEPT_MAX: usize = 64;
@@ -14,20 +19,20 @@ const KEPT_MAX: usize = 64;
 const IDLE_US_MAX: u64 = 60_000_000;
 
 /// The replies under way.
-pub(crate) struct LongReplies<E: Engine> {
+pub(crate) struct LongReplies {
     next: u64,
-    kept: BTreeMap<u64, Kept<E>>,
+    kept: BTreeMap<u64, Kept>,
 }
 
-struct Kept<E: Engine> {
-    view: E::Snapshot,
+struct Kept {
+    view: SharedView,
     spaces: Spaces,
     time: ReadTime,
     query: Query,
     asked_us: u64,
 }
 
-impl<E: Engine> LongReplies<E> {
+impl LongReplies {
     /// `first` must differ between processes, so that none takes another's number for its own.
     pub(crate) fn new(first: u64) -> Self {
         Self {
@@ -36,65 +41,71 @@ impl<E: Engine> LongReplies<E> {
         }
     }
 
-    /// Answers a read that may have a long reply; `None` if it is another one.
+    /// Answers a read with its first part. `view` gives the view from which that was read.
     pub(crate) fn begin(
         &mut self,
-        engine: &E,
+        (part, view): (Part, impl FnOnce() -> SharedView),
         (spaces, time): (Spaces, ReadTime),
-        query: &Query,
-        bytes_max: Option<u32>,
+        (read, shard): (&PendingRead, &Descriptor),
         now_us: u64,
         counts: &mut KeyCounts,
-    ) -> Result<Option<Outcome>, EngineError> {
-        let Some(part) = kv::part(engine, spaces, time, query, None)? else {
-            return Ok(None);
-        };
+    ) -> Served {
         let bytes = part.tokens.as_bytes().len() as u32;
-        if bytes_max.is_some_and(|max| bytes > max) {
-            return Ok(Some(Outcome::TooLong(bytes)));
+        if read.bytes_max.is_some_and(|max| bytes > max) {
+            return Served::TooLong(bytes);
         }
         let Some(at) = part.next else {
             *counts += part.counts;
-            return Ok(Some(Outcome::Done(Answer::Reply(part.tokens))));
+            return Served::answer(Answer::Reply(part.tokens));
         };
         if self.kept.len() >= KEPT_MAX {
-            return Ok(Some(Outcome::Busy));
+            return Served::Done(Outcome::Busy);
         }
         *counts += part.counts;
         let number = self.next;
         self.next = number.wrapping_add(1);
         let kept = Kept {
-            view: engine.snapshot(),
+            view: view(),
             spaces,
             time,
-            query: query.clone(),
+            query: read.query.clone(),
             asked_us: now_us,
         };
         self.kept.insert(number, kept);
-        let slot = kv::slot_of_query(query).unwrap_or_default();
-        Ok(Some(Outcome::Done(Answer::Part {
+        let slot = match shard.span.database() {
+            // The question for the rest has no database by which it would find this shard.
+            Some(_) => shard.span.first_slot(),
+            None => kv::slot_of_query(&read.query).unwrap_or_default(),
+        };
+        Served::answer(Answer::Part {
             tokens: part.tokens,
             rest: Some(Rest { slot, number, at }),
-        })))
+        })
     }
 
-    /// Answers with the next part, or with nil if the snapshot is gone. A repeated question gets the same part.
-    pub(crate) fn go_on(&mut self, rest: Rest, now_us: u64) -> Result<Answer, EngineError> {
+    /// Serves the next part, or nil if the snapshot is gone. A repeated question gets the same part.
+    pub(crate) fn go_on(&mut self, rest: Rest, now_us: u64) -> Served {
         let Some(kept) = self.kept.get_mut(&rest.number) else {
-            return Ok(Answer::Nil);
+            return Served::answer(Answer::Nil);
         };
         kept.asked_us = now_us;
-        let part = kv::part(&kept.view, kept.spaces, kept.time, &kept.query, Some(rest.at))?;
-        let Some(part) = part else {
-            return Ok(Answer::Nil);
-        };
-        if part.next.is_none() {
-            self.kept.remove(&rest.number);
+        let (spaces, time, query) = (kept.spaces, kept.time, kept.query.clone());
+        Served::Reading(Reading::of(Arc::clone(&kept.view), move |view| {
+            let part = kv::part(view, spaces, time, &query, Some(rest.at))?;
+            Ok(Found::Step(Step::Next(part.map_or(Answer::Nil, |part| {
+                Answer::Part {
+                    tokens: part.tokens,
+                    rest: part.next.map(|at| Rest { at, ..rest }),
+                }
+            }))))
+        }))
+    }
+
+    /// That part was read.
+    pub(crate) fn part_read(&mut self, asked: Rest, answer: &Answer) {
+        if matches!(answer, Answer::Part { rest: None, .. }) {
+            self.kept.remove(&asked.number);
         }
-        Ok(Answer::Part {
-            tokens: part.tokens,
-            rest: part.next.map(|at| Rest { at, ..rest }),
-        })
     }
 
     /// Gives up those whose client has gone.

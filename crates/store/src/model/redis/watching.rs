@@ -13,6 +13,21 @@ const LIFE_US: u64 = 3_600_000_000;
 /// Ticks between two searches for such keys.
 const AGING_TICKS: u64 = 1024;
 
+/// The state from which a WATCH is answered now.
+pub(super) fn origin_of(shard: &ShardState<'_>, times: Times) -> Origin {
+    let applied = shard.applied;
+    Origin {
+        state: [
+            shard.descriptor.shard.0,
+            applied.term.0,
+            applied.index.0,
+            applied.stamp_ms,
+        ],
+        proposed: shard.last_taken().0,
+        now_us: times.mono_us,
+    }
+}
+
 impl Redis {
     /// The table, which is empty unless this replica has led ever since it was begun (V4): it knows nothing of what
     /// another leader has proposed, nor of what a snapshot has brought.
@@ -36,18 +51,8 @@ impl Redis {
         let Some(asked) = watches::asked(query) else {
             return answer;
         };
-        let applied = shard.applied;
-        let origin = Origin {
-            state: [
-                shard.descriptor.shard.0,
-                applied.term.0,
-                applied.index.0,
-                applied.stamp_ms,
-            ],
-            proposed: shard.last_taken().0,
-            now_us: times.mono_us,
-        };
-        self.own_watches(shard).watch(asked, &answer, origin)
+        self.own_watches(shard)
+            .watch(asked, &answer, origin_of(shard, times))
     }
 
     /// V2: whether every entry is applied that may break a watch of this write.

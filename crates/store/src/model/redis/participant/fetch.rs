@@ -6,13 +6,14 @@ use quorate_keyspace::batches::Fetcher;
 use quorate_proto::{Answer, Held, Hold, Outcome};
 use quorate_shard::Txn;
 use quorate_shard::sessions::Standing;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::Engine;
 
 use super::holds::{Phase, ticket_of};
 use super::prepared::standing;
 use super::slots::{Slots, slot_of_watch};
 use crate::model::backup_views::{Opener, Place};
 use crate::model::context::Context;
+use crate::model::reading::{Found, Reading, Step};
 use crate::model::redis::Redis;
 use crate::model::verdicts::Served;
 
@@ -26,19 +27,21 @@ impl Redis {
         context: &mut Context<'_, E>,
         time: ReadTime,
         hold: &Hold,
-    ) -> Result<Served, EngineError> {
+        deadline_us: u64,
+    ) -> Served {
         let shard = &context.shard;
         let asked = Slots::asked_by(hold, shard.descriptor);
         let batch = self.holds.unbroken(shard, hold.batch, ticket_of(shard));
         let Some(batch) = batch.filter(|batch| batch.marked.covers(&asked)) else {
-            return Ok(Served::Done(Outcome::Done(Answer::Nil)));
+            return Served::answer(Answer::Nil);
         };
         if batch.removals_until > shard.applied.index {
-            return Ok(Served::After(batch.removals_until, None));
+            return Served::After(batch.removals_until, None);
         }
         batch.granted.get_or_insert_default().add(asked);
+        // The coordinator is not silent while it waits for the rows.
         batch.phase = Phase::Held {
-            until_us: context.times.mono_us + hold.silence_us_max.min(SILENCE_US_LIMIT),
+            until_us: deadline_us,
         };
         if let Some(number) = hold.listing {
             let (descriptor, listings) = (shard.descriptor, &mut context.services.listings);
@@ -54,45 +57,69 @@ impl Redis {
                 context.times.mono_us,
             );
         }
-        let held = self.fetch(context, time, hold)?;
-        Ok(Served::Done(Outcome::Done(held.to_answer())))
+        Served::Reading(self.fetch(context, time, hold))
     }
 
-    fn fetch<E: Engine>(
+    /// The rows for a Hold were read. Returns them, unless the hold has ended meanwhile.
+    pub(crate) fn fetched<E: Engine>(
+        &mut self,
+        context: &Context<'_, E>,
+        hold: &Hold,
+        held: Answer,
+    ) -> Answer {
+        let shard = &context.shard;
+        let Some(batch) = self.holds.unbroken(shard, hold.batch, ticket_of(shard)) else {
+            return Answer::Nil;
+        };
+        batch.phase = Phase::Held {
+            until_us: context.times.mono_us + hold.silence_us_max.min(SILENCE_US_LIMIT),
+        };
+        held
+    }
+
+    fn fetch<E: Engine>(&mut self, context: &Context<'_, E>, time: ReadTime, hold: &Hold) -> Box<Reading> {
+        let (shard, without_rows) = (&context.shard, self.held_without_rows(context, time, hold));
+        let (descriptor, hold, generations) =
+            (shard.descriptor.clone(), hold.clone(), self.generations.clone());
+        let (totals, stamp_ms) = (*shard.sessions, shard.next_time(context.times).shard_ms);
+        Reading::now(context.engine, move |view| {
+            let mut held = without_rows.clone();
+            let mut fetcher = Fetcher::new(
+                view,
+                descriptor.spaces(),
+                descriptor.span.slots(),
+                Held::BYTES_MAX,
+            );
+            for (_, write) in hold
+                .sessions
+                .iter()
+                .filter(|(slot, _)| descriptor.has_slot(*slot))
+            {
+                let outcome = match standing(view, &descriptor, &totals, stamp_ms, write)? {
+                    Standing::New(_) => None,
+                    Standing::Settled(outcome) => Some(outcome),
+                };
+                if !matches!(&outcome, Some(Outcome::Done(answer)) if !fetcher.takes(answer.bytes())) {
+                    held.sessions.push((*write, outcome));
+                }
+            }
+            held.rows = fetcher.rows(&hold.rows)?;
+            for range in &hold.ranges {
+                held.ranges.extend(fetcher.range(range)?);
+            }
+            held.generation = generations.clone().last(&Txn::new(view))?;
+            Ok(Found::Step(Step::Next(held.to_answer())))
+        })
+    }
+
+    /// The part of the answer that the leader has in memory.
+    fn held_without_rows<E: Engine>(
         &mut self,
         context: &Context<'_, E>,
         time: ReadTime,
         hold: &Hold,
-    ) -> Result<Held, EngineError> {
-        let (shard, engine) = (&context.shard, context.engine);
-        let descriptor = shard.descriptor;
-        let mut fetcher = Fetcher::new(
-            engine,
-            descriptor.spaces(),
-            descriptor.span.slots(),
-            Held::BYTES_MAX,
-        );
-
-        let stamp_ms = shard.next_time(context.times).shard_ms;
-        let mut sessions = Vec::new();
-        for (_, write) in hold
-            .sessions
-            .iter()
-            .filter(|(slot, _)| descriptor.has_slot(*slot))
-        {
-            let outcome = match standing(engine, descriptor, shard.sessions, stamp_ms, write)? {
-                Standing::New(_) => None,
-                Standing::Settled(outcome) => Some(outcome),
-            };
-            if !matches!(&outcome, Some(Outcome::Done(answer)) if !fetcher.takes(answer.bytes())) {
-                sessions.push((*write, outcome));
-            }
-        }
-        let rows = fetcher.rows(&hold.rows)?;
-        let mut ranges = Vec::new();
-        for range in &hold.ranges {
-            ranges.extend(fetcher.range(range)?);
-        }
+    ) -> Held {
+        let (shard, descriptor) = (&context.shard, context.shard.descriptor);
         // V2: no entry that is under way writes these keys, so they need not wait to be judged.
         let watches = self.own_watches(shard);
         let watched = (hold.watched.iter())
@@ -111,16 +138,16 @@ impl Redis {
             );
             context.open_view(descriptor.span.start(), first, Opener::Batch)
         };
-        Ok(Held {
+        Held {
             ticket: ticket_of(shard),
             span: descriptor.span.clone(),
             shard_ms: shard.applied.stamp_ms,
-            generation: self.generations.last(&Txn::new(engine))?,
-            rows,
-            ranges,
-            sessions,
+            generation: 0,
+            rows: Vec::new(),
+            ranges: Vec::new(),
+            sessions: Vec::new(),
             watched,
             view: hold.opens_view.then(open),
-        })
+        }
     }
 }

@@ -2,13 +2,15 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use quorate_keyspace::batches::slot_of_key_row;
 use quorate_keyspace::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, Held, Look, LookMark, Looked, Query, SecondLook};
 use quorate_raft::Index;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::Engine;
 
 use crate::model::context::{Changes, ShardState};
+use crate::model::reading::{Found, Reading};
 
 /// Ticks without a look after which writes are no longer noted.
 const IDLE_TICKS_MAX: u32 = 100;
@@ -30,35 +32,35 @@ struct Table {
 }
 
 impl Looks {
-    /// Answers a first look.
+    /// Serves a first look. Writes are noted from the moment of its view on.
     pub(crate) fn first(
         &mut self,
-        view: &dyn View,
+        engine: &impl Engine,
         shard: &ShardState<'_>,
         time: ReadTime,
         look: &Look,
-        counts: &mut KeyCounts,
-    ) -> Result<Read, EngineError> {
-        let (mut answers, mut bytes) = (vec![None; look.keys.len()], 0);
-        for (key, place) in look.keys.iter().cloned().zip(&mut answers) {
-            if !shard.descriptor.has_slot(kv::slot_of(&key)) {
-                continue;
+    ) -> Box<Reading> {
+        let (mark, spaces) = (self.mark(shard), shard.descriptor.spaces());
+        let query_of = |key: Bytes| match () {
+            () if !shard.descriptor.has_slot(kv::slot_of(&key)) => None,
+            () if look.wants_values => Some(Query::Get { key }),
+            () => Some(Query::Exists { key }),
+        };
+        let queries: Vec<_> = look.keys.iter().cloned().map(query_of).collect();
+        Reading::now(engine, move |view| {
+            let (mut answers, mut bytes, mut counts) = (vec![None; queries.len()], 0, KeyCounts::default());
+            for (query, place) in queries.iter().zip(&mut answers) {
+                let Some(query) = query else { continue };
+                let mut found = KeyCounts::default();
+                match kv::query_counting(view, spaces, time, query, &mut found)? {
+                    Read::Answer(answer) if bytes > 0 && bytes + answer.bytes() > Held::BYTES_MAX => break,
+                    Read::Answer(answer) => bytes += place.insert(answer).bytes(),
+                    Read::ExpiredByWall { database, key } => return Ok(Found::Expired(database, key)),
+                }
+                counts += found;
             }
-            let query = if look.wants_values {
-                Query::Get { key }
-            } else {
-                Query::Exists { key }
-            };
-            let mut found = KeyCounts::default();
-            match kv::query_counting(view, shard.descriptor.spaces(), time, &query, &mut found)? {
-                Read::Answer(answer) if bytes > 0 && bytes + answer.bytes() > Held::BYTES_MAX => break,
-                Read::Answer(answer) => bytes += place.insert(answer).bytes(),
-                expired @ Read::ExpiredByWall { .. } => return Ok(expired),
-            }
-            *counts += found;
-        }
-        let mark = self.mark(shard);
-        Ok(Read::Answer(Looked { mark, answers }.to_answer()))
+            Ok(Found::Answer(Looked { mark, answers }.to_answer(), counts))
+        })
     }
 
     fn mark(&mut self, shard: &ShardState<'_>) -> LookMark {
