@@ -92,7 +92,7 @@ pub use registration::{
     ADDRESS_BYTES_MAX, Admission, GROUP, LABEL_BYTES_MAX, LABELS_MAX, Labels, Registered, Service,
     StoreRecord, ZONE, are_labels,
 };
-pub use reply::{OpenArray, Reply, ReplyWriter, Resp, Token, double};
+pub use reply::{OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, double};
 pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};

@@ -119,6 +119,11 @@ impl Reply {
         &self.0
     }
 
+    /// The same for a transport, which takes them out to send them without a copy.
+    pub fn as_bytes_mut(&mut self) -> &mut Bytes {
+        &mut self.0
+    }
+
     /// Whether it says that there is nothing.
     #[must_use]
     pub fn is_nil(&self) -> bool {
@@ -151,10 +156,34 @@ impl Reply {
 
     /// Appends what a client is sent.
     pub fn write(&self, version: Resp, out: &mut impl BufMut) {
-        let is_three = version == Resp::Three;
-        // Of each collection that is being written: how many replies are left of it, and whether they are pairs.
-        let mut open: Vec<(u64, bool)> = Vec::new();
-        for token in self.tokens() {
+        ReplyCursor::default().write(self, version, usize::MAX, out);
+    }
+}
+
+/// How much of a reply a client was sent.
+#[derive(Debug, Default)]
+pub struct ReplyCursor {
+    at: usize,
+    /// Of each collection that is being written: how many replies are left of it, and whether they are pairs.
+    open: Vec<(u64, bool)>,
+}
+
+impl ReplyCursor {
+    /// Whether anything was written.
+    #[must_use]
+    pub fn has_begun(&self) -> bool {
+        self.at > 0
+    }
+
+    /// Appends the tokens that begin in the next `bytes` of a reply. Returns whether they were the last.
+    pub fn write(&mut self, reply: &Reply, version: Resp, bytes: usize, out: &mut impl BufMut) -> bool {
+        let (is_three, open) = (version == Resp::Three, &mut self.open);
+        let end = self.at.saturating_add(bytes).min(reply.0.len());
+        let mut reader = Reader::starting_at(&reply.0, self.at);
+        while reader.at() < end {
+            let Ok(token) = Token::take(&mut reader, "reply") else {
+                return true;
+            };
             if let Some((left, is_pairs)) = open.last_mut() {
                 if *is_pairs && *left % 2 == 0 {
                     out.put_slice(b"*2\r\n");
@@ -195,6 +224,8 @@ impl Reply {
                 Token::Map(count) | Token::Pairs(count) => header(out, b'*', 2 * u64::from(count)),
             }
         }
+        self.at = reader.at();
+        self.at == reply.0.len()
     }
 }
 

@@ -52,3 +52,29 @@ fn replies_of_the_session_itself_count_while_they_wait() {
     harness.line("COMMAND");
     assert!(harness.session.held() >= bytes);
 }
+
+#[test]
+fn a_long_reply_is_encoded_in_slices_and_the_next_one_follows_it() {
+    const MEMBERS: usize = 20_000;
+    let mut harness = used_to(&Answer::Nil);
+    harness.line("HELLO 3");
+    harness.output();
+    harness.send(b"ZRANGE z 0 -1 WITHSCORES\r\nPING\r\n");
+    let reply = Reply::of(|reply| {
+        reply.pairs(MEMBERS);
+        for _ in 0..MEMBERS {
+            reply.bulk(b"m");
+            reply.double(1.5);
+        }
+    });
+    let request = harness.take().remove(0);
+    harness.with(|session, ctx| session.complete(request.id, ClientOutcome::Done(Answer::Reply(reply)), ctx));
+    let mut slices = vec![harness.output()];
+    while harness.session.paused() {
+        harness.with(|session, ctx| session.process(ctx));
+        slices.push(harness.output());
+    }
+    assert!(slices.iter().all(|slice| slice.len() < 100_000));
+    let members = "*2\r\n$1\r\nm\r\n,1.5\r\n".repeat(MEMBERS);
+    assert!(slices.concat() == format!("*{MEMBERS}\r\n{members}+PONG\r\n"));
+}

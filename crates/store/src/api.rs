@@ -131,7 +131,8 @@ pub enum Refusal {
     Overtaken,
     /// The deadline passed before an earlier request of its stream was decided, or behind a script or a hold.
     #[error(
-        "an earlier command of the connection was not decided in time, or a script held up the shard, or a transaction over shards its slot"
+        "an earlier command of the connection was not decided in time, or a script held up the shard, or a transaction over shards its slot, \
+         or the read took too long"
     )]
     Behind,
     /// It was not sent, because it builds on an earlier write that is not known to be applied (Q1).

@@ -65,7 +65,7 @@ pub(crate) fn order_of_node(message: &NodeMessage) -> Order {
 
 /// Finds the byte string at the end of a message: one function for a shared reference, one for a mutable one.
 macro_rules! tails {
-    ($of_raft:ident, $of_peer:ident, $of_node:ident $(, $mutable:tt)?) => {
+    ($of_raft:ident, $of_peer:ident, $of_node:ident, $bytes:ident $(, $mutable:tt)?) => {
         fn $of_raft(message: &$($mutable)? Message) -> Option<&$($mutable)? Bytes> {
             let MessageBody::Append { entries, .. } = &$($mutable)? message.body else {
                 return None;
@@ -90,6 +90,7 @@ macro_rules! tails {
                 },
                 PeerMessage::Response(response) => match &$($mutable)? response.outcome {
                     Outcome::Done(Answer::Bulk(value)) => Some(value),
+                    Outcome::Done(Answer::Reply(reply)) => Some(reply.$bytes()),
                     _ => None,
                 },
                 _ => None,
@@ -105,8 +106,14 @@ macro_rules! tails {
     };
 }
 
-tails!(tail_of_raft, tail_of_peer, tail_of_node);
-tails!(tail_of_raft_mut, tail_of_peer_mut, tail_of_node_mut, mut);
+tails!(tail_of_raft, tail_of_peer, tail_of_node, as_bytes);
+tails!(
+    tail_of_raft_mut,
+    tail_of_peer_mut,
+    tail_of_node_mut,
+    as_bytes_mut,
+    mut
+);
 
 /// Encodes a message without the long byte string at its end, and returns that. Empty if the message has none.
 fn encode_without_tail<M: Clone>(

@@ -150,7 +150,11 @@ impl ClientSession {
     #[must_use]
     #[inline]
     pub fn has_work(&self) -> bool {
-        !self.input.buffer().is_empty() || self.stopped() || self.can_ask_rest() || self.resumable().is_some()
+        !self.input.buffer().is_empty()
+            || self.stopped()
+            || self.has_slice()
+            || self.can_ask_rest()
+            || self.resumable().is_some()
     }
 
     /// Whether further input is ignored: after QUIT, a refusal, or bytes that are not a request.
@@ -183,7 +187,7 @@ impl ClientSession {
     #[must_use]
     #[inline]
     pub fn paused(&self) -> bool {
-        self.flow.stop == Some(Stop::Paused)
+        self.flow.stop == Some(Stop::Paused) || self.has_slice()
     }
 
     /// The limits at the last call of [`ClientSession::process`].

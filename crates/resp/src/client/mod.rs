@@ -259,6 +259,9 @@ impl ClientSession {
     pub fn process(&mut self, ctx: &mut ClientContext<'_>) {
         self.flow.follow(ctx.node.config);
         self.resume_woken(ctx);
+        if self.has_slice() {
+            self.go_on_with_slices();
+        }
         self.ask_rest(ctx);
         let enough = ctx.requests.len() + REQUESTS_PER_CALL;
         loop {
@@ -344,7 +347,12 @@ impl ClientSession {
             }) => {
                 match outcome {
                     ClientOutcome::Done(Answer::Part { tokens, rest }) => {
-                        self.take_part(number, protocol, &tokens, rest);
+                        self.take_part(number, protocol, tokens, rest);
+                    }
+                    ClientOutcome::Done(Answer::Reply(reply))
+                        if bytes > long_reply::SLICE_BYTES && matches!(shape, Shape::Plain) =>
+                    {
+                        self.take_part(number, protocol, reply, None);
                     }
                     outcome => self.complete_single(number, (shape, protocol, slot, write), outcome, ctx),
                 }
@@ -354,7 +362,7 @@ impl ClientSession {
                 let protocol = long.protocol;
                 match outcome {
                     ClientOutcome::Done(Answer::Part { tokens, rest }) => {
-                        self.take_part(number, protocol, &tokens, rest);
+                        self.take_part(number, protocol, tokens, rest);
                     }
                     _ => self.break_off(),
                 }
@@ -549,12 +557,10 @@ impl ClientSession {
                 | Entry::FunctionCodes
                 | Entry::Fetch(_) => return,
                 Entry::Group(group) if !group.finished() => return,
-                Entry::Long(long) => {
-                    let part = std::mem::take(&mut long.encoded);
-                    if !self.ring.muting.covers(self.ring.first()) {
-                        self.output.tail().extend_from_slice(&part);
+                Entry::Long(_) => {
+                    if !self.begin_slices() {
+                        return;
                     }
-                    return;
                 }
                 Entry::Group(group) => group.write(&mut Writer::new(self.output.tail(), group.protocol)),
                 Entry::Answered {

@@ -129,6 +129,10 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
     ) {
         session.audit(args);
     }
+    // A job reads a page, and finds where the next one begins.
+    if subcommand[..] == *b"backup" {
+        session.order.run_alone();
+    }
     match &subcommand[..] {
         b"backup" if backup_ordered::is_meant(args) => backup_ordered::backup(session, args, ctx),
         b"restore" if backup_ordered::is_meant(args) => backup_ordered::restore(session, args, ctx),

@@ -85,7 +85,7 @@ fn scan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
 
 /// KEYS pattern
 fn keys(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let mut walk = Walk::new(Aim::Keys(Vec::new()), session, PAGE_KEYS).at_one_moment(session, ctx);
+    let mut walk = Walk::new(Aim::Keys(0, Vec::new()), session, PAGE_KEYS).at_one_moment(session, ctx);
     walk.pattern = Some(args.bytes(1)).filter(|pattern| pattern != "*");
     session.while_leaders_stay(ctx, |session, ctx| session.send_walk(ctx, walk))
 }

@@ -14,7 +14,7 @@ use super::failure::{self, Text};
 use super::gather::Part;
 use super::leaders::{BETWEEN_SCANS_MS, MOVING};
 use super::{ClientContext, ClientSession};
-use crate::wire::Writer;
+use crate::wire::{Protocol, Writer};
 
 /// The bits of a cursor that hold the position. A stamp has seven more, since JavaScript's numbers end at 53.
 const POSITION_BITS: u32 = 46;
@@ -27,8 +27,8 @@ const ATTEMPTS: u64 = 4;
 pub(super) enum Aim {
     /// One page, and the cursor behind it (SCAN).
     Page(Vec<Bytes>),
-    /// All keys (KEYS).
-    Keys(Vec<Bytes>),
+    /// All keys (KEYS): their number, and the pages. Each is encoded when it comes, so that the end takes little time.
+    Keys(usize, Vec<Bytes>),
     /// Their number (DBSIZE).
     Count(u64),
     /// The first one that is found (RANDOMKEY).
@@ -120,7 +120,7 @@ impl Walk {
         self.awaits_views = self.database == 0;
         self.from = ScanPosition::default();
         match &mut self.aim {
-            Aim::Keys(keys) => keys.clear(),
+            Aim::Keys(total, pages) => (*total, *pages) = (0, Vec::new()),
             Aim::Count(total) => *total = 0,
             Aim::Page(_) | Aim::Any(_) => {}
         }
@@ -265,7 +265,13 @@ impl Walk {
                 self.from = next;
                 match &mut self.aim {
                     Aim::Page(page) => *page = keys,
-                    Aim::Keys(all) => all.extend(keys),
+                    Aim::Keys(total, pages) => {
+                        *total += keys.len();
+                        // Both protocols write strings alike.
+                        pages.push(super::encoded(Protocol::Resp2, |writer| {
+                            keys.iter().for_each(|key| writer.bulk(key))
+                        }));
+                    }
                     Aim::Count(total) => *total += count,
                     Aim::Any(found) => *found = keys.into_iter().next(),
                 }
@@ -311,7 +317,10 @@ impl Walk {
             Aim::Count(total) => return writer.int(i64::try_from(*total).unwrap_or(i64::MAX)),
             Aim::Any(None) => return writer.null(),
             Aim::Any(Some(key)) => return writer.bulk(key),
-            Aim::Keys(keys) => keys,
+            Aim::Keys(total, pages) => {
+                writer.array(*total);
+                return writer.encoded(pages);
+            }
             Aim::Page(keys) => {
                 writer.array(2);
                 writer.bulk_int(if self.from.slot >= self.end_slot {

@@ -36,6 +36,12 @@ impl<'a> Writer<'a> {
         reply.write(version, self.out);
     }
 
+    /// What other writers have written.
+    pub(crate) fn encoded(&mut self, pieces: &[bytes::Bytes]) {
+        self.out.reserve(pieces.iter().map(bytes::Bytes::len).sum());
+        pieces.iter().for_each(|piece| self.out.put_slice(piece));
+    }
+
     /// `+OK`.
     pub fn ok(&mut self) {
         self.out.put_slice(b"+OK\r\n");

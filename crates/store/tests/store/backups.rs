@@ -42,7 +42,7 @@ fn open(cluster: &mut Cluster, from: usize, to: usize) -> (i64, Moment) {
     (*view, decode_moment(moment).unwrap())
 }
 
-/// Asks as a client of the node. `None` unless it answers at once.
+/// Asks as a client of the node. `None` unless it answers by itself.
 fn ask(cluster: &mut Cluster, node: usize, step: BackupStep) -> Option<Answer> {
     let request = ClientRequest {
         id: RequestId(1),
@@ -56,6 +56,9 @@ fn ask(cluster: &mut Cluster, node: usize, step: BackupStep) -> Option<Answer> {
     };
     let store = &mut cluster.nodes[node].store;
     store.handle(cluster.times, Input::Client(request)).unwrap();
+    for job in std::mem::take(&mut store.effects().jobs) {
+        store.job_ended(cluster.times, job.run()).unwrap();
+    }
     match store.effects().replies.pop()?.1 {
         ClientOutcome::Done(answer) => Some(answer),
         _ => None,
