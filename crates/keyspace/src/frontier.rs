@@ -39,6 +39,35 @@ impl Frontier {
         }
     }
 
+    /// Gives what it knows to a job. Until [`Self::take_back`] it notes the rows that the job's view lacks.
+    #[must_use]
+    pub fn lend(&mut self) -> Self {
+        Self {
+            range: self.range.clone(),
+            unread: std::mem::replace(&mut self.unread, self.range.1.clone()),
+            known: std::mem::take(&mut self.known),
+        }
+    }
+
+    /// Adds what the job has found out.
+    pub fn take_back(&mut self, lent: Self) {
+        if self.range == lent.range {
+            self.unread = std::mem::take(&mut self.unread).min(lent.unread);
+        } else {
+            // Nothing was noted for that range.
+            self.unread.clone_from(&lent.range.0);
+            self.range = lent.range;
+            self.known.clear();
+        }
+        self.known.extend(lent.known);
+        self.known.retain(|key| key[..] < self.unread[..]);
+        while self.known.len() > KNOWN_MAX
+            && let Some(last) = self.known.pop_last()
+        {
+            self.unread = last.to_vec();
+        }
+    }
+
     /// Whether the range that it was last asked for is known to have no rows.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
@@ -50,6 +79,7 @@ impl Frontier {
     }
 
     /// The first `count` rows of `[start, end)`, whose keys are of one kind. With another range than before it begins anew.
+    /// A postponement loses nothing.
     pub(crate) fn first(
         &mut self,
         view: &dyn View,
@@ -61,12 +91,19 @@ impl Frontier {
             self.unread.clone_from(&range.0);
             self.range = range;
         }
-        let mut found = Vec::new();
-        while found.len() < count
-            && let Some(key) = self.known.pop_first()
-        {
-            // A space that is dropped loses its rows without a batch.
-            found.extend(view.get(&key)?.map(|value| (key, value)));
+        let (mut found, mut gone) = (Vec::new(), Vec::new());
+        for key in &self.known {
+            if found.len() == count {
+                break;
+            }
+            match view.get(key)? {
+                Some(value) => found.push((key.clone(), value)),
+                // A space that is dropped loses its rows without a batch.
+                None => gone.push(key.clone()),
+            }
+        }
+        for key in gone {
+            self.known.remove(&key);
         }
         if found.len() < count && self.unread < self.range.1 {
             for pair in view.scan(&self.unread, &self.range.1).take(count - found.len()) {

@@ -11,7 +11,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use quorate_store::{Job, JobDone, JobKind};
+use quorate_resp::wire::RespValue;
+use quorate_store::{Job, JobDone, JobKind, RequestId, StoreError};
 use rustix::process::{getpriority_process, setpriority_process};
 
 /// With a disk of 2 ms a read, these make 32,000 reads in a second.
@@ -41,8 +42,14 @@ pub(crate) struct Jobs {
     inbox: Arc<Inbox>,
 }
 
+pub(crate) enum Ended {
+    Job(JobDone),
+    /// The reply to a command about this node.
+    Reply(RequestId, Result<RespValue, StoreError>),
+}
+
 struct Inbox {
-    ended: Mutex<Vec<JobDone>>,
+    ended: Mutex<Vec<Ended>>,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -61,20 +68,31 @@ impl Jobs {
         while let Some(kind) = jobs.first().map(Job::kind) {
             let tasks = jobs.extract_if(.., |job| job.kind() == kind).map(|job| -> Task {
                 let inbox = Arc::clone(&self.inbox);
-                Box::new(move || inbox.put(job.run()))
+                Box::new(move || inbox.put(Ended::Job(job.run())))
             });
             self.threads.pool(kind).add(tasks)?;
         }
         Ok(())
     }
 
-    pub(crate) fn take_ended(&self) -> Vec<JobDone> {
+    /// Has a reply made that takes long.
+    pub(crate) fn begin_reply(
+        &self,
+        id: RequestId,
+        reply: impl FnOnce() -> Result<RespValue, StoreError> + Send + 'static,
+    ) -> io::Result<()> {
+        let inbox = Arc::clone(&self.inbox);
+        let task: Task = Box::new(move || inbox.put(Ended::Reply(id, reply())));
+        self.threads.long.add(std::iter::once(task))
+    }
+
+    pub(crate) fn take_ended(&self) -> Vec<Ended> {
         std::mem::take(&mut *lock(&self.inbox.ended))
     }
 }
 
 impl Inbox {
-    fn put(&self, done: JobDone) {
+    fn put(&self, done: Ended) {
         let mut ended = lock(&self.ended);
         ended.push(done);
         if ended.len() == 1 {

@@ -4,8 +4,7 @@ use quorate_raft::Role;
 use quorate_resp::client::{NodeCommand, QUORATE_SUBCOMMANDS};
 use quorate_resp::wire::RespValue;
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
-use quorate_store::{ReplicaStatus, Store, StoreError};
+use quorate_store::{Applied, ReplicaStatus};
 
 /// What a command asks.
 pub(crate) enum Question {
@@ -49,16 +48,16 @@ pub(crate) fn parse(command: &NodeCommand) -> Result<Question, String> {
     }
 }
 
-/// QUORATE DIGEST shard: applied index, applied term, digest of the content. Reads the whole shard.
-pub(crate) fn digest<E: Engine>(store: &Store<E>, shard: ShardId) -> Result<RespValue, StoreError> {
-    Ok(match store.digest(shard)? {
+/// QUORATE DIGEST shard: applied index, applied term, digest of the content.
+pub(crate) fn digest(shard: ShardId, found: Option<(Applied, u64)>) -> RespValue {
+    match found {
         Some((applied, digest)) => RespValue::Array(vec![
             number(applied.index.0),
             number(applied.term.0),
             RespValue::text(format!("{digest:016x}")),
         ]),
         None => RespValue::Error(format!("ERR shard {shard} has no replica on this store")),
-    })
+    }
 }
 
 /// QUORATE STATUS: one map for each replica of this store.
@@ -117,7 +116,7 @@ mod tests {
     use quorate_storage::engine::{ModelDisk, ModelEngine};
     use quorate_storage::log::{Recovered, RecoveredShard};
     use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
-    use quorate_store::{Bootstrap, FIRST, RequestId, StoreOptions, Times};
+    use quorate_store::{Bootstrap, FIRST, RequestId, Store, StoreOptions, Times};
 
     use super::*;
 
@@ -176,7 +175,7 @@ mod tests {
             id: RequestId(0),
             args,
         }) {
-            Ok(Question::Digest(shard)) => digest(&store(), shard).unwrap(),
+            Ok(Question::Digest(shard)) => digest(shard, store().digest_later(shard)().unwrap()),
             Ok(Question::Status) => status(&store().status(Times::default())),
             Err(text) => RespValue::Error(text),
         }

@@ -53,7 +53,7 @@ use crate::calls::Calls;
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::{Connections, PLACES};
 use crate::grpc::MapKeeper;
-use crate::job_threads::Jobs;
+use crate::job_threads::{Ended, Jobs};
 use crate::post::{Look, Post};
 use crate::publish::{Publisher, Sources};
 use crate::run::RunError;
@@ -253,9 +253,7 @@ impl Reactor {
         if is_woken {
             self.take_hashes()?;
             self.scripts.take_completed(&mut self.store, self.times)?;
-            for done in self.jobs.take_ended() {
-                self.store.job_ended(self.times, done)?;
-            }
+            self.take_jobs()?;
             self.run_calls()?;
         }
         if self.ports.has_more() {
@@ -319,6 +317,20 @@ impl Reactor {
         self.connections.flush(self.poller.registry());
         self.unsubscribe_closed()?;
         self.begin_jobs()
+    }
+
+    fn take_jobs(&mut self) -> Result<(), RunError> {
+        for ended in self.jobs.take_ended() {
+            match ended {
+                Ended::Job(done) => self.store.job_ended(self.times, done)?,
+                Ended::Reply(id, reply) => {
+                    let reply = reply?;
+                    self.end_errand(id, move |writer| reply.write(writer))?;
+                    self.submit_requests()?;
+                }
+            }
+        }
+        Ok(())
     }
 
     #[inline]

@@ -75,7 +75,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/store/src/replica/writes.rs",
-        original: "Standing::New(_) => `Ok(None)`,",
+        original: "Ok(Standing::New(_)) => `Ok(None)`,",
         replacement: "Ok(matches!(op, Op::Settle { .. }).then_some(Outcome::Done(quorate_proto::Answer::NeverRuns)))",
     },
     Mutant {

@@ -161,8 +161,12 @@ impl Reactor {
         match node_command::parse(command) {
             Ok(Question::Digest(shard)) => {
                 self.on_worker(worker_of(shard, self.worker().count), move |worker| {
-                    let reply = node_command::digest(&worker.store, shard)?;
-                    worker.end_errand(id, move |writer| reply.write(writer))
+                    let digest = worker.store.digest_later(shard);
+                    let reply = move || Ok(node_command::digest(shard, digest()?));
+                    worker
+                        .jobs
+                        .begin_reply(id, reply)
+                        .map_err(RunError::os("starting a thread for jobs"))
                 })
             }
             Ok(Question::Status) => self.on_worker(0, move |first| first.gather_status(id, Vec::new())),

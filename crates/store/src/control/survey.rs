@@ -3,10 +3,11 @@
 
 use quorate_shard::Space;
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
+use quorate_storage::engine::{Engine, View};
 
 use crate::error::StoreError;
 use crate::host::Host;
+use crate::pending::search::Search;
 use crate::replica::Replica;
 use crate::shards::Shards;
 
@@ -35,6 +36,8 @@ struct Count {
     bytes: u64,
     /// The bytes written when the count began. They are part of what it finds.
     written: u64,
+    /// Finds the bytes of a slice, and its last key unless it ends its range.
+    search: Search<(u64, Option<Vec<u8>>)>,
 }
 
 /// The current count, if there is one.
@@ -43,7 +46,11 @@ pub(crate) struct Survey(Option<Count>);
 
 impl Survey {
     /// Counts the next slice.
-    pub(crate) fn tick<E: Engine>(&mut self, host: &Host<E>, shards: &mut Shards) -> Result<(), StoreError> {
+    pub(crate) fn tick<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        shards: &mut Shards,
+    ) -> Result<(), StoreError> {
         let Some(mut count) = self.0.take() else {
             if host.ticks().is_multiple_of(LOOK_TICKS) {
                 self.0 = next_count(shards, host.ticks() / LOOK_TICKS);
@@ -65,21 +72,21 @@ impl Survey {
             start.clone_from(after);
             start.push(0); // the least key behind it
         }
-        let (mut pairs, mut bytes) = (0, 0);
-        for pair in host.engine.scan(&start, &end) {
-            let (key, value) = pair?;
-            pairs += 1;
-            bytes += (key.len() + value.len()) as u64;
-            if pairs >= SLICE_PAIRS || bytes >= SLICE_BYTES {
-                count.after = Some(key.to_vec());
-                count.bytes += bytes;
-                self.0 = Some(count);
-                return Ok(());
+        let slice = count.search.run(host, move |rows| {
+            let mut bytes = 0;
+            for (pairs, pair) in (1..).zip(rows.scan(&start, &end)) {
+                let (key, value) = pair?;
+                bytes += (key.len() + value.len()) as u64;
+                if pairs >= SLICE_PAIRS || bytes >= SLICE_BYTES {
+                    return Ok((bytes, Some(key.to_vec())));
+                }
             }
+            Ok((bytes, None))
+        })?;
+        if let Some((bytes, after)) = slice {
+            count.parts.pop_if(|_| after.is_none());
+            (count.bytes, count.after) = (count.bytes + bytes, after);
         }
-        count.bytes += bytes;
-        count.after = None;
-        count.parts.pop();
         if !count.parts.is_empty() {
             self.0 = Some(count);
             return Ok(());
@@ -109,6 +116,7 @@ fn next_count(shards: &Shards, look: u64) -> Option<Count> {
         parts: replica.model.data_ranges(replica.descriptor()),
         after: None,
         bytes: 0,
+        search: Search::default(),
         written: replica.size.written(),
     })
 }

@@ -253,6 +253,16 @@ impl<E: Engine> Host<E> {
         self.durability.after_batch(batch, shard, Next::Drop(garbage));
     }
 
+    /// Removes the next slice of such data.
+    pub(crate) fn remove_garbage(&mut self) -> Result<(), EngineError> {
+        let mut scattered = std::mem::take(&mut self.spaces.scattered);
+        if let Some(batch) = scattered.next(self)? {
+            self.engine.write(batch)?;
+        }
+        self.spaces.scattered = scattered;
+        self.spaces.tick(&mut self.engine)
+    }
+
     /// The controller reports that the cluster has switched to this version. The store may use it once a record of that
     /// is durable.
     pub(crate) fn cluster_switched(&mut self, version: u16) -> Result<(), StoreError> {

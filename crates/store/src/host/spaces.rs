@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 
 use quorate_shard::Space;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::{Engine, EngineError, WriteBatch};
 
 use crate::model::garbage::Garbage;
+use crate::pending::search::{Search, Searcher};
 use crate::shared::Shared;
 
 /// Keys removed per tick.
@@ -21,7 +22,33 @@ const RANGES: usize = 512;
 #[derive(Debug)]
 pub(crate) struct SpaceList {
     next: Shared<u32>,
-    garbage: VecDeque<Garbage>,
+    ranges: VecDeque<(Vec<u8>, Vec<u8>)>,
+    pub(super) scattered: Scattered,
+}
+
+/// Garbage that lies between rows of other shards, and has to be searched for.
+#[derive(Debug, Default)]
+pub(super) struct Scattered {
+    left: VecDeque<Garbage>,
+    search: Search<(WriteBatch, Option<Garbage>)>,
+}
+
+impl Scattered {
+    /// The next removals, if they are known.
+    pub(super) fn next(&mut self, searcher: &mut impl Searcher) -> Result<Option<WriteBatch>, EngineError> {
+        while let Some(first) = self.left.front().cloned()
+            && let Some((batch, rest)) = self
+                .search
+                .run(searcher, move |rows| first.next_entries(rows, SLICE))?
+        {
+            self.left.pop_front();
+            self.left.extend(rest);
+            if !batch.changes.is_empty() {
+                return Ok(Some(batch));
+            }
+        }
+        Ok(None)
+    }
 }
 
 impl SpaceList {
@@ -29,7 +56,8 @@ impl SpaceList {
     pub(crate) fn new(next: Shared<u32>) -> Self {
         Self {
             next,
-            garbage: VecDeque::new(),
+            ranges: VecDeque::new(),
+            scattered: Scattered::default(),
         }
     }
 
@@ -42,15 +70,21 @@ impl SpaceList {
 
     /// Removes data, one slice per tick. Nothing durable may refer to it.
     pub(crate) fn drop_data(&mut self, garbage: Vec<Garbage>) {
-        self.garbage.extend(garbage);
+        for garbage in garbage {
+            match garbage {
+                Garbage::Keys(_, range) => self.ranges.push_back(range),
+                Garbage::Expiry(..) => self.scattered.left.push_back(garbage),
+            }
+        }
     }
 
-    /// Removes the next slice.
+    /// Removes the next slice of the ranges.
     pub(crate) fn tick<E: Engine>(&mut self, engine: &mut E) -> Result<(), EngineError> {
-        let count = self.garbage.len().min(RANGES);
+        let count = self.ranges.len().min(RANGES);
         for at in (0..count).rev() {
-            if !self.garbage[at].remove(engine, SLICE / count)? {
-                self.garbage.remove(at);
+            let (start, end) = &self.ranges[at];
+            if !engine.drop_range(start, end, SLICE / count)? {
+                self.ranges.remove(at);
             }
         }
         Ok(())

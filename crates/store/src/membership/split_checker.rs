@@ -14,6 +14,8 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::errands::{Purpose, RequestEvent};
 use crate::model::wholes;
+use crate::pending::jobs::{JobKind, Wake};
+use crate::pending::search::Searcher;
 use crate::pending::waiters::{NewWrite, Waiter};
 use crate::replica::changing::{Plan, Stage};
 use crate::replica::steps::is_settled;
@@ -148,7 +150,7 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
     replica.changing.begin_plan(Plan {
         term: replica.raft.term(),
         stage: match border {
-            None => Stage::Measuring(replica.model.split_search()),
+            None => Stage::Measuring,
             Some(border) => Stage::AwaitingIds {
                 border: border.clone(),
             },
@@ -157,7 +159,7 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
     });
 }
 
-/// Measures the next slice. After the last one it chooses the border, if the shard is to be split.
+/// Has a job measure the next slice. After the last one it chooses the border, if the shard is to be split.
 fn measure<E: Engine>(
     host: &mut Host<E>,
     shards: &mut Shards,
@@ -166,16 +168,28 @@ fn measure<E: Engine>(
 ) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     let descriptor = replica.descriptor().clone();
-    let Some(Plan {
-        stage: Stage::Measuring(sizes),
-        write,
-        ..
-    }) = replica.changing.plan_mut()
-    else {
+    let Some(Plan { stage, write, .. }) = replica.changing.plan_mut() else {
         return Ok(());
     };
     let is_own = matches!(write.waiter, Waiter::None);
-    if !sizes.slice(&host.engine, &descriptor, !is_own)? {
+    let sliced = match stage {
+        Stage::Measuring => Some((replica.model.split_search(), false)),
+        Stage::Slicing(search) => search.take()?,
+        Stage::AwaitingIds { .. } => None,
+    };
+    let Some((mut sizes, has_ended)) = sliced else {
+        return Ok(());
+    };
+    if !has_ended {
+        *stage = Stage::Slicing(host.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
+            loop {
+                // An operator waits, so there are few slices, and no pause between them.
+                let has_ended = sizes.slice(rows, &descriptor, !is_own)?;
+                if has_ended || is_own {
+                    return Ok((sizes, has_ended));
+                }
+            }
+        }));
         return Ok(());
     }
     let border = sizes.halfway();

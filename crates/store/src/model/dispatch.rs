@@ -24,6 +24,7 @@ use super::split_search::SplitSearch;
 use super::verdicts::{Admission, Proposals, Released, Returned, Served};
 use super::{controller, ordered, wholes};
 use crate::pending::deadlines::Deadlines;
+use crate::pending::search::Searcher;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
@@ -240,12 +241,12 @@ impl Model {
     /// Writes that the leader is to propose now, and for which nobody waits.
     pub(crate) fn background_work(
         &mut self,
-        view: &impl View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
         self.keys_mut()
-            .map_or(Ok(Vec::new()), |keys| keys.sweeps(view, shard, tick))
+            .map_or(Ok(Vec::new()), |keys| keys.sweeps(searcher, shard, tick))
     }
 
     /// Whether it can do without ticks. The controller and the coordinator never can.
@@ -492,12 +493,12 @@ impl Model {
     /// Returns those that have their answer now.
     pub(crate) fn wake(
         &mut self,
-        view: &impl View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         times: Times,
     ) -> Result<Vec<Returned>, EngineError> {
         self.keys_mut()
-            .map_or(Ok(Vec::new()), |keys| keys.wake(view, shard, times))
+            .map_or(Ok(Vec::new()), |keys| keys.wake(searcher, shard, times))
     }
 
     /// Takes out all of them, because they are for another leader or another shard now.

@@ -7,7 +7,7 @@ use quorate_keyspace as kv;
 use quorate_request::{Address, KeySpace, Span};
 use quorate_shard::layout::range_of;
 use quorate_shard::{Space, Spaces};
-use quorate_storage::engine::{Engine, EngineError, View, WriteBatch};
+use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use super::ordered;
 use crate::records::descriptor::Descriptor;
@@ -143,27 +143,28 @@ impl Garbage {
         }
     }
 
-    /// Removes at most `limit` keys. Returns whether any may be left.
-    pub(crate) fn remove(&mut self, engine: &mut impl Engine, limit: usize) -> Result<bool, EngineError> {
-        match self {
-            Garbage::Keys(_, (start, end)) => engine.drop_range(start, end, limit),
-            Garbage::Expiry(space, spans, after) => {
-                let due = kv::due(engine, *space, u64::MAX, after.as_deref(), limit)?;
-                let gone = |key: &Bytes| {
-                    let address = Address::hashed(key);
-                    spans.iter().any(|span| span.contains(&address))
-                };
-                let entries = due.entries.into_iter().filter(|(_, key)| gone(key));
-                let changes: Vec<_> = entries
-                    .map(|(deadline_ms, key)| (kv::expiry_key(*space, deadline_ms, &key).into(), None))
-                    .collect();
-                *after = due.more;
-                if !changes.is_empty() {
-                    engine.write(WriteBatch { changes })?;
-                }
-                Ok(after.is_some())
-            }
-        }
+    /// Looks at `limit` entries of an expiry index. Returns the removals of those that are garbage, and what is left to do.
+    pub(crate) fn next_entries(
+        &self,
+        view: &impl View,
+        limit: usize,
+    ) -> Result<(WriteBatch, Option<Self>), EngineError> {
+        let Garbage::Expiry(space, spans, after) = self else {
+            unreachable!("the engine drops ranges by itself")
+        };
+        let due = kv::due(view, *space, u64::MAX, after.as_deref(), limit)?;
+        let gone = |key: &Bytes| {
+            let address = Address::hashed(key);
+            spans.iter().any(|span| span.contains(&address))
+        };
+        let entries = due.entries.into_iter().filter(|(_, key)| gone(key));
+        let changes = entries
+            .map(|(deadline_ms, key)| (kv::expiry_key(*space, deadline_ms, &key).into(), None))
+            .collect();
+        let rest = due
+            .more
+            .map(|after| Garbage::Expiry(*space, spans.clone(), Some(after)));
+        Ok((WriteBatch { changes }, rest))
     }
 }
 

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorate_raft::ReplicaId;
 use quorate_shard::Budgeted;
 use quorate_storage::ShardId;
 use quorate_storage::engine::View;
@@ -43,6 +44,8 @@ pub(crate) enum Wake {
     /// Its owner asks at each tick.
     Nobody,
     Read(ReadPlace, JobKind),
+    /// Chunks can be sent to this replica.
+    Snapshot(ShardId, ReplicaId),
     /// The shard's replica gets a turn.
     Replica(ShardId),
 }

@@ -7,9 +7,11 @@
 //! | `deadlines` | when a request is late |
 //! | `allowance` | how much a turn may read |
 //! | `jobs` | work that another thread does, and its result |
+//! | `search` | what the store reads for itself |
 
 pub(crate) mod allowance;
 pub(crate) mod deadlines;
 pub(crate) mod jobs;
 pub(crate) mod routed;
+pub(crate) mod search;
 pub(crate) mod waiters;

@@ -4,6 +4,7 @@ use quorate_raft::{Index, Term};
 use quorate_request::Address;
 
 use crate::model::SplitSearch;
+use crate::pending::search::Search;
 use crate::pending::waiters::{NewWrite, Waiter};
 
 /// A split that a leader is preparing.
@@ -19,14 +20,17 @@ impl Plan {
     /// Whether a split by hand may replace it. That is so while an automatic one still measures the shard, which may
     /// not even lead to a split.
     pub(crate) fn can_be_replaced(&self) -> bool {
-        matches!(self.write.waiter, Waiter::None) && matches!(self.stage, Stage::Measuring(_))
+        matches!(self.write.waiter, Waiter::None)
+            && matches!(self.stage, Stage::Measuring | Stage::Slicing(_))
     }
 }
 
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// Measuring the shard to find the border.
-    Measuring(SplitSearch),
+    /// The shard is to be measured, to find the border.
+    Measuring,
+    /// A job has the search, and says whether it has ended it.
+    Slicing(Search<(SplitSearch, bool)>),
     /// Waiting for ids from the controller.
     AwaitingIds { border: Address },
 }

@@ -49,42 +49,46 @@ impl Replica {
         let young_since_ms = now_ms.saturating_sub(host.options.session_ttl_ms);
         let too_many = totals.sessions.saturating_sub(host.options.sessions_max) as usize;
         let too_large = totals.bytes.saturating_sub(host.options.session_bytes_max);
-        let is_old = |client: u128| opened_ms(client) < young_since_ms;
-        if too_many == 0 && too_large == 0 {
-            let now = NothingDue {
-                term: self.raft.term(),
-                space,
-                until_ms: now_ms,
-            };
-            if now.is_covered_by(self.forgetting.none_due) {
-                return Ok(());
-            }
+        let is_old = move |client: u128| opened_ms(client) < young_since_ms;
+        let has_room = too_many == 0 && too_large == 0;
+        let now = NothingDue {
+            term: self.raft.term(),
+            space,
+            until_ms: now_ms,
+        };
+        if has_room && now.is_covered_by(self.forgetting.none_due) && !self.forgetting.search.is_under_way() {
+            return Ok(());
+        }
+        let (index, ttl_ms) = (self.applied.index, host.options.session_ttl_ms);
+        let found = self.forgetting.search.run(host, move |rows| {
             // Usually it is enough to look at the oldest session.
-            let oldest = sessions::oldest(&host.engine, space, 1, 1)?;
-            let oldest = oldest.first().map(|oldest| oldest.client);
-            if !oldest.is_some_and(is_old) {
-                let opened_ms = oldest.map_or(now_ms, opened_ms);
-                let last_ms = opened_ms.saturating_add(host.options.session_ttl_ms);
-                let until_ms = last_ms
-                    .saturating_add(1)
-                    .min(now_ms.saturating_add(SEARCH_AFTER_MS));
+            let first = sessions::oldest(rows, space, 1, 1)?
+                .first()
+                .map(|oldest| oldest.client);
+            let last_ms = first.map_or(now_ms, opened_ms).saturating_add(ttl_ms);
+            let (mut clients, mut freed) = (Vec::new(), 0);
+            if !has_room || first.is_some_and(is_old) {
+                for oldest in sessions::oldest(rows, space, EXPIRED_SESSIONS_MAX, EXPIRED_ANSWERS_MAX)? {
+                    if clients.len() >= too_many && freed >= too_large && !is_old(oldest.client) {
+                        break;
+                    }
+                    freed += oldest.bytes;
+                    clients.push(oldest.client);
+                }
+            }
+            Ok((index, last_ms.saturating_add(1), clients))
+        })?;
+        match found {
+            None => {}
+            Some((index, end_ms, clients)) if clients.is_empty() => {
+                let until_ms = end_ms.min(now_ms.saturating_add(SEARCH_AFTER_MS));
                 self.forgetting.none_due = Some(NothingDue { until_ms, ..now });
-                self.forgetting.first_end = Some((self.applied.index, last_ms.saturating_add(1)));
-                return Ok(());
+                self.forgetting.first_end = Some((index, end_ms));
             }
-        }
-        let mut clients = Vec::new();
-        let mut freed = 0;
-        for oldest in sessions::oldest(&host.engine, space, EXPIRED_SESSIONS_MAX, EXPIRED_ANSWERS_MAX)? {
-            if clients.len() >= too_many && freed >= too_large && !is_old(oldest.client) {
-                break;
+            Some((.., clients)) => {
+                self.forgetting.is_under_way = true;
+                self.take_sweep(host, times, Op::ExpireSessions { clients });
             }
-            freed += oldest.bytes;
-            clients.push(oldest.client);
-        }
-        if !clients.is_empty() {
-            self.forgetting.is_under_way = true;
-            self.take_sweep(host, times, Op::ExpireSessions { clients });
         }
         Ok(())
     }

@@ -106,7 +106,7 @@ impl Replica {
             is_out_of_space: self.is_out_of_space(host, &Op::Walked { pass: 0, next: None }, times.wall_ms),
         };
         let (model, shard) = self.lend();
-        for op in model.background_work(&host.engine, &shard, tick)? {
+        for op in model.background_work(host, &shard, tick)? {
             self.take_sweep(host, times, op);
         }
         Ok(())
@@ -123,7 +123,7 @@ impl Replica {
     /// Answers those of them whose time has come.
     pub(crate) fn wake<E: Engine>(&mut self, host: &mut Host<E>, times: Times) -> Result<(), EngineError> {
         let (model, shard) = self.lend();
-        let returned = model.wake(&host.engine, &shard, times)?;
+        let returned = model.wake(host, &shard, times)?;
         self.send_back(host, returned);
         Ok(())
     }

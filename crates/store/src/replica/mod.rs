@@ -47,6 +47,7 @@ use quorate_storage::engine::{BatchSeq, Engine};
 use crate::host::Host;
 use crate::model::Model;
 use crate::outage::Outage;
+use crate::pending::search::Search;
 use crate::pending::waiters::{NewWrite, PendingRead, PendingWrite, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
@@ -76,6 +77,8 @@ struct Forgetting {
     /// Whether it has proposed to forget some.
     is_under_way: bool,
     none_due: Option<NothingDue>,
+    /// Finds, at an applied index, when the oldest session ends and which are to be forgotten.
+    search: Search<(Index, u64, Vec<u128>)>,
     /// The applied index at the last search that found none to forget, and when the oldest one ends.
     first_end: Option<(Index, u64)>,
 }
@@ -385,6 +388,7 @@ impl Replica {
     /// The sweeps that it has proposed may never be applied.
     pub(crate) fn forget_sweeps(&mut self) {
         self.forgetting.is_under_way = false;
+        self.forgetting.search = Search::default();
         self.model.proposals_failed();
     }
 

@@ -24,7 +24,7 @@ impl Replica {
 
     /// The outcome of a session's write, if the applied state already has one (S4). It is final, so even a deposed
     /// leader may report it. If the write is under way, it is proposed again, and the second entry then finds the
-    /// outcome of the first.
+    /// outcome of the first. So it is if the table is not in memory.
     pub(crate) fn known_outcome<E: Engine>(
         &self,
         engine: &E,
@@ -33,10 +33,12 @@ impl Replica {
         op: &Op,
     ) -> Result<Option<Outcome>, EngineError> {
         let stamp_ms = self.next_stamp_ms(times);
-        let get = |key: &[u8]| engine.get(key);
-        match sessions::standing(get, self.descriptor.sessions, &self.sessions, stamp_ms, write, op)? {
-            Standing::New(_) => Ok(None),
-            Standing::Settled(outcome) => Ok(Some(outcome)),
+        let get = |key: &[u8]| engine.try_get(key);
+        match sessions::standing(get, self.descriptor.sessions, &self.sessions, stamp_ms, write, op) {
+            Ok(Standing::New(_)) => Ok(None),
+            Ok(Standing::Settled(outcome)) => Ok(Some(outcome)),
+            Err(error) if error.is_postponed() => Ok(None),
+            Err(error) => Err(error),
         }
     }
 

@@ -3,11 +3,12 @@
 //! | file | duty |
 //! | --- | --- |
 //! | `source` | chooses the sender: a follower that is up to date, or the leader itself |
-//! | `send` | sends a snapshot in chunks |
+//! | `send`, `cutting` | send a snapshot in chunks |
 //! | `receive` | stages the chunks, and installs the snapshot (P5) |
 //! | `state` | the snapshots under way |
 //! | `log_hold` | holds the log that the receiver needs afterwards |
 
+mod cutting;
 mod log_hold;
 mod receive;
 mod send;

@@ -7,23 +7,25 @@
 
 use bytes::Bytes;
 use quorate_member::Chunks;
-use quorate_proto::{PeerMessage, SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotState, encode_pair};
+use quorate_proto::{PeerMessage, SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotState};
 use quorate_raft::{ReplicaId, Term};
-use quorate_shard::Exported;
-use quorate_storage::engine::Engine;
+use quorate_shard::Budgeted;
+use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ShardId, StoreId};
 
+use super::cutting::{Cut, cut};
 use super::receive::STALL_TICKS;
 use super::source::{REPORT_TICKS, follows, report};
 use super::state::{Requester, Sending, Snapshots};
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::model;
+use crate::pending::jobs::{JobKind, Wake};
+use crate::pending::search::Search;
 use crate::shards::Shards;
 
 /// Chunks sent and not yet acknowledged.
 const WINDOW: usize = 16;
-/// Chunks that are sent at once. Reading them blocks the thread that drives Raft, so the rest follows with each
+/// Chunks that are sent at once. Sending them takes the thread that drives Raft, so the rest follows with each
 /// acknowledgement and each tick.
 const BURST: usize = 2;
 /// Ticks without an acknowledgement after which the chunks in flight are sent again.
@@ -34,6 +36,38 @@ const SLOW_LINK_BYTES_PER_TICK: u64 = 16 << 10;
 const ALIVE_TICKS: u64 = 40;
 /// The number of the empty chunk that says so. No receiver waits for a chunk with this number.
 const ALIVE: u32 = u32::MAX;
+
+/// The chunk behind a key; `None` while a job reads it, with some that follow.
+fn next_cut<E: Engine>(
+    host: &mut Host<E>,
+    sending: &mut Sending<E::Snapshot>,
+    after: Option<Bytes>,
+    wake: Wake,
+) -> Result<Option<Cut>, EngineError> {
+    sending
+        .ahead
+        .extend(sending.cutting.take()?.into_iter().flatten());
+    // Otherwise earlier chunks are to be sent again.
+    if sending.ahead.front().is_some_and(|cut| cut.after == after) {
+        return Ok(sending.ahead.pop_front());
+    }
+    sending.ahead.clear();
+    if sending.cutting.is_under_way() {
+        return Ok(None);
+    }
+    let (spaces, span) = (sending.spaces, sending.header.span.clone());
+    let (rows, bytes) = (host.allowance.rows(), host.options.snapshot_chunk_bytes);
+    let view = Budgeted::new(&sending.view, rows);
+    let cuts = cut(&view, (spaces, &span), after.clone(), (1, bytes));
+    host.allowance.spend(rows - view.left());
+    if !cuts.as_ref().is_err_and(EngineError::is_postponed) {
+        return Ok(cuts?.pop());
+    }
+    let view = sending.view.clone();
+    let work = move || cut(&view, (spaces, &span), after, (WINDOW, bytes));
+    sending.cutting = Search::of(host.begin_job(JobKind::Background, wake, work));
+    Ok(None)
+}
 
 impl<E: Engine> Snapshots<E> {
     /// Begins to send a snapshot to `peer`, as the leader of `term` or for a leader that has requested it.
@@ -77,6 +111,8 @@ impl<E: Engine> Snapshots<E> {
             spaces: replica.descriptor().spaces(),
             header,
             chunks: Chunks::new(None, host.ticks()),
+            ahead: Default::default(),
+            cutting: Search::default(),
             heard_at: host.ticks(),
             travel_ticks: 0,
         };
@@ -85,7 +121,12 @@ impl<E: Engine> Snapshots<E> {
     }
 
     /// Sends chunks as far as the window and the rate allow.
-    fn pump(&mut self, host: &mut Host<E>, shard: ShardId, peer: ReplicaId) -> Result<(), StoreError> {
+    pub(crate) fn pump(
+        &mut self,
+        host: &mut Host<E>,
+        shard: ShardId,
+        peer: ReplicaId,
+    ) -> Result<(), StoreError> {
         let Some(sending) = self.sending.get_mut(&(shard, peer)) else {
             return Ok(());
         };
@@ -94,17 +135,10 @@ impl<E: Engine> Snapshots<E> {
             && self.allowance > 0
             && let Some((seq, after)) = sending.chunks.next()
         {
-            let Exported { pairs, more } = model::export(
-                &sending.view,
-                sending.spaces,
-                &sending.header.span,
-                after.as_deref(),
-                host.options.snapshot_chunk_bytes,
-            )?;
-            let mut encoded = Vec::new();
-            for (key, value) in &pairs {
-                encode_pair(&mut encoded, key, value);
-            }
+            let (after, wake) = (after.clone(), Wake::Snapshot(shard, peer));
+            let Some(Cut { pairs, crc, more, .. }) = next_cut(host, sending, after, wake)? else {
+                break;
+            };
             let chunk = SnapshotChunk {
                 shard,
                 from: sending.from,
@@ -112,8 +146,8 @@ impl<E: Engine> Snapshots<E> {
                 id: sending.id,
                 seq,
                 header: sending.header.clone(),
-                crc: crc32c::crc32c(&encoded),
-                pairs: encoded.into(),
+                crc,
+                pairs,
                 last: more.is_none(),
             };
             if sending.chunks.in_flight() == 0 {

@@ -1,6 +1,6 @@
 //! The snapshots under way.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_member::Chunks;
@@ -9,6 +9,9 @@ use quorate_raft::{Index, ReplicaId};
 use quorate_shard::{Space, Spaces};
 use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
+
+use super::cutting::Cut;
+use crate::pending::search::Search;
 
 /// A shard, and the replica that is to get a snapshot of it.
 type Receiver = (ShardId, ReplicaId);
@@ -80,6 +83,9 @@ pub(super) struct Sending<V> {
     pub(super) header: SnapshotHeader,
     /// The chunks. Each begins behind a key, relative to the space.
     pub(super) chunks: Chunks<Option<Bytes>>,
+    /// Those that were read and not yet sent, and the job that reads further ones.
+    pub(super) ahead: VecDeque<Cut>,
+    pub(super) cutting: Search<Vec<Cut>>,
     /// The tick when the receiver last heard of the sender.
     pub(super) heard_at: u64,
     /// Ticks that the longest chunk in flight may take on its way.

@@ -90,8 +90,14 @@ impl<E: Engine> Store<E> {
     }
 
     fn step_coordinator(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        let (host, shards, replica) = (&self.host, &self.shards, &self.shards[at]);
+        let (shards, replica) = (&self.shards, &self.shards[at]);
         let applied = replica.applied();
+        let has_applied_all = (applied.term, applied.index) == (replica.raft.term(), replica.last_taken());
+        if has_applied_all {
+            self.coordinator
+                .load(&mut self.host, replica.descriptor().sessions)?;
+        }
+        let host = &self.host;
         Ok(self.coordinator.step(&Surroundings {
             times,
             tick_us: host.options.tick_us,
@@ -100,7 +106,7 @@ impl<E: Engine> Store<E> {
             deadlines: &host.deadlines,
             pubsub: &self.services.pubsub,
             state: (&host.engine, replica.descriptor().sessions),
-            has_applied_all: (applied.term, applied.index) == (replica.raft.term(), replica.last_taken()),
+            has_applied_all,
             is_handing_over: replica.raft.transferring_to().is_some(),
             // Slots without a known shard are asked for together.
             shard_of: &|slot| shards.shard_at(slot).unwrap_or(ShardId(u64::MAX)),

@@ -17,6 +17,7 @@ impl<E: Engine> Store<E> {
         self.host.counters.jobs -= 1;
         match done.deliver() {
             Wake::Nobody => {}
+            Wake::Snapshot(shard, peer) => self.snapshots.pump(&mut self.host, shard, peer)?,
             Wake::Read(place, kind) => self.read_job_ended(times, place, kind)?,
             Wake::Replica(shard) => {
                 if let Some(at) = self.shards.find(shard) {

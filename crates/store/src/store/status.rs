@@ -173,6 +173,20 @@ impl<E: Engine> Store<E> {
         )))
     }
 
+    /// [`Store::digest`] of this moment, as work for another thread.
+    pub fn digest_later(
+        &self,
+        shard: ShardId,
+    ) -> impl FnOnce() -> Result<Option<(Applied, u64)>, StoreError> + Send + use<E> {
+        let replica = self.shards.get(shard);
+        let state = replica.map(|replica| (replica.applied(), replica.descriptor().clone()));
+        let view = self.host.engine.snapshot();
+        move || match state {
+            Some((applied, descriptor)) => Ok(Some((applied, model::digest(&view, &descriptor)?))),
+            None => Ok(None),
+        }
+    }
+
     /// The totals of a shard's session table, as stored and as counted anew. Reads the whole table.
     pub fn sessions(&self, shard: ShardId) -> Result<Option<(SessionTotals, SessionTotals)>, StoreError> {
         let Some(at) = self.shards.find(shard) else {

@@ -23,6 +23,7 @@ const GC_TICKS: u64 = 4;
 impl<E: Engine> Store<E> {
     pub(super) fn tick(&mut self, times: Times) -> Result<(), StoreError> {
         self.host.process.begin_tick();
+        self.host.allowance.renew();
         let now_ms = self.steady_clock.now_ms(times);
         self.sleep_tick(times, now_ms)?;
         for nth in 0..self.shards.awake_places().len() {
@@ -64,7 +65,7 @@ impl<E: Engine> Store<E> {
         self.control.heartbeat_tick(host, shards, times);
         self.control.record_reports(host, shards, times);
         self.snapshots.tick(host, shards)?;
-        host.spaces.tick(&mut host.engine)?;
+        host.remove_garbage()?;
         host.process.count_stopping();
         leaders::tick(host, shards, times)?;
         let question = if host.worker().is_first() {

@@ -11,6 +11,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
 
 use super::io::{Outbox, Surroundings};
+use crate::pending::search::{Search, Searcher};
 
 fn row_of(space: Space, batch: BatchId) -> Vec<u8> {
     let numbers = [batch.coordinator.0, batch.term.0, batch.number];
@@ -67,6 +68,7 @@ pub(crate) fn kept((view, space): (&dyn View, Space)) -> Result<BTreeMap<BatchId
 pub(super) struct Decisions {
     /// Whether those of earlier leaders were read.
     pub(super) are_loaded: bool,
+    loading: Search<BTreeMap<BatchId, Vec<u16>>>,
     /// With a slot of each shard that has not answered Finish.
     unfinished: BTreeMap<BatchId, Vec<u16>>,
     /// The shards that are to get Finish again at the next tick.
@@ -77,17 +79,26 @@ pub(super) struct Decisions {
 }
 
 impl Decisions {
-    /// Reads the state, which has all that was proposed.
-    pub(super) fn catch_up(
+    /// Reads the decisions of earlier leaders, all of which are applied. The rows of forgotten ones make that long.
+    pub(super) fn load(
         &mut self,
-        around: &Surroundings<'_>,
+        searcher: &mut impl Searcher,
+        space: Space,
         out: &mut Outbox,
     ) -> Result<(), EngineError> {
-        if !std::mem::replace(&mut self.are_loaded, true) {
-            for (batch, slots) in kept(around.state)? {
+        if !self.are_loaded
+            && let Some(all) = self.loading.run(searcher, move |rows| kept((rows, space)))?
+        {
+            self.are_loaded = true;
+            for (batch, slots) in all {
                 self.finish(batch, slots, out);
             }
         }
+        Ok(())
+    }
+
+    /// Reads the state, which has all that was proposed.
+    pub(super) fn catch_up(&mut self, around: &Surroundings<'_>) -> Result<(), EngineError> {
         for batch in std::mem::take(&mut self.forgetting) {
             if is_kept(around.state, batch)? {
                 self.finished.push(batch);

@@ -33,6 +33,7 @@ use self::pass::Passed;
 use self::queue::{Member, Queue};
 use self::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, RequestId};
+use crate::pending::search::Searcher;
 
 /// Each worker has one, which is idle unless a replica of that worker leads the coordinator's shard.
 #[derive(Default)]
@@ -188,10 +189,15 @@ impl Coordinator {
         }
     }
 
+    /// Comes before each step of a leader that has applied its whole log.
+    pub(crate) fn load(&mut self, searcher: &mut impl Searcher, space: Space) -> Result<(), EngineError> {
+        self.decisions.load(searcher, space, &mut self.out)
+    }
+
     /// Goes on as far as it can.
     pub(crate) fn step(&mut self, around: &Surroundings<'_>) -> Result<(), EngineError> {
         if around.has_applied_all {
-            self.decisions.catch_up(around, &mut self.out)?;
+            self.decisions.catch_up(around)?;
         }
         let has_ticked = std::mem::take(&mut self.has_ticked);
         if has_ticked {

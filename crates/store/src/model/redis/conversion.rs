@@ -4,10 +4,11 @@ use quorate_keyspace::forms::{self, Stage};
 use quorate_proto::{Feature, Op};
 use quorate_raft::Index;
 use quorate_shard::Txn;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 
 use super::Redis;
 use crate::model::context::{ShardState, Tick};
+use crate::pending::search::{Search, Searcher};
 
 /// What a leader knows of it. How far it has come is replicated state.
 #[derive(Debug, Default)]
@@ -15,6 +16,7 @@ pub(super) struct Conversion {
     has_ended: bool,
     /// The next search waits until this index is applied.
     proposed_until: Index,
+    search: Search<Vec<Op>>,
 }
 
 impl Redis {
@@ -25,18 +27,28 @@ impl Redis {
 
     pub(super) fn conversions(
         &mut self,
-        view: &impl View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
-        self.conversion.has_ended =
-            shard.descriptor.span.is_empty() || self.generations.stage(&Txn::new(view))? == Stage::Converted;
+        if let Some(stage) = searcher.try_here(|rows| self.generations.stage(&Txn::new(rows)))? {
+            self.conversion.has_ended = stage == Stage::Converted;
+        }
+        self.conversion.has_ended |= shard.descriptor.span.is_empty();
         // A converted key takes its space twice until the engine has merged its tables.
         let may_go_on = tick.version >= Feature::LargeKeys.since() && !tick.is_out_of_space;
         if self.conversion.has_ended || !may_go_on || shard.applied.index < self.conversion.proposed_until {
             return Ok(Vec::new());
         }
-        let mut ops = forms::search(view, shard.descriptor.spaces())?;
+        let spaces = shard.descriptor.spaces();
+        let Some(mut ops) = self
+            .conversion
+            .search
+            .run(searcher, move |rows| forms::search(rows, spaces))?
+        else {
+            return Ok(Vec::new());
+        };
+        self.conversion.has_ended = ops.is_empty();
         ops.retain(|op| !quorate_keyspace::slot_of_op(op).is_some_and(|slot| self.holds.is_stalled(slot)));
         self.conversion.proposed_until = Index(shard.last_taken().0 + ops.len() as u64);
         Ok(ops)

@@ -3,21 +3,23 @@
 use quorate_keyspace::census;
 use quorate_proto::{Feature, Op};
 use quorate_raft::{Index, Term};
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 
 use crate::model::context::{ShardState, Tick};
+use crate::pending::search::{Search, Searcher};
 
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     pub(super) is_complete: bool,
     /// About where the last step is in the log. A step too many does no harm.
     proposed: (Term, Index),
+    search: Search<bool>,
 }
 
 impl Counting {
     pub(super) fn next_step(
         &mut self,
-        view: &impl View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Option<Op>, EngineError> {
@@ -27,8 +29,17 @@ impl Counting {
             return Ok(None);
         }
         // The controller's shard has no keys.
-        self.is_complete =
-            shard.descriptor.span.slots().is_empty() || census::is_complete(view, shard.descriptor.spaces())?;
+        let (has_no_keys, spaces) = (
+            shard.descriptor.span.slots().is_empty(),
+            shard.descriptor.spaces(),
+        );
+        let found = self.search.run(searcher, move |rows| {
+            Ok(has_no_keys || census::is_complete(rows, spaces)?)
+        })?;
+        let Some(is_complete) = found else {
+            return Ok(None);
+        };
+        self.is_complete = is_complete;
         self.proposed = (term, shard.last_taken().next());
         Ok((!self.is_complete).then_some(Op::CountKeys))
     }

@@ -1,9 +1,11 @@
 //! What a leader knows about the expiry of keys.
 
 use bytes::Bytes;
-use quorate_keyspace::Frontier;
+use quorate_keyspace::{Due, Frontier};
+use quorate_proto::Op;
 use quorate_raft::Term;
 
+use crate::pending::search::Search;
 use crate::time::NothingDue;
 
 /// How far a leader has searched for rows to remove.
@@ -13,6 +15,8 @@ pub(crate) struct Frontiers {
     pub(super) marks: Frontier,
     pub(super) database_marks: Frontier,
     pub(super) database_deadlines: Frontier,
+    /// The job to which the three are lent.
+    pub(super) search: Search<(Vec<Op>, [Frontier; 3])>,
 }
 
 impl Frontiers {
@@ -25,6 +29,14 @@ impl Frontiers {
             };
         }
         self
+    }
+
+    pub(super) fn each(&mut self) -> [&mut Frontier; 3] {
+        [
+            &mut self.marks,
+            &mut self.database_marks,
+            &mut self.database_deadlines,
+        ]
     }
 
     /// Takes note of a batch that is applied.
@@ -47,6 +59,8 @@ pub(crate) struct Expiry {
     pub(super) has_backlog: bool,
     /// The time before which no key expires. Searches begin there, and not among the entries that were removed.
     pub(super) no_keys_due: Option<NothingDue>,
+    /// The search for expired keys: what it is valid for, the keys, and a time before which no key expires.
+    pub(super) search: Search<(NothingDue, Due, u64)>,
     pub(super) frontiers: Frontiers,
     /// The engine key behind which the search for expired keys continues.
     pub(super) swept_through: Option<Bytes>,

@@ -17,7 +17,11 @@ impl Redis {
             return None;
         }
         let frontiers = &self.expiry.frontiers;
-        if self.is_converting() || !frontiers.marks.is_exhausted() || !frontiers.database_marks.is_exhausted()
+        if self.is_converting()
+            || self.expiry.search.is_under_way()
+            || frontiers.search.is_under_way()
+            || !frontiers.marks.is_exhausted()
+            || !frontiers.database_marks.is_exhausted()
         {
             return None;
         }

@@ -8,7 +8,7 @@
 //! | `conversion` | gives large keys of older versions their new forms |
 //! | `queue`, `holding` | hold requests back while scripts run (rules X) |
 //! | `rounds`, `round` | have scripts run |
-//! | `waits`, `waking`, `promises` | blocked clients, at the leader (rules W) |
+//! | `waits`, `waking`, `trial`, `promises` | blocked clients, at the leader (rules W) |
 //! | `blocked` | a blocked client, at its own node |
 //! | `watching` | the keys that clients watch (rules V) |
 //! | `pubsub`, `audience` | messages and changed keys, and who listens to them (rules E) |
@@ -37,6 +37,7 @@ pub(super) mod round;
 mod rounds;
 pub(super) mod size_scan;
 mod sweeps;
+mod trial;
 mod waits;
 mod waking;
 pub(super) mod watching;

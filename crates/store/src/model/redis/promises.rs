@@ -4,6 +4,7 @@
 //! on the same keys have come. Otherwise one that takes several elements could take those of the others.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_keyspace::waits::sources;
@@ -21,7 +22,7 @@ pub(super) fn lines_of(wait: &Wait) -> impl Iterator<Item = Line> {
 
 #[derive(Debug)]
 pub(super) struct Promise {
-    pub(super) wait: Box<Wait>,
+    pub(super) wait: Arc<Wait>,
     pub(super) until_us: u64,
     /// The client's node, unless it is this one.
     pub(super) store: Option<StoreId>,
@@ -53,7 +54,7 @@ impl Promises {
         &self.given
     }
 
-    pub(super) fn give(&mut self, wait: Box<Wait>, until_us: u64, store: Option<StoreId>) {
+    pub(super) fn give(&mut self, wait: Arc<Wait>, until_us: u64, store: Option<StoreId>) {
         self.given.push(Promise {
             wait,
             until_us,

@@ -5,16 +5,18 @@
 //! keys that they meet. If a clock is a day ahead for a few seconds, only the keys that are used in these seconds are
 //! lost, and not all that have a deadline.
 //!
-//! A search scans the engine, and may have to wait for its sync. So a leader remembers the time until which a search
+//! A search scans the engine, and may need a job. So a leader remembers the time until which a search
 //! would find nothing.
 
 use quorate_keyspace as kv;
 use quorate_proto::{Feature, Op};
 use quorate_shard::Txn;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 
 use super::Redis;
 use crate::model::context::{ShardState, Tick};
+use crate::pending::jobs::{JobKind, Wake};
+use crate::pending::search::{Rows, Searcher};
 use crate::time::NothingDue;
 
 /// Keys that one entry removes (T3).
@@ -25,30 +27,31 @@ const SWEEP_TICKS: u64 = 5;
 impl Redis {
     pub(crate) fn sweeps(
         &mut self,
-        view: &impl View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
-        let mut sweeps = self.conversions(view, shard, tick)?;
-        if (tick.number.is_multiple_of(SWEEP_TICKS) || self.expiry.has_backlog) && !self.expiry.is_sweeping {
-            sweeps.extend(self.sweep_keys(view, shard, tick.steady_ms)?);
+        let mut sweeps = self.conversions(searcher, shard, tick)?;
+        let goes_on = self.expiry.has_backlog || self.expiry.search.is_under_way();
+        if (tick.number.is_multiple_of(SWEEP_TICKS) || goes_on) && !self.expiry.is_sweeping {
+            sweeps.extend(self.sweep_keys(searcher, shard, tick.steady_ms)?);
         }
-        if !self.expiry.is_sweeping_elements && self.generations.any(&Txn::new(view))? {
-            sweeps.extend(self.sweep_elements(view, shard)?);
+        for sweep in self.sweep_rows(searcher, shard, tick)? {
+            match sweep {
+                Op::SweepElements { slot, .. } if self.holds.is_stalled(slot) => continue,
+                Op::SweepElements { .. } => self.expiry.is_sweeping_elements = true,
+                _ => self.expiry.is_sweeping_databases = true,
+            }
+            sweeps.push(sweep);
         }
-        let has_databases =
-            shard.descriptor.has_slot(kv::DATABASES_SLOT) && tick.version >= Feature::Databases.since();
-        if has_databases && !self.expiry.is_sweeping_databases {
-            sweeps.extend(self.sweep_databases(view, shard, tick.steady_ms)?);
-        }
-        sweeps.extend(self.counting.next_step(view, shard, tick)?);
+        sweeps.extend(self.counting.next_step(searcher, shard, tick)?);
         Ok(sweeps)
     }
 
     /// T3: the removal of expired keys.
     fn sweep_keys(
         &mut self,
-        view: &impl View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         now_ms: u64,
     ) -> Result<Option<Op>, EngineError> {
@@ -59,56 +62,105 @@ impl Redis {
             // Not the shard's time, which a wrong clock may have driven ahead. Entries judge deadlines by the wall clock.
             until_ms: now_ms,
         };
-        if now.is_covered_by(self.expiry.no_keys_due) {
-            return Ok(None);
-        }
-        let after = match &self.expiry.swept_through {
-            Some(entry) => entry.to_vec(),
-            None => {
-                let known = self
-                    .expiry
-                    .no_keys_due
-                    .filter(|known| (known.term, known.space) == (now.term, now.space));
-                let from_ms = known.map_or(0, |known| known.until_ms);
-                let until_ms = kv::first_deadline(view, spaces.data, from_ms)?.unwrap_or(u64::MAX);
-                self.expiry.no_keys_due = Some(NothingDue { until_ms, ..now });
-                kv::expiry_key(spaces.data, until_ms.saturating_sub(1), &[u8::MAX])
+        let is_valid = |known: &NothingDue| (known.term, known.space) == (now.term, now.space);
+        let from_ms = self
+            .expiry
+            .no_keys_due
+            .filter(is_valid)
+            .map_or(0, |known| known.until_ms);
+        if !self.expiry.search.is_under_way() {
+            if now.is_covered_by(self.expiry.no_keys_due) {
+                return Ok(None);
             }
+            // J4: until the search has ended, this is the earliest deadline that was written behind its view.
+            self.expiry.no_keys_due = Some(NothingDue {
+                until_ms: u64::MAX,
+                ..now
+            });
+        }
+        let swept_through = self.expiry.swept_through.clone();
+        let found = self.expiry.search.run(searcher, move |rows| {
+            let (first_ms, after) = match &swept_through {
+                Some(entry) => (from_ms, entry.to_vec()),
+                None => {
+                    let first_ms = kv::first_deadline(rows, spaces.data, from_ms)?.unwrap_or(u64::MAX);
+                    (
+                        first_ms,
+                        kv::expiry_key(spaces.data, first_ms.saturating_sub(1), &[u8::MAX]),
+                    )
+                }
+            };
+            Ok((
+                now,
+                kv::due(rows, spaces, now_ms, Some(&after), SWEEP_MAX)?,
+                first_ms,
+            ))
+        })?;
+        let Some((then, mut found, first_ms)) = found.filter(|(then, ..)| is_valid(then)) else {
+            return Ok(None);
         };
-        let mut found = kv::due(view, spaces, now_ms, Some(&after), SWEEP_MAX)?;
+        if let Some(known) = &mut self.expiry.no_keys_due {
+            known.until_ms = known.until_ms.min(first_ms);
+        }
         self.expiry.has_backlog = found.has_backlog() || found.more.is_some();
         // No time says where to go on among the keys of other shards, or among many that have one deadline.
         let has_one_deadline = found.entries.windows(2).all(|pair| pair[0].0 == pair[1].0);
         let goes_on = spaces.only.is_some() || has_one_deadline && !found.has_backlog();
         self.expiry.swept_through = found.more.take().filter(|_| goes_on);
-        found.reach(now_ms);
+        found.reach(then.until_ms);
         let mut due = found.entries;
         due.retain(|(_, key)| !self.holds.is_stalled(kv::slot_of(key)));
         self.expiry.is_sweeping = !due.is_empty();
         Ok(self.expiry.is_sweeping.then_some(Op::Sweep { due }))
     }
 
-    /// The removal of elements of large collections that were deleted, a few with each entry.
-    fn sweep_elements(&mut self, view: &impl View, shard: &ShardState<'_>) -> Result<Vec<Op>, EngineError> {
-        let frontiers = self.expiry.frontiers.in_term(shard.raft.term());
-        let mut sweeps = kv::element_sweeps(view, shard.descriptor.spaces(), &mut frontiers.marks)?;
-        sweeps
-            .retain(|sweep| !matches!(sweep, Op::SweepElements { slot, .. } if self.holds.is_stalled(*slot)));
-        self.expiry.is_sweeping_elements = !sweeps.is_empty();
-        Ok(sweeps)
-    }
-
-    /// The removal of a few rows that have expired or are gone in the databases from 1 on.
-    fn sweep_databases(
+    /// The removal of a few elements of large collections that were deleted, and of a few rows that have expired or are gone
+    /// in the databases from 1 on.
+    fn sweep_rows(
         &mut self,
-        view: &impl View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
-        now_ms: u64,
-    ) -> Result<Option<Op>, EngineError> {
+        tick: Tick,
+    ) -> Result<Vec<Op>, EngineError> {
         let frontiers = self.expiry.frontiers.in_term(shard.raft.term());
-        let (deadlines, marks) = (&mut frontiers.database_deadlines, &mut frontiers.database_marks);
-        let sweep = kv::database_sweep(view, shard.descriptor.sessions, now_ms, deadlines, marks)?;
-        self.expiry.is_sweeping_databases = sweep.is_some();
-        Ok(sweep)
+        if let Some((sweeps, lent)) = frontiers.search.take()? {
+            for (frontier, lent) in frontiers.each().into_iter().zip(lent) {
+                frontier.take_back(lent);
+            }
+            return Ok(sweeps);
+        }
+        if frontiers.search.is_under_way() {
+            return Ok(Vec::new());
+        }
+        let of_elements = !self.expiry.is_sweeping_elements
+            && searcher.try_here(|rows| self.generations.any(&Txn::new(rows)))? != Some(false);
+        let of_databases = !self.expiry.is_sweeping_databases
+            && shard.descriptor.has_slot(kv::DATABASES_SLOT)
+            && tick.version >= Feature::Databases.since();
+        let spaces = shard.descriptor.spaces();
+        let search = move |rows: &Rows<'_>, [marks, database_marks, deadlines]: [&mut kv::Frontier; 3]| {
+            let mut sweeps = Vec::new();
+            if of_elements {
+                sweeps = kv::element_sweeps(rows, spaces, marks)?;
+            }
+            if of_databases {
+                sweeps.extend(kv::database_sweep(
+                    rows,
+                    spaces.sessions,
+                    tick.steady_ms,
+                    deadlines,
+                    database_marks,
+                )?);
+            }
+            Ok::<_, EngineError>(sweeps)
+        };
+        if let Some(sweeps) = searcher.try_here(|rows| search(rows, frontiers.each()))? {
+            return Ok(sweeps);
+        }
+        let mut lent = frontiers.each().map(kv::Frontier::lend);
+        frontiers.search = searcher.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
+            Ok((search(rows, lent.each_mut())?, lent))
+        });
+        Ok(Vec::new())
     }
 }

@@ -7,6 +7,7 @@
 //! who comes later does not overtake.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_keyspace::waits::{Changed, changed};
@@ -15,15 +16,14 @@ use quorate_raft::Index;
 use quorate_storage::StoreId;
 
 use super::promises::{Line, Promise, Promises, lines_of};
+use super::trial::{Tried, Turn, Untried};
+use crate::pending::search::Search;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::time::Times;
 
-/// When a wait began, and its number here.
-type Turn = (u64, u64);
-
 #[derive(Debug)]
 pub(super) struct Held {
-    pub(super) wait: Box<Wait>,
+    pub(super) wait: Arc<Wait>,
     pub(super) read: PendingRead,
 }
 
@@ -40,10 +40,10 @@ pub(crate) struct Waits {
     pub(super) held: BTreeMap<Turn, Held>,
     lines: BTreeMap<Line, BTreeSet<Turn>>,
     by_seed: BTreeSet<(u64, Turn)>,
-    /// Waits that were not tried out yet.
-    pub(super) new: BTreeSet<Turn>,
-    /// The lines whose waits may find something now.
-    pub(super) changed: BTreeSet<Line>,
+    pub(super) untried: Untried,
+    /// The job that tries waits out, and those of them that are new.
+    pub(super) trial: Search<Tried>,
+    pub(super) new_on_trial: BTreeSet<Turn>,
     pub(super) promises: Promises,
     pub(super) counts: Vec<Count>,
     came: u64,
@@ -61,7 +61,7 @@ impl Waits {
     }
 
     /// Keeps a read that asks for `wait`.
-    pub(crate) fn hold(&mut self, wait: Box<Wait>, read: PendingRead) {
+    pub(crate) fn hold(&mut self, wait: Arc<Wait>, read: PendingRead) {
         // It was woken before, and another was faster.
         self.end_promises(|promise| promise.wait.run.seed == wait.run.seed);
         self.came += 1;
@@ -70,7 +70,7 @@ impl Waits {
             self.lines.entry(line).or_default().insert(turn);
         }
         self.by_seed.insert((wait.run.seed, turn));
-        self.new.insert(turn);
+        self.untried.new.insert(turn);
         self.held.insert(turn, Held { wait, read });
     }
 
@@ -92,7 +92,7 @@ impl Waits {
         }
         self.end_promises(|promise| promise.wait.run.seed == seed);
         // Under ONCE its client may wait anew, on another connection. That write has its answer now.
-        self.new.extend(self.turns_of(seed));
+        self.untried.new.extend(self.turns_of(seed));
     }
 
     /// Takes note of a batch that is applied. `has_flushed`: it has emptied a shard.
@@ -102,13 +102,13 @@ impl Waits {
             match change {
                 Changed::Key(key) => {
                     let lines = self.lines.range((key.clone(), 0)..=(key, u8::MAX));
-                    self.changed.extend(lines.map(|(line, _)| line.clone()));
+                    self.untried.changed.extend(lines.map(|(line, _)| line.clone()));
                 }
                 Changed::Database => is_all = true,
             }
         }
         if is_all {
-            self.changed.extend(self.lines.keys().cloned());
+            self.untried.changed.extend(self.lines.keys().cloned());
         }
     }
 
@@ -140,7 +140,7 @@ impl Waits {
     pub(crate) fn tick(&mut self, times: Times) -> Vec<Waiter> {
         self.end_promises(|promise| promise.until_us <= times.mono_us);
         let mut over = self.turns_where(|held| is_over(&held.read, times));
-        over.retain(|turn| !self.new.contains(turn));
+        over.retain(|turn| !self.untried.new.contains(turn) && !self.new_on_trial.contains(turn));
         self.end(over)
     }
 
@@ -162,7 +162,8 @@ impl Waits {
     /// What was promised may be there for the next one.
     fn end_promises(&mut self, which: impl Fn(&Promise) -> bool) {
         let lines = self.promises.end(which).into_iter();
-        self.changed
+        self.untried
+            .changed
             .extend(lines.filter(|line| self.lines.contains_key(line)));
     }
 
@@ -174,21 +175,44 @@ impl Waits {
                 && turns.is_empty()
             {
                 self.lines.remove(&line);
-                self.changed.remove(&line);
+                self.untried.changed.remove(&line);
             }
         }
         self.by_seed.remove(&(held.wait.run.seed, turn));
-        self.new.remove(&turn);
+        self.untried.new.remove(&turn);
         Some(held)
     }
 
     /// The first wait behind `after` that is new, or on a key that has changed.
-    pub(super) fn next(&self, after: Turn) -> Option<Turn> {
+    pub(super) fn next(&self, untried: &Untried, after: Turn) -> Option<(Turn, &Wait)> {
         let behind = (after.0, after.1 + 1)..;
-        let lines = self.changed.iter().filter_map(|line| self.lines.get(line));
+        let lines = untried.changed.iter().filter_map(|line| self.lines.get(line));
         let firsts = lines
-            .chain([&self.new])
+            .chain([&untried.new])
             .filter_map(|turns| turns.range(behind.clone()).next());
-        firsts.min().copied()
+        firsts.min().map(|turn| (*turn, &*self.held[turn].wait))
+    }
+
+    /// All such waits, for a job.
+    pub(super) fn copy_untried(&self) -> BTreeMap<Turn, Arc<Wait>> {
+        let lines = self
+            .untried
+            .changed
+            .iter()
+            .filter_map(|line| self.lines.get(line));
+        let turns = lines.chain([&self.untried.new]).flatten();
+        turns
+            .map(|turn| (*turn, Arc::clone(&self.held[turn].wait)))
+            .collect()
+    }
+
+    /// Has those of these waits tried out later that are still here.
+    pub(super) fn try_later(&mut self, Untried { new, changed }: Untried) {
+        self.untried
+            .new
+            .extend(new.into_iter().filter(|turn| self.held.contains_key(turn)));
+        self.untried
+            .changed
+            .extend(changed.into_iter().filter(|line| self.lines.contains_key(line)));
     }
 }

@@ -1,42 +1,24 @@
 //! Answers the waits that a leader holds (rules W).
 
-use bytes::Bytes;
-use quorate_keyspace::waits::{Prospect, try_out};
-use quorate_keyspace::{self as kv, EntryTime};
-use quorate_proto::{Answer, Op, Query, SessionWrite, Wait};
-use quorate_shard::{Txn, sessions};
+use std::sync::Arc;
+
+use quorate_proto::{Answer, Query, Wait};
 use quorate_storage::StoreId;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 
 use super::Redis;
 use super::promises::lines_of;
+use super::trial::{Trial, Tried, Untried};
 use super::waits::{Held, is_over};
 use crate::model::context::ShardState;
 use crate::model::verdicts::Returned;
+use crate::pending::jobs::{JobKind, Wake};
+use crate::pending::search::Searcher;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::time::Times;
 
-/// The most promises of a shard. Each is tried out again whenever somebody may be woken.
-const PROMISES_MAX: usize = 256;
-
 /// After this time a promise ends, because its client may be gone without a word.
 const PROMISE_US: u64 = 500_000;
-
-/// Whether the command of a wait takes what it finds.
-fn takes(wait: &Wait) -> bool {
-    let mut specs = wait
-        .run
-        .commands
-        .iter()
-        .filter_map(|args| kv::commands::find(args.first()?));
-    specs.any(|spec| spec.writes)
-}
-
-/// Whether it reads a stream. What it does not find, the next one may.
-fn reads_stream(wait: &Wait) -> bool {
-    let name = wait.run.commands.iter().flatten().next();
-    name.is_some_and(|name| matches!(name.first(), Some(b'x' | b'X')))
-}
 
 impl Redis {
     /// Takes a read that concerns those who wait, a hold, or the script that runs.
@@ -49,7 +31,7 @@ impl Redis {
         let mut returned = Vec::new();
         match &read.query {
             Query::Wait(_) | Query::Replicas { .. } if !shard.serves() => returned.push(Returned::Read(read)),
-            Query::Wait(wait) => self.waits.hold(wait.clone(), read),
+            Query::Wait(wait) => self.waits.hold(Arc::new(Wait::clone(wait)), read),
             Query::Replicas { wanted } => self.waits.count(*wanted, shard.raft.commit(), read),
             Query::Leave { seed, .. } => {
                 let left = self.waits.leave(*seed).into_iter();
@@ -81,55 +63,82 @@ impl Redis {
     /// W1: wakes the clients that would find something, first come first served.
     pub(crate) fn wake(
         &mut self,
-        view: &impl View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         times: Times,
     ) -> Result<Vec<Returned>, EngineError> {
         let mut woken = self.answer_counts(shard, times);
-        if self.waits.next((0, 0)).is_none() {
+        if let Some(tried) = self.waits.trial.take()? {
+            self.take_tried(times, tried, &mut woken);
+        }
+        let waits = &mut self.waits;
+        // While a job tries earlier ones out, nobody may be promised what they will find.
+        if waits.trial.is_under_way()
+            || waits.next(&waits.untried, (0, 0)).is_none()
+            || !Trial::can_promise(waits.promises.given().len())
+        {
             return Ok(woken);
         }
-        let spaces = shard.descriptor.spaces();
-        let time = shard.next_time(times);
-        let mut txn = Txn::new(view);
-        for promise in self.waits.promises.given() {
-            try_out(&mut txn, spaces, time, &promise.wait)?;
-        }
-        let mut last = (0, 0);
-        while self.waits.promises.given().len() < PROMISES_MAX {
-            let Some(turn) = self.waits.next(last) else {
-                self.waits.changed.clear();
-                break;
-            };
-            last = turn;
-            let is_new = self.waits.new.remove(&turn);
-            let wait = &self.waits.held[&turn].wait;
-            let has_answer = is_new && has_answer(shard, &txn, time, wait)?;
-            let prospect = if has_answer {
-                Prospect::Something
-            } else {
-                try_out(&mut txn, spaces, time, wait)?
-            };
-            if prospect == Prospect::Something || prospect == Prospect::OtherType && is_new {
-                let Some(Held { wait, read }) = self.waits.remove(turn) else {
-                    continue;
-                };
-                if !has_answer && takes(&wait) {
-                    let store = match read.waiter {
-                        Waiter::Peer { store, .. } => Some(store),
-                        _ => None,
-                    };
-                    self.waits.promises.give(wait, times.mono_us + PROMISE_US, store);
-                }
-                woken.push(Returned::Answered(read.waiter, Answer::Ok));
-            } else if prospect == Prospect::Nothing && !reads_stream(wait) {
-                // The keys are empty, so those behind it in their lines would find nothing either.
-                for line in lines_of(wait) {
-                    self.waits.changed.remove(&line);
-                }
-            }
+        let trial = Trial {
+            spaces: shard.descriptor.spaces(),
+            time: shard.next_time(times),
+            sessions: *shard.sessions,
+        };
+        let promised = waits.promises.given().iter().map(|promise| &*promise.wait);
+        let tried = searcher.try_here(|rows| {
+            trial.run(rows, promised, waits.untried.clone(), |left, after| {
+                waits.next(left, after)
+            })
+        })?;
+        if let Some(tried) = tried {
+            waits.untried = Untried::default();
+            self.take_tried(times, tried, &mut woken);
+        } else {
+            self.begin_trial(searcher, shard, trial);
         }
         Ok(woken)
+    }
+
+    /// Has a job try the waits out. What changes meanwhile is noted for the next trial.
+    fn begin_trial(&mut self, searcher: &mut impl Searcher, shard: &ShardState<'_>, trial: Trial) {
+        let waits = &mut self.waits;
+        let promised: Vec<_> = waits
+            .promises
+            .given()
+            .iter()
+            .map(|promise| Arc::clone(&promise.wait))
+            .collect();
+        let (copies, untried) = (waits.copy_untried(), std::mem::take(&mut waits.untried));
+        waits.new_on_trial.clone_from(&untried.new);
+        let wake = Wake::Replica(shard.descriptor.shard);
+        waits.trial = searcher.begin_search(JobKind::Short, wake, move |rows| {
+            let mut rest = copies.iter().map(|(turn, wait)| (*turn, &**wait));
+            trial.run(rows, promised.iter().map(|wait| &**wait), untried, |left, _| {
+                rest.find(|(turn, wait)| {
+                    left.new.contains(turn) || lines_of(wait).any(|line| left.changed.contains(&line))
+                })
+            })
+        });
+    }
+
+    fn take_tried(&mut self, times: Times, tried: Tried, woken: &mut Vec<Returned>) {
+        self.waits.new_on_trial.clear();
+        self.waits.try_later(tried.left);
+        for (turn, is_promised) in tried.woken {
+            let Some(Held { wait, read }) = self.waits.remove(turn) else {
+                // It has left while the job ran, so what it would have taken is there for another.
+                self.waits.note(&[], true);
+                continue;
+            };
+            if is_promised {
+                let store = match read.waiter {
+                    Waiter::Peer { store, .. } => Some(store),
+                    _ => None,
+                };
+                self.waits.promises.give(wait, times.mono_us + PROMISE_US, store);
+            }
+            woken.push(Returned::Answered(read.waiter, Answer::Ok));
+        }
     }
 
     fn answer_counts(&mut self, shard: &ShardState<'_>, times: Times) -> Vec<Returned> {
@@ -149,33 +158,4 @@ impl Redis {
         }
         answered
     }
-}
-
-/// Whether the command of a wait came with ONCE, and has run or never will.
-fn has_answer(
-    shard: &ShardState<'_>,
-    txn: &Txn<'_>,
-    time: EntryTime,
-    wait: &Wait,
-) -> Result<bool, EngineError> {
-    let Some(session) = wait.session else {
-        return Ok(false);
-    };
-    let (write, question) = (
-        SessionWrite {
-            session,
-            fingerprint: 0,
-        },
-        Op::Settle { key: Bytes::new() },
-    );
-    let space = shard.descriptor.sessions;
-    let standing = sessions::standing(
-        |key| txn.get(key),
-        space,
-        shard.sessions,
-        time.shard_ms,
-        &write,
-        &question,
-    )?;
-    Ok(matches!(standing, sessions::Standing::Settled(_)))
 }
