@@ -15,6 +15,7 @@ mod persistence;
 mod pipelines;
 mod placement;
 mod queues;
+mod read_jobs;
 mod recovery;
 mod shards;
 mod sleep;
@@ -104,6 +105,7 @@ pub fn mutants() -> Vec<Mutant> {
         fields::MUTANTS,
         trees::MUTANTS,
         followers::MUTANTS,
+        read_jobs::MUTANTS,
         holds::MUTANTS,
         batches::MUTANTS,
         workers::MUTANTS,

@@ -1,4 +1,4 @@
-//! A shard's part in transactions over shards (rules C). The test is the coordinator.
+//! A shard's part in transactions over shards (rules C), and its jobs (rules J). The test is the coordinator.
 
 /// Makes a test of each function, and lists them for the mutants.
 macro_rules! scenes {
@@ -18,6 +18,7 @@ macro_rules! scenes {
 }
 
 mod holding;
+mod jobs;
 mod prepared;
 mod reading;
 mod scene;
@@ -27,7 +28,7 @@ type Named = (&'static str, fn(&mut scene::Scene));
 /// Plays one scene after the other as the seed grows. The error is the claim of the scene.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), String> {
-    let scenes = [holding::SCENES, prepared::SCENES, reading::SCENES].concat();
+    let scenes = [holding::SCENES, prepared::SCENES, reading::SCENES, jobs::SCENES].concat();
     let (name, play) = scenes[seed as usize % scenes.len()];
     std::panic::catch_unwind(|| play(&mut scene::Scene::new())).map_err(|_| name.replace('_', " "))
 }

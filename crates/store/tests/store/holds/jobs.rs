@@ -1,0 +1,227 @@
+//! What happens between the view of a read and the end of its job (rules J).
+
+use quorate_proto::{Answer, ForwardBody, Held, Look, Looked, Query, SecondLook, Wait};
+use quorate_store::{ClientOutcome, Job, JobKind, ReadFrom, Refusal, kv};
+
+use super::scene::*;
+
+scenes! {
+    a_cold_read_holds_up_only_the_later_answers_of_its_connection
+    reads_behind_one_that_meets_an_expired_key_are_made_again
+    a_write_during_the_job_of_a_first_look_is_a_change
+    a_hold_outlasts_the_job_that_fetches_its_rows
+    a_read_whose_job_hangs_ends_at_its_deadline
+    a_deadline_that_is_written_during_a_search_is_found
+    work_that_touches_no_rows_climbs_to_a_long_job
+    a_watch_begins_with_the_view_of_its_job
+    nobody_overtakes_a_wait_that_a_job_tries_out
+    a_collection_that_is_deleted_during_a_search_is_swept
+}
+
+impl Scene {
+    /// Returns the jobs that a node begins while every read needs its disk.
+    fn while_cold(&mut self, node: usize, act: impl FnOnce(&mut Self)) -> Vec<Job> {
+        self.cluster.nodes[node].disk.set_cold(1, 0);
+        self.cluster.nodes[node].holds_jobs = true;
+        act(self);
+        self.cluster.run();
+        let node = &mut self.cluster.nodes[node];
+        node.disk.set_cold(0, 0);
+        node.holds_jobs = false;
+        assert!(!node.store.effects().jobs.is_empty());
+        std::mem::take(&mut node.store.effects().jobs)
+    }
+
+    /// Sends the leader a read on connection 1.
+    fn cold_read(&mut self, read: ForwardBody) -> Vec<Job> {
+        self.while_cold(self.leader, |scene| scene.cluster.ask(scene.leader, 1, read))
+    }
+
+    fn end_jobs(&mut self, node: usize, jobs: Vec<Job>) {
+        for job in jobs {
+            self.cluster.nodes[node]
+                .store
+                .job_ended(self.cluster.times, job.run())
+                .unwrap();
+        }
+    }
+}
+
+fn a_cold_read_holds_up_only_the_later_answers_of_its_connection(scene: &mut Scene) {
+    let (leader, follower) = (scene.leader, scene.followers()[0]);
+    for (client, server, from) in [
+        (leader, leader, ReadFrom::Leader),
+        (follower, leader, ReadFrom::Leader),
+        (follower, follower, ReadFrom::Stale),
+    ] {
+        let read = |scene: &mut Scene, stream| scene.cluster.ask_from(from, client, stream, get("a"));
+        let write = |scene: &mut Scene, text| {
+            assert_eq!(scene.ask([put("a", text)]), [OK]);
+            scene.cluster.tick(3);
+        };
+        write(scene, "1");
+        let first = scene.while_cold(server, |scene| read(scene, 1));
+        write(scene, "2");
+        let second = scene.while_cold(server, |scene| read(scene, 1));
+        write(scene, "3");
+        read(scene, 1);
+        read(scene, 2);
+        scene.end_jobs(server, second);
+        assert_eq!(scene.answers_at(client), [value("3")]);
+        scene.end_jobs(server, first);
+        assert_eq!(scene.answers_at(client), ["1", "2", "3"].map(value));
+    }
+}
+
+fn reads_behind_one_that_meets_an_expired_key_are_made_again(scene: &mut Scene) {
+    scene.ask([expire("a", 10)]);
+    scene.cluster.times.wall_ms += 20;
+    let jobs = scene.cold_read(get("a"));
+    assert_eq!(scene.ask([put("a", "older")]), [OK]);
+    scene.cluster.ask(scene.leader, 1, get("a"));
+    assert_eq!(scene.ask([put("a", "newer")]), [OK]);
+    scene.end_jobs(scene.leader, jobs);
+    assert_eq!(scene.ask([]), ["newer", "newer"].map(value));
+}
+
+fn a_write_during_the_job_of_a_first_look_is_a_change(scene: &mut Scene) {
+    let (keys, wants_values) = (vec!["a".into()], true);
+    let jobs = scene.cold_read(ForwardBody::Read(Query::Look(Box::new(Look {
+        keys,
+        wants_values,
+    }))));
+    assert_eq!(scene.ask([put("a", "2")]), [OK]);
+    scene.end_jobs(scene.leader, jobs);
+    let Looked { mark, answers } = Looked::of(&scene.ask([])[0]).unwrap();
+    assert_eq!(answers, [Some(value("1"))]);
+    let slots = vec![kv::slot_of(b"a")];
+    assert_eq!(
+        scene.ask([ForwardBody::Read(Query::SecondLook(Box::new(SecondLook {
+            slots,
+            mark
+        })))]),
+        [NIL]
+    );
+}
+
+fn a_hold_outlasts_the_job_that_fetches_its_rows(scene: &mut Scene) {
+    let mut asked = hold(1, &["a"]);
+    asked.silence_us_max = 200_000;
+    let jobs = scene.cold_read(asking(asked));
+    assert_eq!(scene.ask([put("a", "2")]), []);
+    assert_eq!(scene.after(20), []);
+    scene.end_jobs(scene.leader, jobs);
+    assert_eq!(Held::of(&scene.ask([])[0]).unwrap().rows, [string("a", "1")]);
+    assert_eq!(scene.after(6), [OK], "now the coordinator is silent");
+}
+
+fn a_read_whose_job_hangs_ends_at_its_deadline(scene: &mut Scene) {
+    for client in [scene.leader, scene.followers()[0]] {
+        let jobs = scene.while_cold(scene.leader, |scene| scene.cluster.ask(client, 1, get("a")));
+        scene.cluster.tick(50);
+        scene.cluster.ask(client, 1, get("a"));
+        scene.cluster.tick(51);
+        let outcomes = [
+            ClientOutcome::NotApplied(Refusal::Behind),
+            ClientOutcome::Done(value("1")),
+        ];
+        assert_eq!(scene.outcomes_at(client), outcomes);
+        scene.end_jobs(scene.leader, jobs);
+        assert_eq!(scene.outcomes_at(client), []);
+    }
+}
+
+fn a_deadline_that_is_written_during_a_search_is_found(scene: &mut Scene) {
+    scene.cluster.tick(10);
+    // A new leader searches, and finds no deadline at all.
+    let next = scene.followers()[0];
+    scene.begin_transfer(next);
+    scene.cluster.run();
+    scene.leader = next;
+    let jobs = scene.while_cold(scene.leader, |scene| scene.cluster.tick(6));
+    scene.ask([expire("a", 100)]);
+    scene.end_jobs(scene.leader, jobs);
+    scene.cluster.tick(20);
+    assert_eq!(scene.cluster.nodes[scene.leader].data_pairs(), 1);
+}
+
+fn work_that_touches_no_rows_climbs_to_a_long_job(scene: &mut Scene) {
+    scene.ask([command(&["sadd", "s", "m"]).into_body(0, true)]);
+    let mut jobs = scene.cold_read(command(&["srandmember", "s", "-140000"]).into_body(0, false));
+    for kind in [JobKind::Short, JobKind::Medium, JobKind::Long] {
+        assert_eq!(Vec::from_iter(jobs.iter().map(Job::kind)), [kind]);
+        scene.end_jobs(scene.leader, jobs);
+        jobs = std::mem::take(&mut scene.store().effects().jobs);
+    }
+    assert!(matches!(&scene.ask([])[..], [Answer::Reply(reply)] if reply.tokens().count() == 140_001));
+}
+
+fn a_watch_begins_with_the_view_of_its_job(scene: &mut Scene) {
+    for is_written in [false, true] {
+        let jobs = scene.cold_read(command(&[kv::commands::FINGERPRINT, "a"]).into_body(0, false));
+        if is_written {
+            assert_eq!(scene.ask([put("a", "1")]), [OK]);
+        }
+        scene.end_jobs(scene.leader, jobs);
+        let mut exec = command(&["set", "a", "1"]);
+        exec.is_transaction = true;
+        exec.watched = vec![("a".into(), kv::watches::numbers(&scene.ask([])[0])[0])];
+        let answers = scene.ask([exec.into_body(0, true)]);
+        assert!(matches!(&answers[..], [Answer::Reply(reply)] if reply.is_nil() == is_written));
+    }
+}
+
+fn nobody_overtakes_a_wait_that_a_job_tries_out(scene: &mut Scene) {
+    let wait = |number| {
+        let mut run = command(&["blpop", "l", "0"]);
+        run.seed = number;
+        ForwardBody::Read(Query::Wait(Box::new(Wait {
+            database: 0,
+            run,
+            since_ms: number,
+            session: None,
+        })))
+    };
+    for (first, leaves) in [(1, false), (3, true)] {
+        let leave = |seed| {
+            ForwardBody::Read(Query::Leave {
+                slot: kv::slot_of(b"l"),
+                seed,
+            })
+        };
+        scene.ask([
+            command(&["del", "l"]).into_body(0, true),
+            command(&["rpush", "l", "e"]).into_body(0, true),
+        ]);
+        let jobs = scene.while_cold(scene.leader, |scene| {
+            scene.send(wait(first), None);
+            if leaves {
+                scene.send(wait(first + 1), None);
+            }
+        });
+        if leaves {
+            assert_eq!(scene.ask([leave(first)]), [NIL, OK]);
+        } else {
+            assert_eq!(scene.ask([wait(first + 1)]), []);
+        }
+        scene.end_jobs(scene.leader, jobs);
+        assert_eq!(scene.ask([]), [OK], "one is woken for one element");
+        scene.ask([leave(first + 1), leave(first)]);
+    }
+}
+
+fn a_collection_that_is_deleted_during_a_search_is_swept(scene: &mut Scene) {
+    for key in ["l", "m"] {
+        let words = [&["rpush", key][..], &["element"; 2000]].concat();
+        scene.ask([command(&words).into_body(0, true)]);
+    }
+    scene.cluster.tick(10);
+    scene.ask([command(&["del", "l"]).into_body(0, true)]);
+    let jobs = scene.while_cold(scene.leader, |scene| scene.cluster.tick(1));
+    scene.ask([command(&["del", "m"]).into_body(0, true)]);
+    scene.end_jobs(scene.leader, jobs);
+    let elements = |scene: &Scene| scene.cluster.nodes[scene.leader].keys(b"e").len();
+    assert!(elements(scene) > 0);
+    scene.cluster.tick(40);
+    assert_eq!(elements(scene), 0);
+}
