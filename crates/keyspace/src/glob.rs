@@ -13,6 +13,12 @@ pub fn glob_match(pattern: &[u8], text: &[u8]) -> bool {
     glob_match_within(pattern, text, &mut steps) == Some(true)
 }
 
+/// The most that a match may cost, in rows of a budget.
+pub(crate) fn match_rows(pattern: &[u8], text: &[u8]) -> u64 {
+    const STEPS_PER_ROW: u64 = 1024;
+    pattern.len() as u64 * (text.len() as u64 + 1) / STEPS_PER_ROW
+}
+
 /// As [`glob_match`], and counts `steps` down. `None` if they do not suffice.
 pub(crate) fn glob_match_within(pattern: &[u8], text: &[u8], steps: &mut usize) -> Option<bool> {
     let (mut pattern_at, mut text_at) = (0, 0);

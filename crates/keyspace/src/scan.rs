@@ -9,7 +9,7 @@ use quorate_storage::engine::{EngineError, Pairs, View};
 use super::{
     census,
     databases::Databases,
-    glob::glob_match,
+    glob::{glob_match, match_rows},
     home::Home,
     layout::Spaces,
     times::ReadTime,
@@ -56,7 +56,7 @@ pub(super) fn scan(
         ),
         Err(error) => Box::new(iter::once(Err(error))),
     });
-    page_of(Box::new(rows), home, time, asked)
+    page_of(view, Box::new(rows), home, time, asked)
 }
 
 /// The same in the database that lies there.
@@ -66,7 +66,13 @@ pub(crate) fn scan_home(
     time: ReadTime,
     asked: &ScanIn,
 ) -> Result<Answer, EngineError> {
-    page_of(rows_of(view, home, asked.from, asked.end_slot), home, time, asked)
+    page_of(
+        view,
+        rows_of(view, home, asked.from, asked.end_slot),
+        home,
+        time,
+        asked,
+    )
 }
 
 /// Whether a key is listed and counted. A page promises nothing about keys that come and go meanwhile. So it may hide
@@ -86,7 +92,13 @@ fn rows_of(view: &dyn View, home: Home, from: ScanPosition, end_slot: u16) -> Pa
     }
 }
 
-fn page_of(rows: Pairs<'_>, home: Home, time: ReadTime, asked: &ScanIn) -> Result<Answer, EngineError> {
+fn page_of(
+    view: &dyn View,
+    rows: Pairs<'_>,
+    home: Home,
+    time: ReadTime,
+    asked: &ScanIn,
+) -> Result<Answer, EngineError> {
     let mut page = Page::default();
     let mut looked_at = 0u32;
     let mut last = None;
@@ -101,6 +113,9 @@ fn page_of(rows: Pairs<'_>, home: Home, time: ReadTime, asked: &ScanIn) -> Resul
         looked_at = looked_at.saturating_add(1);
         last = Some(position);
         let stored = Stored::decode(&value)?;
+        if let Some(pattern) = &asked.pattern {
+            view.charge(match_rows(pattern, &key))?;
+        }
         let wanted = is_listed(&stored, time)
             && asked
                 .kind

@@ -71,6 +71,8 @@ fn unite(keys: &mut Keys<'_, '_>, names: &[bytes::Bytes]) -> Result<(Vec<u8>, bo
         let Some((_, sketch)) = open(keys, key)? else {
             continue;
         };
+        // A short sketch has as many registers as any.
+        keys.txn.charge(REGISTERS as u64 / 512)?;
         any_dense |= sketch.is_dense();
         for (register, value) in united.iter_mut().zip(sketch.registers()?) {
             *register = value.max(*register);

@@ -24,6 +24,9 @@ commands! {
 /// 512 MiB.
 const CELLS_MAX: u64 = (512 << 20) / 4;
 
+/// So many pairs take as long as reading a row.
+const CELLS_PER_ROW: u64 = 4096;
+
 /// The longest string. Redis has no such limit, but each byte of a long one takes a step even if the other one is short.
 const STRING_BYTES_MAX: usize = 8 << 20;
 
@@ -103,6 +106,8 @@ fn longest_common(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
         )
         .into());
     }
+    keys.txn
+        .charge((a.len() as u64 + 64) * (b.len() as u64 + 64) / CELLS_PER_ROW)?;
     if options.length {
         reply.length(table::length(&a, &b));
         return Ok(());

@@ -192,6 +192,10 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         reply.error(limits::WRITTEN_TOO_MUCH.text());
         return Ok(());
     }
+    // In a packed collection, or one that does not exist, arguments cause work but touch no rows.
+    if args.len() > 64 {
+        keys.txn.charge(args.len() as u64 / 4)?;
+    }
     let mut args = Cow::Borrowed(args);
     keys.is_corrected = args[0].len() > spec.name.len();
     if keys.is_corrected {

@@ -9,7 +9,7 @@ use quorate_random::Rng;
 use super::limits::check_reply;
 use super::{Args, Failure, Stop};
 use crate::collections::{Collection, Live};
-use crate::glob::glob_match_within;
+use crate::glob::{glob_match_within, match_rows};
 use crate::keys::Keys;
 
 /// Elements that a page has if the client does not say.
@@ -64,6 +64,8 @@ pub(super) fn page<T: Collection>(
     let array = reply.open_array();
     let (mut replies, mut steps) = (0, super::limits::MATCH_STEPS_MAX);
     for (member, value) in page {
+        keys.txn
+            .charge(pattern.map_or(0, |pattern| match_rows(pattern, &member)))?;
         let matches = pattern.map_or(Some(true), |pattern| {
             glob_match_within(pattern, &member, &mut steps)
         });
@@ -151,6 +153,7 @@ fn pick_any(
             Failure::new("ERR value is out of range, a negative count must be at least -1048576").into(),
         );
     }
+    keys.txn.charge(wanted)?;
     let (mut picked, mut bytes) = (Vec::new(), 0);
     let mut add = |(member, value): (Bytes, Bytes)| {
         bytes += member.len() + value.len();

@@ -164,6 +164,8 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
         return Err(Failure::new("BUSYKEY Target key name already exists.").into());
     }
     let time_ms = check_range(args, 2, i64::MAX, "ERR Invalid TTL value, must be >= 0")?;
+    // A few compressed bytes may hold many elements.
+    keys.txn.charge(args.get(3)?.len() as u64 / 4)?;
     let is_timed = keys.is_corrected && timed_hash::is_one(args.get(3)?);
     let version_max = if is_timed { u16::MAX } else { VERSION };
     let payload = Cursor(checked(args.get(3)?, version_max)?);

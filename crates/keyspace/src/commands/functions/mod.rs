@@ -11,7 +11,7 @@ use super::dump::libraries;
 use super::limits::{MATCH_STEPS_MAX, MATCH_TOO_LONG, check_reply};
 use super::scripts::refuse;
 use super::{Args, Done, Failure, Function, Stop, commands};
-use crate::glob::glob_match_within;
+use crate::glob::{glob_match_within, match_rows};
 use crate::keys::Keys;
 
 pub use stored::Code;
@@ -257,6 +257,7 @@ fn list(keys: &mut Keys<'_, '_>, args: &Args<'_>, all: &[Library], reply: &mut R
     let pattern = pattern.as_deref().unwrap_or(b"*");
     let (array, mut count, mut steps) = (reply.open_array(), 0, MATCH_STEPS_MAX);
     for library in all {
+        keys.txn.charge(match_rows(pattern, &library.name))?;
         if !glob_match_within(pattern, &library.name.to_ascii_lowercase(), &mut steps)
             .ok_or(MATCH_TOO_LONG)?
         {

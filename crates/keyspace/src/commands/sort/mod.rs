@@ -236,6 +236,8 @@ impl Asked {
         if self.get.is_empty() {
             return Ok(elements.into_iter().map(Some).collect());
         }
+        // `GET #` reads no row.
+        keys.txn.charge(elements.len() as u64 * self.get.len() as u64)?;
         let (mut results, mut bytes) = (Vec::new(), 0);
         for element in elements {
             for pattern in &self.get {
