@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair, View};
 
+use crate::{home, layout};
+
 /// The most keys that are remembered.
 const KNOWN_MAX: usize = 256;
 
@@ -20,6 +22,12 @@ pub struct Frontier {
 }
 
 impl Frontier {
+    /// Whether a change puts a row of a kind that is searched this way.
+    #[must_use]
+    pub fn must_hear_of((key, value): &(Bytes, Option<Bytes>)) -> bool {
+        value.is_some() && matches!(key.first(), Some(&(layout::BURIED | home::BURIED | home::EXPIRY)))
+    }
+
     /// Takes note of a batch. It must be told of every row that is put into its range.
     #[inline]
     pub fn note(&mut self, changes: &[(Bytes, Option<Bytes>)]) {

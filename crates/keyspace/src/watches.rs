@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Op, Query, Reply, Run, Token};
+use quorate_proto::{Answer, Op, Query, Ran, Reply, Run, Token};
 use quorate_storage::engine::{EngineError, View};
 use siphasher::sip128::SipHasher13;
 
@@ -46,6 +46,46 @@ pub struct Origin {
     pub proposed: u64,
     /// The time, by a clock that never goes back.
     pub now_us: u64,
+}
+
+/// What a write does to watched keys, and the rows of its batch do not show.
+#[derive(Clone, Copy, Debug)]
+pub enum Hidden {
+    /// It empties database 0.
+    Flushed,
+    /// A bit for each database that it may swap. Two swaps may undo each other.
+    Swapped(u16),
+}
+
+impl Hidden {
+    /// That of a write.
+    #[must_use]
+    pub fn of(op: &Op) -> Option<Self> {
+        match op {
+            Op::Flush => Some(Self::Flushed),
+            Op::RunIn(run_in) => {
+                let bit = |word: &Bytes| 1u16.checked_shl(integer::parse(word)?.try_into().ok()?);
+                let mut swapped = 0;
+                for args in &run_in.run.commands {
+                    if let [name, one, other] = &args[..]
+                        && name.eq_ignore_ascii_case(b"swapdb")
+                    {
+                        swapped |= bit(one).unwrap_or(0) ^ bit(other).unwrap_or(0);
+                    }
+                }
+                (swapped != 0).then_some(Self::Swapped(swapped))
+            }
+            Op::Ran(ran) => Self::of_effects(ran),
+            _ => None,
+        }
+    }
+
+    /// That of a script, or of a transaction over shards.
+    #[must_use]
+    pub fn of_effects(ran: &Ran) -> Option<Self> {
+        let has_table = ran.changes.iter().any(|(row, _)| row[..] == [home::TABLE]);
+        has_table.then_some(Self::Swapped(u16::MAX))
+    }
 }
 
 #[derive(Debug)]
@@ -261,24 +301,17 @@ impl Watches {
         self.forget(key, |watch| is_its(watch) && !is_converted(watch));
     }
 
-    /// A write is applied. This notes what the rows of its batch will not show: two swaps may undo each other.
-    pub fn applying(&mut self, op: &Op) {
-        match op {
-            Op::Flush => self.forget_all(|_, watch| watch.database == 0 && watch.fingerprint != ABSENT),
-            Op::RunIn(run_in) => {
-                let bit = |word: &Bytes| 1u16.checked_shl(integer::parse(word)?.try_into().ok()?);
-                for args in &run_in.run.commands {
-                    if let [name, one, other] = &args[..]
-                        && name.eq_ignore_ascii_case(b"swapdb")
-                    {
-                        self.swapped |= bit(one).unwrap_or(0) ^ bit(other).unwrap_or(0);
-                    }
-                }
-            }
-            Op::Ran(ran) if ran.changes.iter().any(|(row, _)| row[..] == [home::TABLE]) => {
-                self.swapped = u16::MAX;
-            }
-            _ => {}
+    /// The names of the watched keys.
+    #[must_use]
+    pub fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+        self.keys.keys()
+    }
+
+    /// A write is applied. This comes before [`Watches::applied`] for its batch.
+    pub fn note_hidden(&mut self, hidden: Hidden) {
+        match hidden {
+            Hidden::Flushed => self.forget_all(|_, watch| watch.database == 0 && watch.fingerprint != ABSENT),
+            Hidden::Swapped(databases) => self.swapped |= databases,
         }
     }
 

@@ -371,8 +371,8 @@ impl<S: Storage> RawNode<S> {
         Ok(())
     }
 
-    /// Asynchronous driving: committed entries up to `index`, the end of a batch that was handed out, are
-    /// applied.
+    /// Asynchronous driving: committed entries up to `index` are applied. A batch that was handed out counts against
+    /// the limits until all of it is.
     ///
     /// # Errors
     ///

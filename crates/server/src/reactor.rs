@@ -188,6 +188,7 @@ impl Reactor {
             // Do not block while there is work that no event will announce.
             let has_work = self.connections.unfinished()
                 || self.ports.has_more()
+                || self.store.has_backlog()
                 || self.links.as_ref().is_some_and(Links::has_events)
                 || !self.strands.events().is_empty()
                 || self.exchange.has_postponed();
@@ -269,6 +270,7 @@ impl Reactor {
     /// Works until the store can only wait.
     fn turn(&mut self) -> Result<(), RunError> {
         self.counters.turns += 1;
+        self.store.begin_turn();
         loop {
             self.work()?;
             self.gather()?;

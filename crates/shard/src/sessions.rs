@@ -352,6 +352,12 @@ pub fn copy(txn: &mut Txn<'_>, view: &dyn View, (from, to): (Space, Space)) -> R
     Ok(())
 }
 
+/// The row of the totals.
+#[must_use]
+pub fn totals_record(space: Space, totals: &SessionTotals) -> (Bytes, Bytes) {
+    (totals_key(space).into(), totals.encode().into())
+}
+
 /// Stores the totals.
 pub fn put_totals(txn: &mut Txn<'_>, space: Space, totals: &SessionTotals) {
     txn.put(totals_key(space), totals.encode());

@@ -1,7 +1,7 @@
 //! Collects the changes of one turn, which later commands of the turn see.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     cmp::Ordering,
     collections::{BTreeMap, HashMap},
     hash::{BuildHasherDefault, Hasher},
@@ -13,10 +13,11 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Layer, Pairs, View, WriteBatch};
 use siphasher::sip::SipHasher13;
 
+use crate::budget::BYTES_PER_ROW;
 use crate::meter::Meter;
 
-/// A transaction: it reads from a view, and sees its own changes. One transaction has all commands of a turn, for many
-/// shards, and becomes one engine batch.
+/// A transaction: it reads from a view, and sees its own changes. One transaction has the commands that a shard applies
+/// together, and goes into one engine batch.
 ///
 /// Changes are appended to a list. Most turns are plain SETs, which never read the list. So the first read builds an
 /// index of it, and each further read brings it up to date. From then on a second write to a key replaces the first
@@ -31,6 +32,9 @@ pub struct Txn<'a> {
     /// The places of the changes that were replaced since [`Txn::begin_journal`].
     journal: Option<Vec<usize>>,
     bytes: usize,
+    /// See [`Txn::work`] and [`Txn::allow`].
+    work: Cell<u64>,
+    work_max: u64,
     /// If it is set, it counts what is written.
     pub meter: Option<Meter>,
     /// Behind a `RefCell` because reading extends it.
@@ -74,6 +78,8 @@ impl<'a> Txn<'a> {
             replaced: Vec::new(),
             journal: None,
             bytes: 0,
+            work: Cell::new(0),
+            work_max: u64::MAX,
             meter: None,
             index: RefCell::default(),
             ordered: RefCell::default(),
@@ -87,8 +93,14 @@ impl<'a> Txn<'a> {
     /// What the view reports.
     #[inline]
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if self.is_spent() {
+            return Err(EngineError::postponed());
+        }
         match self.change_of(key) {
-            Some(value) => Ok(value.clone()),
+            Some(value) => {
+                self.count(length(value.as_ref()));
+                Ok(value.clone())
+            }
             None => self.view.get(key),
         }
     }
@@ -149,6 +161,10 @@ impl<'a> Txn<'a> {
                     Order::Descending => left.1 = Bound::Excluded(key.to_vec()),
                 }
                 own = self.first_changed(&left, order);
+                self.count(length(self.changes[at].1.as_ref()));
+                if self.is_spent() {
+                    return Some(Err(EngineError::postponed()));
+                }
                 if let Some(value) = &self.changes[at].1 {
                     return Some(Ok((key, value.clone())));
                 }
@@ -257,6 +273,32 @@ impl<'a> Txn<'a> {
         places.map(|at| self.changes[at].0.clone()).collect()
     }
 
+    /// Begins a budget for [`Txn::work`]. Writes cannot fail, so it is the next read that is postponed.
+    #[inline]
+    pub fn allow(&mut self, rows: u64) {
+        self.work.set(0);
+        self.work_max = rows;
+    }
+
+    /// The work that a [`Budgeted`](crate::Budgeted) view does not see: rows that were written, or read from among the changes.
+    #[must_use]
+    #[inline]
+    pub fn work(&self) -> u64 {
+        self.work.get()
+    }
+
+    /// Whether that has passed its budget.
+    #[must_use]
+    #[inline]
+    pub fn is_spent(&self) -> bool {
+        self.work() > self.work_max
+    }
+
+    #[inline]
+    fn count(&self, bytes: usize) {
+        self.work.set(self.work() + 1 + (bytes / BYTES_PER_ROW) as u64);
+    }
+
     /// Whether there are no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -301,6 +343,7 @@ impl<'a> Txn<'a> {
 
     /// Sets an engine key, or removes it.
     pub fn change(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.count(key.len() + length(value.as_ref()));
         if let Some(meter) = &mut self.meter {
             meter.add(&key, length(value.as_ref()));
         }

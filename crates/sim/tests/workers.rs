@@ -191,6 +191,9 @@ pub(crate) fn hear_of_a_child_early() {
     while second.has_work() {
         second.advance(TIMES).unwrap();
         second.apply(TIMES).unwrap();
+        for job in std::mem::take(&mut second.effects().jobs) {
+            second.job_ended(TIMES, job.run()).unwrap();
+        }
         for (token, _) in std::mem::take(&mut second.effects().log) {
             second.handle(TIMES, Input::LogWritten { token }).unwrap();
         }

@@ -212,7 +212,7 @@ pub struct StoreOptions {
     pub log_retention_entries: u64,
     /// Whether those three bounds hold. If not, logs keep all their entries.
     pub log_compaction: bool,
-    /// Bytes that all shards may apply before the engine is made durable. A batch of the engine ends beyond so many, too.
+    /// Bytes that all shards may apply before the engine is made durable.
     pub durable_every_bytes: u64,
     /// Bytes of long answers to writes that a worker makes in one turn. Further ones are dropped.
     pub answers_bytes_max: u64,

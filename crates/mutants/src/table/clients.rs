@@ -9,10 +9,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "S4: what the table says when an entry is applied is ignored, so a repeat whose first entry was under way runs again",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
-        file: "crates/store/src/replica/apply.rs",
+        file: "crates/store/src/replica/execute.rs",
         original: "Standing::Settled(outcome) => `Ok(outcome)`,",
         replacement: "match outcome {
-                Outcome::Done(_) => apply_op(batch, replica, command).map(Outcome::Done),
+                Outcome::Done(_) => self.op(command).map(Outcome::Done),
                 refusal => Ok(refusal),
             }",
     },
@@ -183,8 +183,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "T1: the shard's time follows each leader's clock, back as well",
         suite: "everything",
         check: "a shard's time never goes back",
-        file: "crates/store/src/replica/apply.rs",
-        original: "replica.applied.stamp_ms = `replica.applied.stamp_ms.max(command.stamp_ms)`;",
+        file: "crates/store/src/replica/execute.rs",
+        original: "self.applied.stamp_ms = `self.applied.stamp_ms.max(command.stamp_ms)`;",
         replacement: "command.stamp_ms",
     },
     Mutant {

@@ -302,16 +302,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/store/src/store/apply.rs",
-        original: "let seq = `host.engine.write(batch)?`;",
-        replacement: "let is_applied = |key: &bytes::Bytes| {
-                work.iter().any(|(at, _)| {
-                    let replica = &self.shards[*at];
-                    replica.applied().record(replica.descriptor().shard).0 == *key
-                })
-            };
-            let mut batch = batch;
-            let late = batch.changes.extract_if(.., |(key, _)| is_applied(key)).collect();
-            host.engine.write(batch)?;
+        original: "None => `host.engine.write(rows)?`,",
+        replacement: "let mut rows = rows;
+            let late = rows.changes.extract_if(.., |(key, _)| key[0] == b'a').collect();
+            host.engine.write(rows)?;
             host.engine.write(quorate_storage::engine::WriteBatch { changes: late })?",
     },
     Mutant {

@@ -190,7 +190,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/store/src/store/apply.rs",
-        original: "for read in `self.shards[*at].model.take_adopted()` {",
+        original: "for read in `self.shards[at].model.take_adopted()` {",
         replacement: "Vec::new()",
     },
     Mutant {
@@ -300,7 +300,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "queues",
         check: "every node gets every message",
         file: "crates/store/src/model/redis/apply.rs",
-        original: "`batch.outbox.publications.clone_from(&ran.publications);`",
+        original: "`batch.publish(ran.publications.clone());`",
         replacement: "",
     },
     Mutant {

@@ -122,7 +122,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "moves",
         check: "every shard accepts a write once faults have ended",
         file: "crates/store/src/replica/apply.rs",
-        original: "`replica.put_descriptor(&mut batch.state.txn);`",
+        original: "`batch.put(self.descriptor.record());` batch.new_members",
         replacement: "",
     },
     Mutant {
@@ -171,8 +171,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a write that was proposed before its leader had applied the split runs behind it",
         suite: "splits",
         check: "clients see a linearizable history",
-        file: "crates/store/src/replica/apply.rs",
-        original: "let gone = `model::address_of_op(&command.op).filter(|address| !replica.descriptor.has(address))`;",
+        file: "crates/store/src/replica/execute.rs",
+        original: "let gone = `model::address_of_op(&command.op).filter(|address| !self.descriptor.has(address))`;",
         replacement: "None",
     },
     Mutant {
@@ -197,12 +197,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "followers-ignore-an-entrys-wall-clock",
-        breaks: "T1: followers apply an entry by the shard's time, and its leader by the entry's wall clock",
+        breaks: "T1: some replicas apply an entry by the shard's time, and others by the entry's wall clock",
         suite: "everything",
         check: "equal positions have equal digests",
-        file: "crates/store/src/replica/apply.rs",
-        original: "let outcome = `apply_command(batch, replica, &command)?`;",
-        replacement: "let behind_ms = command.behind_ms.filter(|_| replica.is_leader());
-            apply_command(batch, replica, &Command { behind_ms, ..command.clone() })?",
+        file: "crates/store/src/replica/execute.rs",
+        original: "let outcome = `self.once(&command)?`;",
+        replacement: "let behind_ms = command.behind_ms.filter(|_| self.descriptor.replica.0 % 2 == 0);
+            self.once(&Command { behind_ms, ..command.clone() })?",
     },
 ];

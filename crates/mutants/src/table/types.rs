@@ -49,8 +49,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a transaction that is sent on to the new shard of a split forgets what it watched",
         suite: "splits",
         check: "a write runs as it was sent",
-        file: "crates/store/src/replica/apply.rs",
-        original: "moved = Some((address, `command.op`));",
+        file: "crates/store/src/replica/execute.rs",
+        original: "Box::new((address, `command.op`))",
         replacement: "match command.op { Op::Run(mut run) => { run.watched.clear(); Op::Run(run) } op => op }",
     },
     Mutant {

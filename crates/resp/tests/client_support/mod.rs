@@ -126,7 +126,9 @@ impl FakeStore {
                 let mut txn = Txn::new(&self.engine);
                 let mut op = kv::resolve(op.clone(), wall_ms);
                 self.watches.judge(&mut op);
-                self.watches.applying(&op);
+                if let Some(hidden) = watches::Hidden::of(&op) {
+                    self.watches.note_hidden(hidden);
+                }
                 let answer =
                     kv::apply(&mut txn, SPACE, wall_ms, &mut kv::Generations::new(SPACE), &op).unwrap();
                 let batch = txn.into_batch();

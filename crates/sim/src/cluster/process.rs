@@ -256,8 +256,14 @@ impl Process {
             let number = self.rng.below(self.workers.len() as u64) as usize;
             self.workers[number].rests_until_us = times.mono_us + self.rng.range_log(20, tick_us);
         }
+        self.workers
+            .iter_mut()
+            .for_each(|worker| worker.store.begin_turn());
         turn.stop = self.work(times, &mut turn).err();
-        let waiting = self.workers.iter().filter(|worker| worker.has_work());
+        let waiting = self
+            .workers
+            .iter()
+            .filter(|worker| worker.has_work() || worker.store.has_backlog());
         turn.rests_us = waiting
             .map(|worker| worker.rests_until_us.saturating_sub(times.mono_us))
             .min();

@@ -97,12 +97,8 @@ impl Worker {
         for _ in 0..ROUNDS_MAX {
             self.store.advance(times)?;
             turn.sends.append(&mut self.store.effects().sends);
-            turn.applied.extend(
-                self.store
-                    .entries_to_apply()
-                    .map(|(shard, entry)| (shard, entry.clone())),
-            );
-            self.store.apply(times)?;
+            self.store
+                .apply_observed(times, |shard, entry| turn.applied.push((shard, entry.clone())))?;
             for read in std::mem::take(&mut self.store.effects().deferred) {
                 self.store.resume(read, u32::MAX);
             }

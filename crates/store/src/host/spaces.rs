@@ -18,10 +18,23 @@ const SLICE: usize = 4096;
 /// a test suite's FLUSHALLs leaves four for each shard.
 const RANGES: usize = 512;
 
-/// The next unused space, and the data that is being removed.
+/// The next unused space. Workers and jobs share it.
+#[derive(Clone, Debug)]
+pub(crate) struct FreshSpaces(Shared<u32>);
+
+impl FreshSpaces {
+    /// Returns a space that this engine has never used.
+    pub(crate) fn take(&self) -> Space {
+        let mut next = self.0.lock();
+        *next += 1;
+        Space(*next - 1)
+    }
+}
+
+/// The unused spaces, and the data that is being removed.
 #[derive(Debug)]
 pub(crate) struct SpaceList {
-    next: Shared<u32>,
+    fresh: FreshSpaces,
     ranges: VecDeque<(Vec<u8>, Vec<u8>)>,
     pub(super) scattered: Scattered,
 }
@@ -55,7 +68,7 @@ impl SpaceList {
     /// `next` and all spaces above it were never used.
     pub(crate) fn new(next: Shared<u32>) -> Self {
         Self {
-            next,
+            fresh: FreshSpaces(next),
             ranges: VecDeque::new(),
             scattered: Scattered::default(),
         }
@@ -63,9 +76,12 @@ impl SpaceList {
 
     /// Returns a space that this engine has never used.
     pub(crate) fn take(&mut self) -> Space {
-        let mut next = self.next.lock();
-        *next += 1;
-        Space(*next - 1)
+        self.fresh.take()
+    }
+
+    #[inline]
+    pub(crate) fn fresh(&self) -> &FreshSpaces {
+        &self.fresh
     }
 
     /// Removes data, one slice per tick. Nothing durable may refer to it.

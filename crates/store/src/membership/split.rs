@@ -24,20 +24,23 @@
 
 use quorate_proto::ordered::KEY_BYTES_MAX;
 use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split, Whole, Wholes};
-use quorate_raft::{ConfState, Entry, HardState, Payload, ReplicaId, Role};
+use quorate_raft::{ConfState, HardState, Payload, ReplicaId, Role};
 use quorate_request::Span;
-use quorate_shard::Txn;
-use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
+use quorate_shard::Space;
+use quorate_storage::engine::{Engine, WriteBatch};
+use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::model::{prepared, wholes};
+use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
 use crate::replica::Replica;
 use crate::replica::apply::{DecidedWrite, version_of};
+use crate::replica::backlog::{Beside, Running};
 use crate::replica::consensus::{first_state, new_core};
+use crate::replica::dividing::{Division, Halves, halves};
 use crate::replica::stage::Stage;
 use crate::replica::steps::is_settled;
 use crate::shards::Shards;
@@ -57,7 +60,7 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
     {
         return Err(CommandError::SlotNotInside);
     }
-    let stores = |places: &[(ReplicaId, quorate_storage::StoreId)]| {
+    let stores = |places: &[(ReplicaId, StoreId)]| {
         let mut stores: Vec<_> = places.iter().map(|(_, store)| *store).collect();
         stores.sort_unstable();
         stores
@@ -74,19 +77,10 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
     Ok(())
 }
 
-/// Applies a split, in a batch of its own.
-pub(crate) fn apply_split<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    at: usize,
-    entry: &Entry,
-) -> Result<Vec<DecidedWrite>, StoreError> {
-    let shard = shards[at].descriptor().shard;
-    assert_eq!(
-        entry.index,
-        shards[at].applied().index.next(),
-        "shard {shard}: entries are applied in order and without gaps"
-    );
+/// Has a job work out the next entry, which is a split.
+#[cold]
+pub(crate) fn begin_split<E: Engine>(host: &mut Host<E>, replica: &mut Replica) -> Result<(), StoreError> {
+    let (shard, entry) = (replica.descriptor().shard, replica.next_entry());
     let Payload::Normal(data) = &entry.payload else {
         unreachable!("shard {shard}: a split is a command")
     };
@@ -99,26 +93,51 @@ pub(crate) fn apply_split<E: Engine>(
     let Op::Split(split) = command.op else {
         return Err(unreadable("a split was expected".into()));
     };
-    host.note_version(version_of(entry))?;
-    let replica = &mut shards[at];
-    replica.mark_split_applied(entry, command.stamp_ms);
-    // C6: the prepared row would stay here, and some of its slots would not.
-    let checked = match prepared::load(&host.engine, replica.descriptor())? {
-        Some(_) => Err(CommandError::ShardChanged),
-        None => check(replica.descriptor(), &split),
+    let (parent, sessions, stamp_ms) = (replica.descriptor().clone(), replica.sessions(), command.stamp_ms);
+    let (view, here, table) = (host.engine.snapshot(), host.id(), host.spaces.take());
+    let work = move || -> Result<Beside, StoreError> {
+        // C6: the prepared row would stay here, and some of its slots would not.
+        let checked = match prepared::load(&view, &parent)? {
+            Some(_) => Err(CommandError::ShardChanged),
+            None => check(&parent, &split),
+        };
+        let objection = wholes::objection(&view, &parent, &split.border)?;
+        let halves = match checked.and(objection.map_or(Ok(()), Err)) {
+            Ok(()) => {
+                let child = child_of(&parent, &split, here, table);
+                Ok(halves(&view, parent, sessions, child)?)
+            }
+            Err(error) => Err(error),
+        };
+        Ok(Beside::Split(Box::new(Division { stamp_ms, halves })))
     };
-    let objection = wholes::objection(&host.engine, replica.descriptor(), &split.border)?;
-    let answer = match checked.and(objection.map_or(Ok(()), Err)) {
-        Ok(()) => {
-            divide(host, shards, at, &split)?;
+    replica.backlog.wait_for(Running {
+        result: host.begin_job(JobKind::Apply, Wake::Replica(shard), work),
+        _fetches: Vec::new(),
+        since_tick: host.ticks(),
+    });
+    Ok(())
+}
+
+/// Applies the split that the job has worked out, in a batch of its own.
+pub(crate) fn apply_split<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    at: usize,
+    division: Division,
+) -> Result<Vec<DecidedWrite>, StoreError> {
+    let replica = &mut shards[at];
+    let entry = replica.next_entry();
+    host.note_version(version_of(&entry))?;
+    replica.mark_split_applied(&entry, division.stamp_ms);
+    let answer = match division.halves {
+        Ok(halves) => {
+            divide(host, shards, at, halves)?;
             Answer::Ok
         }
         Err(error) => {
-            let mut txn = Txn::new(&host.engine);
-            let (key, value) = shards[at].applied().record(shard);
-            txn.put(key, value);
-            let batch = txn.into_batch();
-            host.engine.write(batch)?;
+            let (key, value) = replica.applied().record(replica.descriptor().shard);
+            host.write(vec![(key, Some(value))])?;
             Answer::Error(error)
         }
     };
@@ -133,21 +152,13 @@ fn is_wanted_here(roster: &Roster, child: ShardId, own: ReplicaId) -> bool {
     !roster.is_removed(child, own) && roster.replica_of(child).is_none_or(|here| here == own)
 }
 
-/// Writes both shards in one batch.
-fn divide<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    at: usize,
-    split: &Split,
-) -> Result<(), StoreError> {
-    let table = host.spaces.take();
-    let replica = &mut shards[at];
-    let parent = replica.descriptor();
-    let own = split.replicas.iter().find(|(_, store)| *store == host.id());
+/// The new shard as a store has it, with its sessions in `table`.
+fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> Descriptor {
+    let own = split.replicas.iter().find(|(_, store)| *store == here);
     let own = own.map(|(replica, _)| *replica);
     let version = parent.epoch.version + 1;
     let whole = Whole::at(split.border.slot());
-    let child = Descriptor {
+    Descriptor {
         shard: split.child,
         replica: own.unwrap_or_default(),
         span: whole.map_or_else(|| parent.span.starting_at(&split.border), Whole::span),
@@ -165,34 +176,54 @@ fn divide<E: Engine>(
         is_shared: whole.is_none(),
         is_new: true,
         given_away: Wholes::NONE,
-    };
+    }
+}
+
+/// Writes both shards in one batch.
+fn divide<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    at: usize,
+    halves: Halves,
+) -> Result<(), StoreError> {
+    let Halves {
+        child,
+        kept,
+        given,
+        rows,
+    } = halves;
+    let (shard, whole) = (child.shard, child.span.as_whole());
+    let own = child.store_of(child.replica).map(|_| child.replica);
+    let replica = &mut shards[at];
     let applied = Applied {
         index: FIRST.0,
         term: FIRST.1,
         stamp_ms: replica.applied().stamp_ms, // T1
     };
-    let mut txn = Txn::new(&host.engine);
-    let given = replica.split_off(&mut txn, &host.engine, &child)?;
+    replica.split_off(&child, kept);
+    let parent = replica.descriptor();
+    let mut records = vec![parent.record(), replica.applied().record(parent.shard)];
     let campaigns = replica.serves();
 
     let roster = host.roster().clone();
     let mut roster = roster.lock();
     // No overlap with the parent has kept a snapshot of a whole key space from coming first.
     let is_first = whole.is_none() || roster.is_free(replica.descriptor().shard, &child.span);
-    let own = own.filter(|own| is_first && is_wanted_here(&roster, split.child, *own));
+    let own = own.filter(|own| is_first && is_wanted_here(&roster, shard, *own));
     if own.is_some() {
-        for (key, value) in [child.record(), applied.record(split.child)] {
-            txn.put(key, value);
-        }
+        records.extend([child.record(), applied.record(shard)]);
     }
-    let batch = txn.into_batch();
-    let batch = host.engine.write(batch)?;
+    let changes = records
+        .into_iter()
+        .map(|(key, value)| (key, Some(value)))
+        .collect();
+    let batch = host.engine.write_prepared(rows, WriteBatch { changes })?;
     host.counters.splits += 1;
     roster.written(replica.descriptor());
     if let Some(own) = own {
-        let had_log = roster.replica_of(split.child).is_none() && roster.is_orphan(split.child, own);
+        let had_log = roster.replica_of(shard).is_none() && roster.is_orphan(shard, own);
         roster.written(&child);
-        roster.set_being_born(split.child, true);
+        roster.set_being_born(shard, true);
         drop(roster);
         let birth = Birth {
             descriptor: child,
@@ -202,14 +233,14 @@ fn divide<E: Engine>(
             had_log,
             campaigns,
         };
-        if host.worker().has(split.child) {
+        if host.worker().has(shard) {
             take_birth(host, shards, birth)?;
         } else {
             host.team
-                .tell(host.worker().of(split.child), Note::Birth(Box::new(birth)));
+                .tell(host.worker().of(shard), Note::Birth(Box::new(birth)));
         }
     } else {
-        host.drop_spaces(batch, split.child, child.spaces(), &child.span);
+        host.drop_spaces(batch, shard, child.spaces(), &child.span);
     }
     shards.refresh();
     shards.membership_changed(host, at);
@@ -302,7 +333,7 @@ pub(crate) fn first_records_written<E: Engine>(
 
 #[cfg(test)]
 mod tests {
-    use quorate_storage::{ClusterId, StoreId};
+    use quorate_storage::ClusterId;
 
     use super::*;
     use crate::Bootstrap;

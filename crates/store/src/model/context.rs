@@ -3,20 +3,23 @@
 use bytes::Bytes;
 use quorate_keyspace::{self as kv, EntryTime};
 use quorate_member::Member;
-use quorate_proto::{Answer, BackupStep, Moment, SessionTotals};
-use quorate_raft::{Index, Role};
+use quorate_proto::{Answer, BackupStep, Command, EntryMark, KeyEvents, Moment, Publication, SessionTotals};
+use quorate_raft::{Index, Role, Term};
 use quorate_request::Address;
 use quorate_shard::Txn;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::{Engine, EngineError, View};
 
 use super::backup_views::{Opener, Place};
-use super::redis::pubsub::Outbox;
+use super::notes::Note;
 use super::rsm::StateMachine;
 use super::services::Services;
 use super::verdicts::Served;
-use crate::pending::waiters::{PendingRead, Waiter};
+use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
+
+/// If a command changes more keys, clients drop their whole caches. The reactor would take too long to name each.
+const TRACKED_KEYS_MAX: usize = 16_384;
 
 /// A shard at this replica. A model can change none of it.
 pub(crate) struct ShardState<'a> {
@@ -91,57 +94,79 @@ impl<E: Engine> Context<'_, E> {
     }
 }
 
-/// What entries are applied to.
+/// What a shard's entries are applied to.
 pub(crate) struct Applying<'a> {
     pub(crate) txn: Txn<'a>,
-    pub(super) machine: &'a mut dyn StateMachine,
-    /// For `Services::written`.
-    pub(crate) outbox: Outbox,
+    pub(crate) notes: Vec<Note>,
+    /// A job has none.
+    pub(super) machine: Option<&'a mut dyn StateMachine>,
+    pub(super) key_events: KeyEvents,
+    /// The entry of the command that is being applied.
+    pub(super) entry: EntryMark,
 }
 
 impl<'a> Applying<'a> {
-    pub(crate) fn new<E: Engine>(
-        engine: &'a E,
-        machine: &'a mut dyn StateMachine,
-        services: &Services<E>,
+    #[inline]
+    pub(crate) fn new(
+        view: &'a dyn View,
+        machine: Option<&'a mut dyn StateMachine>,
+        key_events: KeyEvents,
     ) -> Self {
         Self {
-            txn: Txn::new(engine),
+            txn: Txn::new(view),
+            notes: Vec::new(),
             machine,
-            outbox: Outbox::new(services.pubsub.key_events()),
+            key_events,
+            entry: EntryMark::default(),
         }
     }
 
-    /// Writes what follows from all of a shard's entries in the batch, whose changes begin at `from`. It comes behind the
-    /// last of them, and changes nothing if it fails.
+    /// Writes what follows from the rows of all entries together.
     #[inline]
-    pub(crate) fn settle(&mut self, from: usize, descriptor: &Descriptor) -> Result<(), EngineError> {
-        kv::census::settle(&mut self.txn, from, descriptor.spaces())
+    pub(crate) fn settle(&mut self, descriptor: &Descriptor) -> Result<(), EngineError> {
+        kv::census::settle(&mut self.txn, 0, descriptor.spaces())
     }
 
-    /// Notes the keys that an entry has changed, for the clients that track them. `rows` are those that it has written, or
-    /// `None` if it has emptied its shard.
-    pub(crate) fn note_changed_keys(
+    /// A command is next, at the shard's time. Its session may have the answer already.
+    #[inline]
+    pub(crate) fn begin_command(&mut self, (index, term): (Index, Term), stamp_ms: u64, command: &Command) {
+        let wall_ms = command.wall_ms().unwrap_or(stamp_ms);
+        self.entry = EntryMark { term, index, wall_ms };
+        if let Some((_, run)) = command.op.commands() {
+            self.notes.push(Note::Answered(run.seed));
+        }
+    }
+
+    /// Adds to what the entry publishes.
+    pub(super) fn publish(&mut self, publications: Vec<Publication>) {
+        match self
+            .notes
+            .iter_mut()
+            .rfind(|note| matches!(note, Note::Published(..)))
+        {
+            Some(Note::Published(entry, all)) if entry.index == self.entry.index => all.extend(publications),
+            _ => self.notes.push(Note::Published(self.entry, publications)),
+        }
+    }
+
+    /// Ends the transaction's journal. Returns the keys in it, for the clients that track them; `None` stands for all.
+    #[cold]
+    pub(crate) fn changed_keys(
         &mut self,
-        descriptor: &Descriptor,
-        rows: Option<&[Bytes]>,
-        writer: Option<&Waiter>,
-    ) -> Result<(), EngineError> {
-        let keys = match rows {
-            Some(rows) => kv::changed_keys(&self.txn, descriptor.sessions, rows)?,
-            None => None,
-        };
-        self.outbox.changed.get_or_insert_default().add(keys, writer);
-        Ok(())
+        of: &Descriptor,
+        begun: usize,
+    ) -> Result<Option<Vec<Bytes>>, EngineError> {
+        let rows = self.txn.end_journal(begun);
+        Ok(kv::changed_keys(&self.txn, of.sessions, &rows)?.filter(|keys| keys.len() <= TRACKED_KEYS_MAX))
     }
 }
 
-/// What a batch changes, in all of its shards.
+/// What a batch changes in a shard.
 pub(crate) struct Changes<'a> {
     pub(super) rows: &'a [(Bytes, Option<Bytes>)],
-    /// Whether it has emptied a shard.
+    /// Whether it has emptied the shard.
     pub(super) has_flushed: bool,
-    /// Whether it has written deadlines. That is looked up once, and not by each shard.
+    /// Whether it has written deadlines.
     pub(super) needs_sweep: bool,
 }
 

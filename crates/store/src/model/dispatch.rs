@@ -5,7 +5,7 @@ use quorate_proto::{
     Answer, BatchId, Command, CommandError, EntryMark, ForwardBody, KeySpace, Op, Outcome, Prepare, Query,
     SessionTotals, Whole,
 };
-use quorate_raft::{Entry, Term};
+use quorate_raft::Term;
 use quorate_shard::Txn;
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, View};
@@ -13,11 +13,14 @@ use quorate_storage::engine::{Engine, EngineError, View};
 use super::context::{Applying, Changes, Context, ShardState, Tick};
 use super::coordinator::decisions;
 use super::following::reading_as_follower;
+use super::notes::Note;
 use super::reading::{Found, Reading};
 use super::redis::Redis;
 use super::redis::participant::holds::HoldCounts;
+use super::redis::pubsub::Outbox;
 use super::redis::round::{Round, Rounded};
 use super::redis::size_scan::{Part, Sizes};
+use super::redis::summary::Summary;
 use super::redis::watching::bound_watches;
 use super::rsm::{self, CONTROLLER};
 use super::split_search::SplitSearch;
@@ -111,7 +114,8 @@ impl Model {
         }
     }
 
-    /// Applies a command at the shard's time. Rows and answer depend only on the state and the entry.
+    /// Applies a command at the shard's time. Rows and answer depend only on the state and the entry. In the model it
+    /// changes only what [`Model::forget_cached`] drops, because it may be undone, or run on a copy.
     #[inline]
     pub(crate) fn apply(
         &mut self,
@@ -123,11 +127,18 @@ impl Model {
         match (self, &command.op) {
             (Self::Controller(_), Op::Control(command)) => {
                 let (txn, space) = (&mut batch.txn, descriptor.sessions);
-                Ok(rsm::apply(txn, batch.machine, space, stamp_ms, command))
+                let machine = batch.machine.as_deref_mut().ok_or_else(EngineError::postponed)?;
+                Ok(rsm::apply(txn, machine, space, stamp_ms, command))
             }
             (_, Op::Control(_)) => Ok(Answer::Error(CommandError::NotController)),
             (Self::Coordinator, op) => {
                 if let Op::Decide(decide) = op {
+                    if let Some((id, _)) = &decide.commits {
+                        assert_eq!(
+                            id.term, batch.entry.term,
+                            "a batch is decided in its own term (C7)"
+                        );
+                    }
                     decisions::apply(&mut batch.txn, descriptor.sessions, decide);
                 }
                 Ok(Answer::Ok)
@@ -139,22 +150,37 @@ impl Model {
         }
     }
 
-    /// A command was applied, or its session had the answer.
+    /// Whether its commands change only rows. The controller's change its machine too, after which they read nothing.
     #[inline]
-    pub(crate) fn entry_applied(
-        &mut self,
-        batch: &mut Applying<'_>,
-        shard: &ShardState<'_>,
-        entry: &Entry,
-        command: &Command,
-    ) {
+    pub(crate) fn can_be_undone(&self) -> bool {
+        !matches!(self, Self::Controller(_))
+    }
+
+    /// Drops its copies of rows, because entries were undone or applied elsewhere.
+    pub(crate) fn forget_cached(&mut self, of: &Descriptor) {
         if let Some(keys) = self.keys_mut() {
-            keys.entry_applied(&mut batch.outbox, shard, entry, command);
-        } else if let Op::Decide(decide) = &command.op
-            && let Some((id, _)) = &decide.commits
-        {
-            assert_eq!(id.term, entry.term, "a batch is decided in its own term (C7)");
+            keys.forget_cached(of);
         }
+    }
+
+    /// The command that has left this note takes effect.
+    pub(crate) fn take_note(&mut self, outbox: &mut Outbox, shard: &ShardState<'_>, note: Note) {
+        if let Some(keys) = self.keys_mut() {
+            keys.take_note(outbox, shard, note);
+        }
+    }
+
+    /// As [`Model::note_changes`], for the batch of a job.
+    pub(crate) fn note_summary(
+        &mut self,
+        before: &impl View,
+        descriptor: &Descriptor,
+        summary: &mut Summary,
+        has_flushed: bool,
+    ) -> Result<(), EngineError> {
+        self.keys_mut().map_or(Ok(()), |keys| {
+            keys.note_summary(before, descriptor, summary, has_flushed)
+        })
     }
 
     /// No applied entry behind this one has published anything.

@@ -7,7 +7,7 @@
 //! | file | what it has |
 //! | --- | --- |
 //! | `dispatch` | [`Model`]: all that the store asks about one shard |
-//! | `context`, `verdicts` | what a model gets, and what it returns |
+//! | `context`, `verdicts`, `notes` | what a model gets, and what it returns |
 //! | `requests` | what the store asks about a request, wherever its shard is: its address, for example |
 //! | `rows`, `garbage` | a shard's rows of every kind, for snapshots, digests and removal |
 //! | `backup_views` | the views of shards that backups read |
@@ -28,6 +28,7 @@ pub(crate) mod coordinator;
 mod dispatch;
 mod following;
 pub(crate) mod garbage;
+mod notes;
 mod ordered;
 mod post;
 mod reading;
@@ -44,6 +45,7 @@ pub(crate) mod wholes;
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, bound_memory};
 pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
+pub(crate) use notes::Note;
 pub(crate) use post::Post;
 /// Redis's commands, for the crates above the store.
 pub use quorate_keyspace as kv;
@@ -52,11 +54,12 @@ pub(crate) use reading::{Found, Reading};
 pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub(crate) use redis::participant::prepared;
-pub(crate) use redis::pubsub::{Here, PubSub};
+pub(crate) use redis::pubsub::{Here, Outbox, PubSub};
+pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{
-    address_of_body, address_of_op, address_of_query, feature_of, fingerprint, frees_space, has_too_long_key,
-    is_never_recorded, is_ordered, is_step_of_batch, may_be_limited, needs_quorum, needs_session,
-    prepare_retry, question_about, slot_of_answer,
+    add_trials, address_of_body, address_of_op, address_of_query, feature_of, fingerprint, frees_space,
+    has_too_long_key, is_never_recorded, is_on_keys, is_step_of_batch, may_be_limited, needs_quorum,
+    needs_session, prepare_retry, question_about, slot_of_answer,
 };
 pub use rounds::{Round, Rounded};
 pub(crate) use rounds::{RoundEnd, RoundOf};

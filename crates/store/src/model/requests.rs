@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_keyspace as kv;
 use quorate_proto::ordered::OrderedRead;
-use quorate_proto::{Expiry, Feature, ForwardBody, Manage, Op, Query};
+use quorate_proto::{Command, Expiry, Feature, ForwardBody, Manage, Op, Query};
 use quorate_request::{Address, KeySpace};
 use siphasher::sip::SipHasher13;
 
@@ -27,7 +27,7 @@ impl Target {
 }
 
 /// Whether it is a write on ordered keys.
-pub(crate) fn is_ordered(op: &Op) -> bool {
+fn is_ordered(op: &Op) -> bool {
     matches!(op, Op::Ordered(_))
 }
 
@@ -211,5 +211,24 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         | Op::Convert { .. }
         | Op::Ran(_)
         | Op::Load { .. } => false,
+    }
+}
+
+/// Whether a write names keys, rather than being meant for its shard as a whole.
+pub(crate) fn is_on_keys(op: &Op) -> bool {
+    op.keys().next().is_some() || is_ordered(op)
+}
+
+/// Adds commands that together read the rows that this one will, and that can be tried out side by side in any state.
+pub(crate) fn add_trials(command: Command, trials: &mut Vec<Command>) {
+    let of_key = |key: &Bytes| Command::new(command.stamp_ms, None, Op::Delete { key: key.clone() });
+    match &command.op {
+        Op::Sweep { due } => trials.extend(due.iter().map(|(_, key)| of_key(key))),
+        op @ (Op::Run(_) | Op::SetAllIfAbsent { .. }) => {
+            trials.push(command.clone());
+            trials.extend(op.keys().skip(1).map(of_key));
+        }
+        op if is_on_keys(op) => trials.push(command),
+        _ => {}
     }
 }

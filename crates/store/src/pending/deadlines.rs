@@ -2,6 +2,7 @@
 //!
 //! A large command has more time than a small one, but small ones wait behind it: a shard commits in order, and the log
 //! writes one large batch at a time. So while a large write may be under way here, every request may wait as long.
+//! The same holds for an entry that takes long to apply.
 
 use quorate_storage::log::{LogBatch, LogOp};
 
@@ -26,6 +27,11 @@ impl Deadlines {
         let bytes: usize = appended.map(|entry| entry.payload.len()).sum();
         let takes_us = (bytes as u64 >> 20) * DELAY_US_MAX / MIB_MAX;
         self.held_up_until_us = (self.held_up_until_us.max(now_us) + takes_us).min(now_us + DELAY_US_MAX);
+    }
+
+    /// A job has been applying entries for so long. If it ended now, that of the shard's leader might take as long again.
+    pub(crate) fn long_apply(&mut self, taken_us: u64, now_us: u64) {
+        self.hold_up_until(now_us + taken_us.min(DELAY_US_MAX));
     }
 
     pub(crate) fn held_up_until_us(&self) -> u64 {

@@ -195,7 +195,8 @@ pub(crate) fn term_answer<E: Engine>(
         && replica.descriptor().store_of(answer.from) == Some(from)
         // With other members there may be other voters, whose terms would have to count too.
         && answer.conf_ver == replica.descriptor().epoch.conf_ver;
-    if !is_ours {
+    // A2: the log starts over behind the applied entries, so none may be on its way. The voter is asked again.
+    if !is_ours || !replica.backlog.is_empty() {
         return Ok(());
     }
     let (term, is_sound) = (answer.term, answer.is_sound);

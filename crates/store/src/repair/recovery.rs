@@ -196,6 +196,7 @@ fn can_go_on<E: Engine>(
         && matches!(replica.stage(), Stage::Serving)
         && !replica.is_being_rebuilt()
         && !replica.raft.is_writing()
+        && replica.backlog.is_empty()
 }
 
 /// Restarts the core on the same log.

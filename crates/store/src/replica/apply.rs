@@ -1,22 +1,24 @@
-//! Applies committed entries. The result depends only on the replica's state and the entry, so it is the same on every
-//! replica, except for `Space`s, which never leave the store.
+//! Lets applied entries take effect in a replica: its state, its records, and the outcomes of its writes.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 
+use bytes::Bytes;
 use quorate_member::entry_bytes;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Finish, Op, Outcome, UnknownReason,
+    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Op, Outcome, UnknownReason,
     decode_membership,
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
 use quorate_request::Address;
-use quorate_shard::sessions::{self, Standing};
-use quorate_shard::{Spaces, Txn};
+use quorate_shard::{Spaces, sessions};
+use quorate_storage::engine::WriteBatch;
 
 use super::Replica;
+use super::execute::{CommandResult, Executed, Limits, Run};
 use crate::error::StoreError;
-use crate::host::spaces::SpaceList;
-use crate::model::{self, Applying, prepared};
+use crate::host::spaces::FreshSpaces;
+use crate::model::{self, Applying, Note, Outbox};
 use crate::pending::waiters::Waiter;
 use crate::replica::steps;
 
@@ -35,16 +37,11 @@ pub(crate) struct DecidedWrite {
 }
 
 /// Why a write did not run, and its operation.
-#[derive(Clone)]
 pub(crate) enum Retry {
     /// Its address belongs to another shard by now.
     Moved(Address, Op),
     /// An entry of another leader took its place in the log.
     Superseded(Op),
-}
-
-pub(crate) fn is_split(entry: &Entry) -> bool {
-    matches!(&entry.payload, Payload::Normal(data) if quorate_proto::is_split(data))
 }
 
 /// The version of the cluster that introduced this kind of entry.
@@ -55,18 +52,54 @@ pub(crate) fn version_of(entry: &Entry) -> u16 {
     }
 }
 
-/// The state that entries are applied to, and what they result in.
-pub(crate) struct Batch<'a> {
-    pub(crate) state: Applying<'a>,
-    pub(crate) spaces: &'a mut SpaceList,
+/// The next batch of the engine, and what follows once it is written.
+pub(crate) struct Batch {
+    pub(crate) rows: WriteBatch,
+    /// The newest version that one of its entries needs.
+    pub(crate) version: u16,
     /// The old spaces of flushed data.
     pub(crate) dropped: Vec<Spaces>,
+    pub(crate) outbox: Outbox,
     pub(crate) ended: Vec<DecidedWrite>,
+    /// The places of the replicas whose members have changed.
+    pub(crate) new_members: Vec<usize>,
     /// Bytes that long answers may still take in this turn.
-    pub(crate) room_bytes: &'a mut u64,
+    room_bytes: u64,
+    /// An empty list, which one run hands to the next.
+    results: Vec<CommandResult>,
 }
 
-impl Batch<'_> {
+impl Batch {
+    #[inline]
+    pub(crate) fn new(room_bytes: u64) -> Self {
+        Self {
+            rows: WriteBatch::default(),
+            version: CLUSTER_VERSION_MIN,
+            dropped: Vec::new(),
+            outbox: Outbox::default(),
+            ended: Vec::new(),
+            new_members: Vec::new(),
+            room_bytes,
+            results: Vec::new(),
+        }
+    }
+
+    /// Adds the rows of a run that its replica has adopted.
+    #[inline]
+    pub(crate) fn add(&mut self, mut rows: WriteBatch, executed: Executed) {
+        // The shorter list is copied. The two have no key in common, so their order does not matter.
+        if rows.changes.len() > self.rows.changes.len() {
+            std::mem::swap(&mut rows, &mut self.rows);
+        }
+        self.rows.changes.append(&mut rows.changes);
+        self.results = executed.results;
+        self.results.clear();
+    }
+
+    fn put(&mut self, (key, value): (Bytes, Bytes)) {
+        self.rows.changes.push((key, Some(value)));
+    }
+
     /// Counts the answer that was decided last, or drops it. The driver can send answers or close their connections only
     /// after the turn, and short entries can have any amount of them. A write under a session is asked for again.
     #[cold]
@@ -74,7 +107,7 @@ impl Batch<'_> {
         for write in &mut self.ended[since..] {
             if let Outcome::Done(answer) = &write.outcome {
                 match self.room_bytes.checked_sub(answer.bytes() as u64) {
-                    Some(left) => *self.room_bytes = left,
+                    Some(left) => self.room_bytes = left,
                     None => write.outcome = Outcome::Unknown(UnknownReason::NoRoom),
                 }
             }
@@ -82,196 +115,96 @@ impl Batch<'_> {
     }
 }
 
-/// Applies the next entry.
-pub(crate) fn apply_entry(
-    batch: &mut Batch<'_>,
-    replica: &mut Replica,
-    entry: &Entry,
-) -> Result<(), StoreError> {
-    let mut moved = None;
-    let shard = replica.descriptor.shard;
-    assert_eq!(
-        entry.index,
-        replica.applied.index.next(),
-        "shard {shard}: entries are applied in order and without gaps"
-    );
-    let outcome = match &entry.payload {
-        Payload::Normal(data) if data.is_empty() => Outcome::Done(Answer::Ok), // a new leader's first entry
-        Payload::Normal(data) => {
-            let command = Command::decode(data).map_err(|error| StoreError::Entry {
-                shard,
-                index: entry.index,
-                reason: error.to_string(),
-            })?;
-            // T1: the shard's time never goes back, even if a leader did not know the newest stamp.
-            replica.applied.stamp_ms = replica.applied.stamp_ms.max(command.stamp_ms);
-            // If the address is gone, the leader proposed the entry before it had applied a split.
-            let gone = model::address_of_op(&command.op).filter(|address| !replica.descriptor.has(address));
-            match gone.or_else(|| replica.descriptor.gave_away(|| model::wholes::of_op(&command.op))) {
-                Some(address) => {
-                    moved = Some((address, command.op));
-                    Outcome::Busy // replaced when the write is answered
-                }
-                None => {
-                    let outcome = apply_command(batch, replica, &command)?;
-                    let (model, state) = replica.lend();
-                    model.entry_applied(&mut batch.state, &state, entry, &command);
-                    outcome
-                }
+/// Runs of entries.
+impl Replica {
+    /// What cannot be undone goes one entry at a time, and to its end.
+    #[inline]
+    pub(crate) fn limits(&self, entry_rows: u64, run_rows: u64) -> Limits {
+        let (entry_rows, run_rows) = if self.model.can_be_undone() {
+            (entry_rows, run_rows)
+        } else {
+            (u64::MAX, 0)
+        };
+        Limits { entry_rows, run_rows }
+    }
+
+    /// A run on the reactor, and the entries that wait.
+    #[inline]
+    pub(crate) fn begin_run<'a>(
+        &'a mut self,
+        state: Applying<'a>,
+        spaces: &'a FreshSpaces,
+        is_tracked: bool,
+        batch: &mut Batch,
+    ) -> (Run<'a>, &'a VecDeque<Entry>) {
+        let run = Run {
+            state,
+            model: &mut self.model,
+            descriptor: Cow::Borrowed(&self.descriptor),
+            applied: self.applied,
+            sessions: self.sessions,
+            spaces,
+            is_tracked,
+            dropped: Vec::new(),
+            results: std::mem::take(&mut batch.results),
+        };
+        (run, &self.backlog.entries)
+    }
+
+    /// Moves on to the state behind a run, whose rows the caller writes with the batch. Returns whether it has flushed the shard.
+    pub(crate) fn adopt(&mut self, run: &mut Executed, is_tracked: bool, batch: &mut Batch) -> bool {
+        let mut bytes = 0;
+        for entry in self
+            .backlog
+            .entries
+            .range(..(run.applied.index.0 - self.applied.index.0) as usize)
+        {
+            bytes += entry_bytes(entry);
+            batch.version = batch.version.max(version_of(entry));
+        }
+        self.applied.stamp_ms = run.applied.stamp_ms;
+        self.mark_applied((run.applied.index, run.applied.term), bytes);
+        batch.put(self.applied.record(self.descriptor.shard));
+        if std::mem::replace(&mut self.sessions, run.sessions) != run.sessions {
+            batch.put(sessions::totals_record(self.descriptor.sessions, &self.sessions));
+        }
+        let has_flushed = !run.dropped.is_empty();
+        if has_flushed {
+            (self.descriptor.space, self.descriptor.is_shared) = (run.space, false);
+            batch.dropped.append(&mut run.dropped);
+            batch.put(self.descriptor.record());
+        }
+        for note in std::mem::take(&mut run.notes) {
+            self.forgetting.is_under_way &= !matches!(note, Note::ExpiredSessions);
+            let (model, shard) = self.lend();
+            model.take_note(&mut batch.outbox, &shard, note);
+        }
+        if is_tracked || self.has_writes() {
+            for result in &mut run.results {
+                self.take_result(result, is_tracked, batch);
             }
         }
-        Payload::ConfChange(change) => {
-            let answer = apply_change(replica, entry.index, change)?;
-            replica.put_descriptor(&mut batch.state.txn);
-            Outcome::Done(answer)
-        }
-    };
-    replica.mark_applied(entry);
-    let is_long = matches!(&outcome, Outcome::Done(answer) if answer.bytes() > SHORT_ANSWER_BYTES);
-    let decided = batch.ended.len();
-    replica.decide_writes((entry.index, entry.term), outcome, moved, &mut batch.ended);
-    if is_long {
-        batch.limit_last_answer(decided);
+        has_flushed
     }
-    Ok(())
-}
 
-/// Applies the next entry at a leader while clients track keys (E6).
-#[cold]
-pub(crate) fn apply_tracked(
-    batch: &mut Batch<'_>,
-    replica: &mut Replica,
-    entry: &Entry,
-) -> Result<(), StoreError> {
-    let (dropped, ended) = (batch.dropped.len(), batch.ended.len());
-    let begun = batch.state.txn.begin_journal();
-    apply_entry(batch, replica, entry)?;
-    let rows = batch.state.txn.end_journal(begun);
-    let rows = (batch.dropped.len() == dropped).then_some(&rows[..]);
-    let write = batch.ended[ended..]
-        .iter()
-        .find(|write| matches!(write.outcome, Outcome::Done(_)));
-    let writer = write.map(|write| &write.waiter);
-    Ok(batch.state.note_changed_keys(&replica.descriptor, rows, writer)?)
-}
-
-/// Applies a command. A write under a session runs only if it has not run before (S4).
-fn apply_command(
-    batch: &mut Batch<'_>,
-    replica: &mut Replica,
-
-    command: &Command,
-) -> Result<Outcome, StoreError> {
-    let (space, stamp_ms) = (replica.descriptor.sessions, replica.applied.stamp_ms);
-    let Some(write) = command.session.filter(|_| !model::is_never_recorded(&command.op)) else {
-        return apply_op(batch, replica, command).map(Outcome::Done);
-    };
-    match sessions::standing(
-        |key| batch.state.txn.get(key),
-        space,
-        &replica.sessions,
-        stamp_ms,
-        &write,
-        &command.op,
-    )? {
-        Standing::Settled(outcome) => Ok(outcome),
-        Standing::New(place) => {
-            let answer = apply_op(batch, replica, command)?;
-            let (totals, address) = (&mut replica.sessions, model::address_of_op(&command.op));
-            sessions::record(
-                &mut batch.state.txn,
-                space,
-                totals,
-                place,
-                &write,
-                address,
-                &answer,
-            );
-            Ok(Outcome::Done(answer))
+    /// Takes out of a result what somebody waits for. The rest may be long, and is freed with the run.
+    #[inline]
+    fn take_result(&mut self, result: &mut CommandResult, is_tracked: bool, batch: &mut Batch) {
+        let outcome = std::mem::replace(&mut result.outcome, Outcome::Busy);
+        let is_long = matches!(&outcome, Outcome::Done(answer) if answer.bytes() > SHORT_ANSWER_BYTES);
+        let decided = batch.ended.len();
+        self.decide_writes(result.entry, outcome, result.moved.take(), &mut batch.ended);
+        if is_long {
+            batch.limit_last_answer(decided);
+        }
+        if is_tracked {
+            let mut writes = batch.ended[decided..].iter();
+            let write = writes.find(|write| matches!(write.outcome, Outcome::Done(_)));
+            batch
+                .outbox
+                .note_changed(result.changed.take(), write.map(|write| &write.waiter));
         }
     }
-}
-
-/// Applies what concerns the spaces and the sessions of a shard, and leaves the rest to its model.
-fn apply_op(batch: &mut Batch<'_>, replica: &mut Replica, command: &Command) -> Result<Answer, StoreError> {
-    let txn = &mut batch.state.txn;
-    match &command.op {
-        Op::Flush => flush(batch, replica),
-        Op::Prepare(prepare) => {
-            return Ok(prepared::put(
-                txn,
-                &replica.descriptor,
-                &replica.sessions,
-                replica.applied,
-                prepare,
-            )?);
-        }
-        Op::Finish(finish) => return apply_finish(batch, replica, finish),
-        Op::ExpireSessions { clients } => {
-            replica.forgetting.is_under_way = false;
-            let space = replica.descriptor.sessions;
-            let forgotten = sessions::expire(txn, space, &mut replica.sessions, clients)?;
-            return Ok(Answer::Int(forgotten));
-        }
-        Op::ForgetSessions { slot } => {
-            let are_left = forget_sessions(txn, replica, command)?;
-            let next = if are_left {
-                *slot
-            } else {
-                replica.descriptor.span.slots().end
-            };
-            return Ok(Answer::Int(next.into()));
-        }
-        Op::ForgetSessionsAt(address) => {
-            let are_left = forget_sessions(txn, replica, command)?;
-            let next = if are_left {
-                address
-            } else {
-                replica.descriptor.span.end()
-            };
-            return Ok(next.key().cloned().map_or(Answer::Nil, Answer::Bulk));
-        }
-        _ => {}
-    }
-    let (descriptor, stamp_ms) = (&replica.descriptor, replica.applied.stamp_ms);
-    Ok(replica
-        .model
-        .apply(&mut batch.state, descriptor, stamp_ms, command)?)
-}
-
-/// Switches the data to an empty space.
-fn flush(batch: &mut Batch<'_>, replica: &mut Replica) {
-    batch.dropped.push(replica.descriptor.spaces());
-    replica.descriptor.space = batch.spaces.take();
-    replica.descriptor.is_shared = false;
-    let txn = &mut batch.state.txn;
-    replica.put_descriptor(txn);
-}
-
-#[inline(never)]
-fn apply_finish(batch: &mut Batch<'_>, replica: &mut Replica, finish: &Finish) -> Result<Answer, StoreError> {
-    if let Some(prepare) = prepared::take(&mut batch.state.txn, &replica.descriptor, finish)? {
-        if prepare.flushes {
-            flush(batch, replica);
-        }
-        let (sessions, stamp_ms) = (&mut replica.sessions, replica.applied.stamp_ms);
-        replica
-            .model
-            .commit(&mut batch.state, &replica.descriptor, sessions, stamp_ms, prepare)?;
-    }
-    Ok(Answer::Ok)
-}
-
-/// Forgets sessions that were opened until now. Returns whether some are left.
-fn forget_sessions(txn: &mut Txn<'_>, replica: &mut Replica, command: &Command) -> Result<bool, StoreError> {
-    // Not the shard's time, which a wrong clock may have driven ahead of the sessions to come.
-    let now_ms = command.wall_ms().unwrap_or(replica.applied.stamp_ms);
-    Ok(sessions::forget_through(
-        txn,
-        replica.descriptor.sessions,
-        &mut replica.sessions,
-        now_ms,
-    )?)
 }
 
 /// Applies a membership change. Configuration, members and epoch change together, in the batch of the entry (P4).
@@ -321,18 +254,40 @@ fn void_change() -> ConfChange {
 }
 
 impl Replica {
-    /// Records that an entry was applied.
-    pub(crate) fn mark_applied(&mut self, entry: &Entry) {
-        self.applied.index = entry.index;
-        self.applied.term = entry.term;
-        let snapshot = self.raft.snapshot_mut();
-        (snapshot.index, snapshot.term) = (entry.index, entry.term);
-        self.applied_bytes(entry_bytes(entry));
+    /// The entry that is to be applied next.
+    pub(crate) fn next_entry(&self) -> Entry {
+        let next = self
+            .backlog
+            .first()
+            .filter(|entry| entry.index == self.applied.index.next());
+        let shard = self.descriptor.shard;
+        next.cloned()
+            .unwrap_or_else(|| unreachable!("shard {shard}: entries are applied in order and without gaps"))
     }
 
-    pub(crate) fn put_descriptor(&self, txn: &mut Txn<'_>) {
-        let (key, value) = self.descriptor.record();
-        txn.put(key, value);
+    /// Applies the next entry, which is a membership change.
+    #[cold]
+    pub(crate) fn apply_membership_change(&mut self, batch: &mut Batch) -> Result<(), StoreError> {
+        let entry = self.next_entry();
+        let Payload::ConfChange(change) = &entry.payload else {
+            unreachable!("{entry:?} is no membership change")
+        };
+        let answer = apply_change(self, entry.index, change)?;
+        let position = (entry.index, entry.term);
+        self.mark_applied(position, entry_bytes(&entry));
+        batch.put(self.applied.record(self.descriptor.shard));
+        batch.put(self.descriptor.record());
+        batch.new_members.push(self.at);
+        self.decide_writes(position, Outcome::Done(answer), None, &mut batch.ended);
+        Ok(())
+    }
+
+    /// Records that entries of so many bytes were applied, up to this one.
+    pub(super) fn mark_applied(&mut self, last: (Index, Term), bytes: u64) {
+        (self.applied.index, self.applied.term) = last;
+        let snapshot = self.raft.snapshot_mut();
+        (snapshot.index, snapshot.term) = last;
+        self.applied_bytes(bytes);
     }
 
     /// Whether a membership change at `index` was made for members that are lost.
@@ -345,11 +300,10 @@ impl Replica {
     pub(crate) fn decide_writes(
         &mut self,
         (index, term): (Index, Term),
-        outcome: Outcome,
-        moved: Option<(Address, Op)>,
+        mut outcome: Outcome,
+        mut moved: Option<Box<(Address, Op)>>,
         ended: &mut Vec<DecidedWrite>,
     ) {
-        let moved = moved.map(|(address, op)| Retry::Moved(address, op));
         let is_due =
             |first: &std::collections::btree_map::OccupiedEntry<'_, (Index, Term), _>| first.key().0 <= index;
         while let Some(first) = self.writes.pending.first_entry().filter(is_due) {
@@ -359,13 +313,13 @@ impl Replica {
             let write = first.remove();
             let Some(waiter) = write.waiter else { continue };
             let (outcome, retry) = if proposed_in == term {
-                (outcome.clone(), moved.clone())
+                // Only one write has this position.
+                let retry = moved.take().map(|moved| Retry::Moved(moved.0, moved.1));
+                (std::mem::replace(&mut outcome, Outcome::Superseded), retry)
             } else {
                 let command = write.replaced.and_then(|data| Command::decode(&data).ok());
                 // Only writes on keys are tried again. Others were meant for the shard as it was.
-                let op = command
-                    .map(|command| command.op)
-                    .filter(|op| op.keys().next().is_some() || model::is_ordered(op));
+                let op = command.map(|command| command.op).filter(model::is_on_keys);
                 (Outcome::Superseded, op.map(Retry::Superseded))
             };
             ended.push(DecidedWrite {

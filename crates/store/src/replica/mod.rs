@@ -5,7 +5,10 @@
 //! | `writes` | takes and proposes writes, until their outcome is known |
 //! | `reads` | lets reads wait for a quorum's confirmation, or for an index to be applied (rules R) |
 //! | `persist` | hands the core's work to the log, and tracks what log GC may remove |
-//! | `apply` | applies committed entries |
+//! | `backlog` | committed entries that wait |
+//! | `execute`, `dividing` | make the rows of entries and of splits, on any thread |
+//! | `beside` | has jobs do that (rules A) |
+//! | `apply` | lets the result take effect |
 //! | `held` | lends the model what it needs, and sends back the requests that it has held |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
 //! | `transitions` | the steps from one stage to the next, and splits |
@@ -18,8 +21,12 @@
 //! | `size`, `load`, `members` | what is reported about the shard |
 
 pub(crate) mod apply;
+pub(crate) mod backlog;
+pub(crate) mod beside;
 pub(crate) mod changing;
 pub(crate) mod consensus;
+pub(crate) mod dividing;
+pub(crate) mod execute;
 mod forgetting;
 mod held;
 pub(crate) mod lease;
@@ -51,6 +58,7 @@ use crate::pending::search::Search;
 use crate::pending::waiters::{NewWrite, PendingRead, PendingWrite, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
+use crate::replica::backlog::Backlog;
 use crate::replica::changing::Changing;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
@@ -133,6 +141,7 @@ pub(crate) struct Replica {
     /// The totals of its session table (S3).
     sessions: SessionTotals,
     pub(crate) model: Model,
+    pub(crate) backlog: Backlog,
     forgetting: Forgetting,
     stage: Stage,
     /// Set while it catches up after its log was damaged: it does not vote (P3).
@@ -178,6 +187,7 @@ impl Replica {
                 ..Writes::default()
             },
             model: Model::of(&descriptor, applied),
+            backlog: Backlog::default(),
             forgetting: Forgetting::default(),
             raft,
             descriptor,
@@ -225,6 +235,10 @@ impl Replica {
         sessions: SessionTotals,
         given_away: Wholes,
     ) -> Vec<Waiter> {
+        assert!(
+            self.backlog.is_empty(),
+            "the core takes no snapshot while entries are being applied"
+        );
         let SnapshotHeader { meta, .. } = header;
         self.descriptor = Descriptor {
             shard: self.descriptor.shard,

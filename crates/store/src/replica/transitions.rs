@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{OnDemand, SessionTotals};
+use quorate_member::entry_bytes;
+use quorate_proto::SessionTotals;
 use quorate_raft::{AppendWork, Entry, ReplicaId};
-use quorate_shard::{Txn, sessions};
-use quorate_storage::engine::{BatchSeq, EngineError, View};
+use quorate_storage::engine::BatchSeq;
 
 use super::Replica;
+use super::dividing::narrow;
 use super::lease::Lease;
 use super::stage::{Stage, Untrusted, VotersTerm};
 use crate::records::descriptor::Descriptor;
@@ -138,37 +139,13 @@ impl Replica {
     /// The entry of a split is applied, whether or not the shard is split by it.
     pub(crate) fn mark_split_applied(&mut self, entry: &Entry, stamp_ms: u64) {
         self.applied.stamp_ms = self.applied.stamp_ms.max(stamp_ms);
-        self.mark_applied(entry);
+        self.mark_applied((entry.index, entry.term), entry_bytes(entry));
     }
 
-    /// Gives a new shard its slots, their sessions and what its model needs. Returns the totals of these sessions.
-    pub(crate) fn split_off(
-        &mut self,
-        txn: &mut Txn<'_>,
-        view: &impl View,
-        child: &Descriptor,
-    ) -> Result<SessionTotals, EngineError> {
-        if let Some(whole) = child.span.as_whole() {
-            self.descriptor.given_away = self.descriptor.given_away.with(whole);
-        } else {
-            self.descriptor.span = self.descriptor.span.ending_at(child.span.start());
-            self.descriptor.is_shared = true;
-        }
-        self.descriptor.epoch.version = child.epoch.version;
-        let tables = (self.descriptor.sessions, child.sessions);
-        let given = match OnDemand::of(&child.span) {
-            None => sessions::divide(txn, view, tables, &mut self.sessions, child.span.first_slot())?,
-            Some(_) => {
-                sessions::copy(txn, view, tables)?;
-                self.sessions
-            }
-        };
-        sessions::put_totals(txn, tables.0, &self.sessions);
-        sessions::put_totals(txn, tables.1, &given);
-        self.model.split_off(txn, &self.descriptor, child)?;
-        let (key, value) = self.applied.record(self.descriptor.shard);
-        txn.put(key, value);
-        self.put_descriptor(txn);
-        Ok(given)
+    /// Gives up what a new shard gets. `kept` are the totals of the sessions that stay.
+    pub(crate) fn split_off(&mut self, child: &Descriptor, kept: SessionTotals) {
+        narrow(&mut self.descriptor, child);
+        self.sessions = kept;
+        self.model.forget_cached(&self.descriptor);
     }
 }

@@ -94,6 +94,8 @@ impl<E: Engine> Snapshots<E> {
         }
         // P4: after a crash, a replica with data and without records in the log would count as damaged.
         let is_early = chunk.last && host.awaits_first_records(chunk.shard);
+        // A2: the core would refuse the snapshot, and all of it would be sent again.
+        let is_early = is_early || chunk.last && !replica.backlog.is_empty();
         // The engine's memory is bounded. A chunk that is dropped gets no acknowledgement, so it is sent again.
         if is_early || host.engine.is_behind() {
             host.counters.snapshot_chunks_put_off += 1;

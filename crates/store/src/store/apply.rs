@@ -1,49 +1,57 @@
-//! Applies committed entries: one engine batch per turn unless they write much, then the answers.
+//! Applies committed entries, as far as the turn's budget goes (rules A).
+//!
+//! Each shard in line takes one step: a run of entries, a membership change, or what its job has done. The steps on the reactor
+//! share one batch of the engine. Then come the answers.
 
-use quorate_proto::{CLUSTER_VERSION_MIN, ForwardBody};
-use quorate_raft::Entry;
-use quorate_shard::sessions;
+use quorate_proto::ForwardBody;
+use quorate_raft::{Entry, Payload};
+use quorate_shard::Budgeted;
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
+use quorate_storage::engine::{Engine, PreparedBatch};
 
 use super::Store;
 use crate::error::StoreError;
-use crate::membership::split::apply_split;
+use crate::membership::split::{apply_split, begin_split};
 use crate::model::{self, Applying, Changes, garbage};
 use crate::pending::routed::Routed;
 use crate::pending::waiters::Waiter;
-use crate::replica::apply::{Batch, DecidedWrite, Retry, apply_entry, apply_tracked, is_split, version_of};
+use crate::replica::apply::{Batch, DecidedWrite, Retry};
+use crate::replica::backlog::{Beside, Ran};
+use crate::replica::beside::Cause;
+use crate::replica::dividing::Division;
+use crate::replica::execute::{Attempt, data_of};
 use crate::time::Times;
 
 impl<E: Engine> Store<E> {
     /// Ends a turn: applies committed entries, and answers the requests that waited for them.
     pub fn apply(&mut self, times: Times) -> Result<(), StoreError> {
-        let work = std::mem::take(&mut self.to_apply);
-        if !work.is_empty() {
-            self.apply_entries(times, &work)?;
-            for (at, entries) in work {
-                let replica = &mut self.shards[at];
-                if let Some(last) = entries.last() {
-                    let shard = replica.descriptor().shard;
-                    self.coordinator.applied(shard);
-                    replica
-                        .raft
-                        .apply_done(last.index)
-                        .map_err(StoreError::raft(shard))?;
-                }
-                self.buffers.reuse_entries(entries);
-                self.collect_log(at);
-                // Mostly nothing follows, and another round for the replica would be in vain.
-                let replica = &mut self.shards[at];
-                if replica.needs_turn()
-                    || replica.model.holds_any()
-                    || replica.model.has_adopted()
-                    || replica.is_guarded()
+        self.apply_observed(times, |_, _| {})
+    }
+
+    /// As [`Store::apply`], and shows each entry that takes effect, for the simulator's checks.
+    pub fn apply_observed(
+        &mut self,
+        times: Times,
+        mut observe: impl FnMut(ShardId, &Entry),
+    ) -> Result<(), StoreError> {
+        if self.to_apply.has_work(&self.host.options) {
+            let mut stepped = std::mem::take(&mut self.to_apply.stepped);
+            let mut batch = Batch::new(self.host.options.answers_bytes_max);
+            while let Some((shard, share)) = self.to_apply.next(&self.host.options) {
+                // It may have been removed.
+                if let Some(at) = self.shards.find(shard)
+                    && std::mem::take(&mut self.shards[at].backlog.is_in_line)
                 {
-                    replica.mark_dirty(&mut self.host);
+                    let rows = self.apply_step(times, at, share, &mut batch)?;
+                    self.to_apply.spend(rows);
+                    stepped.push(at);
                 }
-                self.serve_applied(times, at)?;
             }
+            self.write_batch(times, None, &mut batch)?;
+            for at in stepped.drain(..) {
+                self.end_step(times, at, &mut observe)?;
+            }
+            self.to_apply.stepped = stepped;
         }
         if self.follower_reads.has_waiting() {
             self.end_follower_reads(times)?;
@@ -51,115 +59,160 @@ impl<E: Engine> Store<E> {
         self.run_queues(times)
     }
 
-    fn apply_entries(&mut self, times: Times, work: &[(usize, Vec<Entry>)]) -> Result<(), StoreError> {
-        let mut run: Vec<(usize, &[Entry])> = Vec::with_capacity(work.len());
-        let mut room_bytes = self.host.options.answers_bytes_max;
-        for (at, entries) in work {
-            let mut rest = entries.as_slice();
-            // A split reads the whole session table from the engine, so the entries before it are written first.
-            while let Some(split) = rest.iter().position(is_split) {
-                run.push((*at, &rest[..split]));
-                self.apply_run(times, &mut run, &mut room_bytes)?;
-                let ended = apply_split(&mut self.host, &mut self.shards, *at, &rest[split])?;
-                ended.into_iter().for_each(|ended| self.end(ended));
-                // Their keys may belong to the new shard. Those that do not, come back.
-                for read in self.shards[*at].model.take_adopted() {
-                    self.shards[*at].retry_read(&mut self.host, read);
-                }
-                rest = &rest[split + 1..];
-            }
-            run.push((*at, rest));
-        }
-        self.apply_run(times, &mut run, &mut room_bytes)
-    }
-
-    /// Applies all of `work`, and leaves it empty.
-    fn apply_run(
+    /// Takes a replica's next step. Returns its work in rows.
+    fn apply_step(
         &mut self,
         times: Times,
-        work: &mut Vec<(usize, &[Entry])>,
-        room_bytes: &mut u64,
-    ) -> Result<(), StoreError> {
-        while !work.is_empty() {
-            self.apply_batch(times, work, room_bytes)?;
-            work.retain(|(_, entries)| !entries.is_empty());
+        at: usize,
+        share: u64,
+        batch: &mut Batch,
+    ) -> Result<u64, StoreError> {
+        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let key_events = self.services.pubsub.key_events();
+        let view = match (replica.backlog.take_result()?, replica.backlog.first()) {
+            (Some(Beside::Ran(ran)), _) => return self.take_run(times, at, *ran, batch),
+            (Some(Beside::Split(division)), _) => return self.take_split(at, *division).map(|()| 0),
+            (Some(Beside::TooLong), _) => {
+                replica.apply_beside(host, key_events, Cause::Long);
+                return Ok(0);
+            }
+            // Another try could be postponed again, without end.
+            (Some(Beside::NeedsMachine), _) => Budgeted::waiting(&host.engine, 0),
+            (None, None) => unreachable!("a replica without entries is not in line"),
+            (None, Some(entry)) => match data_of(entry) {
+                // A5: the replica is put in line again with its next turn, at the latest by a tick.
+                Some(data)
+                    if host.engine.is_congested() && !data.is_empty() && replica.model.can_be_undone() =>
+                {
+                    return Ok(0);
+                }
+                Some(_) => Budgeted::new(&host.engine, 0),
+                None if matches!(entry.payload, Payload::ConfChange(_)) => {
+                    return replica.apply_membership_change(batch).map(|()| 0);
+                }
+                None => return begin_split(host, replica).map(|()| 0),
+            },
+        };
+        let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
+        let limits = replica.limits(host.options.work_rows_max, share);
+        let state = Applying::new(&view, Some(self.control.machine()), key_events);
+        let (run, entries) = replica.begin_run(state, host.spaces.fresh(), is_tracked, batch);
+        let mut rows = 0;
+        match run.attempt(&view, entries.iter(), limits, &mut rows)? {
+            Attempt::Done(mut executed, written) => {
+                let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
+                let (model, shard) = replica.lend();
+                let changes = Changes::new(&written.changes, has_flushed);
+                model.note_changes(&host.engine, shard.descriptor, &changes)?;
+                batch.add(written, executed);
+            }
+            Attempt::TooLong => replica.apply_beside(host, key_events, Cause::Long),
+            Attempt::Lacking => replica.apply_beside(host, key_events, Cause::Cold),
+        }
+        Ok(rows)
+    }
+
+    /// Lets the entries that a job has run take effect. Returns the work in rows.
+    #[cold]
+    fn take_run(&mut self, times: Times, at: usize, ran: Ran, batch: &mut Batch) -> Result<u64, StoreError> {
+        let Ran {
+            mut executed,
+            rows,
+            mut summary,
+        } = ran;
+        let replica = &mut self.shards[at];
+        let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
+        let commands = executed.command_count() as u64;
+        let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
+        let (model, shard) = replica.lend();
+        model.forget_cached(shard.descriptor);
+        model.note_summary(&self.host.engine, shard.descriptor, &mut summary, has_flushed)?;
+        self.write_batch(times, Some(rows), batch)?;
+        if summary.key_count() as u64 > self.host.options.turn_rows_max() {
+            self.host.discard((summary, executed));
+        }
+        Ok(commands)
+    }
+
+    #[cold]
+    fn take_split(&mut self, at: usize, division: Division) -> Result<(), StoreError> {
+        for ended in apply_split(&mut self.host, &mut self.shards, at, division)? {
+            self.end(ended);
+        }
+        // Their keys may belong to the new shard. Those that do not, come back.
+        for read in self.shards[at].model.take_adopted() {
+            self.shards[at].retry_read(&mut self.host, read);
         }
         Ok(())
     }
 
-    /// Takes entries from the front until the batch is large. A short entry can write a long value.
-    fn apply_batch(
+    /// Writes the steps so far, with the rows that a job has made for the last one, and answers their writes.
+    fn write_batch(
         &mut self,
         times: Times,
-        work: &mut [(usize, &[Entry])],
-        room_bytes: &mut u64,
+        of_job: Option<PreparedBatch>,
+        batch: &mut Batch,
     ) -> Result<(), StoreError> {
+        // Each step that applies something writes how far it has come.
+        if batch.rows.changes.is_empty() {
+            return Ok(());
+        }
         let host = &mut self.host;
-        let mut changed: Vec<usize> = Vec::new();
-        let mut newest = CLUSTER_VERSION_MIN;
-        let mut batch = Batch {
-            state: Applying::new(&host.engine, self.control.machine(), &self.services),
-            spaces: &mut host.spaces,
-            dropped: Vec::new(),
-            ended: Vec::new(),
-            room_bytes,
-        };
-        for (at, entries) in &mut *work {
-            let replica = &mut self.shards[*at];
-            let first_change = batch.state.txn.len();
-            let sessions_before = replica.sessions();
-            let conf_ver = replica.descriptor().epoch.conf_ver;
-            let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
-            while batch.state.txn.bytes() as u64 <= host.options.durable_every_bytes
-                && let Some(entry) = entries.split_off_first()
-            {
-                newest = newest.max(version_of(entry));
-                if is_tracked {
-                    apply_tracked(&mut batch, replica, entry)?;
-                } else {
-                    apply_entry(&mut batch, replica, entry)?;
-                }
-            }
-            batch.state.settle(first_change, replica.descriptor())?;
-            let changes = replica.descriptor().epoch.conf_ver - conf_ver;
-            if changes > 0 {
-                host.counters.memberships_changed += changes;
-                changed.push(*at);
-            }
-            let (key, value) = replica.applied().record(replica.descriptor().shard);
-            batch.state.txn.put(key, value);
-            if replica.sessions() != sessions_before {
-                sessions::put_totals(
-                    &mut batch.state.txn,
-                    replica.descriptor().sessions,
-                    &replica.sessions(),
-                );
-            }
-            if !entries.is_empty() {
-                break;
-            }
-        }
-        let (dropped, ended, outbox) = (batch.dropped, batch.ended, batch.state.outbox);
-        let batch = batch.state.txn.into_batch();
-        let changes = Changes::new(&batch.changes, !dropped.is_empty());
-        for (at, _) in work.iter() {
-            let (model, shard) = self.shards[*at].lend();
-            model.note_changes(&host.engine, shard.descriptor, &changes)?;
-        }
         // Before the entries themselves: if a power loss keeps any of them, the store still knows the version.
-        host.note_version(newest)?;
-        let seq = host.engine.write(batch)?;
-        for spaces in dropped {
+        host.note_version(batch.version)?;
+        let rows = std::mem::take(&mut batch.rows);
+        let seq = match of_job {
+            None => host.engine.write(rows)?,
+            // A1: one batch, or a restart could run the entries again.
+            Some(prepared) => host.engine.write_prepared(prepared, rows)?,
+        };
+        for spaces in std::mem::take(&mut batch.dropped) {
             host.drop_data(seq, ShardId(0), garbage::data_of(spaces));
         }
-        self.services.written(host, times.mono_us, outbox);
-        for ended in ended {
+        self.services
+            .written(host, times.mono_us, std::mem::take(&mut batch.outbox));
+        for ended in std::mem::take(&mut batch.ended) {
             self.end(ended);
         }
-        for at in changed {
+        for at in std::mem::take(&mut batch.new_members) {
+            self.host.counters.memberships_changed += 1;
             self.shards.membership_changed(&mut self.host, at);
         }
         Ok(())
+    }
+
+    /// The engine has a replica's step. Lets all go on that waited for its entries.
+    fn end_step(
+        &mut self,
+        times: Times,
+        at: usize,
+        observe: &mut impl FnMut(ShardId, &Entry),
+    ) -> Result<(), StoreError> {
+        let replica = &mut self.shards[at];
+        let (shard, applied) = (replica.descriptor().shard, replica.applied().index);
+        if !replica
+            .backlog
+            .drop_through(applied, &mut self.buffers, |entry| observe(shard, entry))
+        {
+            return Ok(());
+        }
+        self.to_apply.offer(replica);
+        self.coordinator.applied(shard);
+        replica
+            .raft
+            .apply_done(applied)
+            .map_err(StoreError::raft(shard))?;
+        self.collect_log(at);
+        // Mostly nothing follows, and another round for the replica would be in vain.
+        let replica = &mut self.shards[at];
+        if replica.needs_turn()
+            || replica.model.holds_any()
+            || replica.model.has_adopted()
+            || replica.is_guarded()
+        {
+            replica.mark_dirty(&mut self.host);
+        }
+        self.serve_applied(times, at)
     }
 
     /// Answers a write whose outcome is known. One that certainly did not run (O1) is tried again: in the shard that

@@ -22,13 +22,14 @@
 //! | `limited_reads` | defers reads whose answers are too long for their client |
 //! | `listeners` | tells publish/subscribe of the replicas and requests here |
 //! | `turn` | sends and stores what the consensus cores ask for |
-//! | `apply` | applies committed entries in one engine batch, then answers |
+//! | `apply`, `apply_line` | apply committed entries within the budget of a turn, then answer |
 //! | `tick` | does what is due as time passes |
 //! | `sleep`, `naps` | let idle shards sleep, and wake them |
 //! | `log_gc` | removes log entries that the engine has made durable |
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 
 mod apply;
+mod apply_line;
 mod coordinate;
 mod follow;
 mod follower_reads;
@@ -60,7 +61,7 @@ pub use under_replicated::replicas_wanted;
 use std::sync::Arc;
 
 use quorate_proto::{ControlCommand, KeyEvents, PeerMessage, UnknownReason};
-use quorate_raft::{Buffers, Entry};
+use quorate_raft::Buffers;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError};
 
@@ -87,6 +88,7 @@ use crate::replica::Replica;
 use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
+use crate::store::apply_line::ApplyLine;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::inquiries::Inquiries;
 use crate::store::naps::Naps;
@@ -115,8 +117,7 @@ pub struct Store<E: Engine> {
     survey: Survey,
     telling: Telling,
     naps: Naps,
-    /// Committed entries that the cores have handed out in this turn, by the place of the replica.
-    to_apply: Vec<(usize, Vec<Entry>)>,
+    to_apply: ApplyLine,
     /// Vectors that the cores reuse.
     buffers: Buffers,
 }
@@ -230,10 +231,10 @@ impl<E: Engine> Store<E> {
                         Instruction::Recover(recovery) => recovery::recover(host, shards, times, &recovery)?,
                     }
                 }
-            } else if self.to_apply.is_empty()
+            } else if !self.to_apply.has_work(&self.host.options)
                 && let Some(removed) = self.host.errands.take_to_remove()
             {
-                // A removal changes the places of replicas, so it waits until no entries are left to apply.
+                // Entries that this turn can apply go first.
                 for (shard, info) in removed {
                     // A replica that owes answers first applies its writes. It is told again within a second.
                     if let Some(at) = self.shards.find(shard)
@@ -404,10 +405,24 @@ impl<E: Engine> Store<E> {
     #[must_use]
     pub fn has_work(&self) -> bool {
         self.host.turn.has_work()
-            || !self.to_apply.is_empty()
+            || self.to_apply.has_work(&self.host.options)
             || self.requests.has_ready()
             || self.follower_reads.has_new()
             || self.coordinator.is_due()
+    }
+
+    /// Renews the budgets for reading and applying. The driver calls it each time that it has looked for input.
+    #[inline]
+    pub fn begin_turn(&mut self) {
+        self.to_apply.begin_turn();
+        self.host.allowance.renew();
+    }
+
+    /// Whether entries wait for the next turn, so that the driver must not wait for input.
+    #[must_use]
+    #[inline]
+    pub fn has_backlog(&self) -> bool {
+        !self.to_apply.is_empty()
     }
 
     /// What the driver is to do. The driver takes it out.

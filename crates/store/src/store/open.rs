@@ -126,7 +126,7 @@ impl<E: Engine> Store<E> {
                 follower_reads: FollowerReads::default(),
                 read_lines: Default::default(),
                 inquiries: Inquiries::default(),
-                to_apply: Vec::new(),
+                to_apply: Default::default(),
                 buffers: Buffers::new(),
             };
             if worker.is_first() {

@@ -299,6 +299,8 @@ impl<E: Engine> Store<E> {
 /// Whether a replica ignores a message.
 fn is_ignored<E: Engine>(host: &Host<E>, times: Times, replica: &Replica, body: &MessageBody) -> bool {
     match body {
+        // A5: the log would grow without bound. Heartbeats go on, and the leader sends these again.
+        MessageBody::Append { .. } => replica.backlog.is_full(),
         // P3: the candidate may lack what this replica has lost.
         MessageBody::Vote { .. } | MessageBody::PreVote { .. } | MessageBody::TimeoutNow
             if replica.is_being_rebuilt() =>

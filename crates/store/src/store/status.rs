@@ -224,14 +224,6 @@ impl<E: Engine> Store<E> {
         Some((state.term, state.vote))
     }
 
-    /// Committed entries that the next [`Store::apply`] will apply, for the simulator's checks.
-    pub fn entries_to_apply(&self) -> impl Iterator<Item = (ShardId, &Entry)> {
-        self.to_apply.iter().flat_map(|(at, entries)| {
-            let shard = self.shards[*at].descriptor().shard;
-            entries.iter().map(move |entry| (shard, entry))
-        })
-    }
-
     /// Asserts the order of every replica's log positions.
     pub fn validate(&self) {
         for replica in self.shards.iter() {

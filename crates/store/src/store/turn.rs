@@ -44,6 +44,7 @@ impl<E: Engine> Store<E> {
                 let ready = self.shards[at].raft.ready(&mut self.buffers);
                 self.take_ready(times, at, ready.map_err(StoreError::raft(shard))?, &mut writes)?;
             }
+            self.to_apply.offer(&mut self.shards[at]);
             self.notice_role(at);
             if self.shards[at].model.has_adopted() {
                 self.shards[at].wake(&mut self.host, times)?;
@@ -99,7 +100,7 @@ impl<E: Engine> Store<E> {
         if let Some(work) = ready.apply
             && !work.entries.is_empty()
         {
-            self.to_apply.push((at, work.entries));
+            self.shards[at].backlog.add(work.entries);
         }
         Ok(())
     }

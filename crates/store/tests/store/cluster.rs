@@ -407,6 +407,7 @@ impl Node {
     fn turn(&mut self, times: Times) -> Vec<(StoreId, PeerMessage)> {
         let mut sends = Vec::new();
         loop {
+            self.store.begin_turn();
             self.store.advance(times).unwrap();
             self.store.apply(times).unwrap();
             self.store.validate();
@@ -424,7 +425,7 @@ impl Node {
                 inputs.push(Input::EngineDurable { up_to });
             }
             let jobs: Vec<_> = effects.jobs.extract_if(.., |_| !self.holds_jobs).collect();
-            if inputs.is_empty() && jobs.is_empty() && !self.store.has_work() {
+            if inputs.is_empty() && jobs.is_empty() && !self.store.has_work() && !self.store.has_backlog() {
                 return sends;
             }
             for job in jobs {

@@ -1,14 +1,18 @@
 //! Applies writes to the keys, and tells watches, waits and subscribers of them.
 
 use bytes::Bytes;
+use quorate_keyspace::watches::Hidden;
 use quorate_keyspace::{self as kv, EntryTime, Generations, Keys};
-use quorate_proto::{Answer, Command, EntryMark, Op, Published, Ran};
-use quorate_raft::{Entry, Role};
+use quorate_proto::{Answer, Op, Published, Ran};
+use quorate_raft::Role;
 use quorate_storage::engine::{EngineError, View};
 
 use super::Redis;
+use super::expiry::Frontiers;
 use super::pubsub::{Link, Outbox};
+use super::summary::Summary;
 use crate::model::context::{Applying, Changes, ShardState};
+use crate::model::notes::Note;
 use crate::records::descriptor::Descriptor;
 
 impl Redis {
@@ -20,13 +24,10 @@ impl Redis {
         time: EntryTime,
         op: &Op,
     ) -> Result<Answer, EngineError> {
-        if !self.watches.is_empty() {
-            self.watches.applying(op);
-        }
         let txn = &mut batch.txn;
         match op {
             Op::Sweep { due } => {
-                self.expiry.is_sweeping = false;
+                batch.notes.push(Note::SweptKeys);
                 let is_ours = |due: &(u64, Bytes)| descriptor.has_slot(kv::slot_of(&due.1));
                 if !due.iter().all(is_ours) {
                     // The keys were looked up before a split was applied.
@@ -35,13 +36,14 @@ impl Redis {
                 }
             }
             Op::SweepElements { slot, .. } => {
-                self.expiry.is_sweeping_elements = false;
+                batch.notes.push(Note::SweptElements);
                 if !descriptor.has_slot(*slot) {
                     // The collection was looked up before a split was applied.
                     return Ok(Answer::Int(0));
                 }
             }
-            Op::SweepDatabases { .. } => self.expiry.is_sweeping_databases = false,
+            Op::SweepDatabases { .. } => batch.notes.push(Note::SweptDatabases),
+            Op::Flush | Op::RunIn(_) => batch.notes.extend(Hidden::of(op).map(Note::Hidden)),
             Op::Load { slot, records } => {
                 let mut keys = Keys::for_write(txn, descriptor.space, time, &mut self.generations, 0);
                 return kv::backup::load(&mut keys, &(*slot..descriptor.span.slots().end), records);
@@ -67,7 +69,10 @@ impl Redis {
         ran: &Ran,
     ) -> Result<Answer, EngineError> {
         self.generations = Generations::new(descriptor.sessions);
-        batch.outbox.publications.clone_from(&ran.publications);
+        batch.notes.extend(Hidden::of_effects(ran).map(Note::Hidden));
+        if !ran.publications.is_empty() {
+            batch.publish(ran.publications.clone());
+        }
         kv::scripts::apply(&mut batch.txn, descriptor.spaces(), ran)
     }
 
@@ -80,51 +85,57 @@ impl Redis {
         op: &Op,
     ) -> Result<Answer, EngineError> {
         let mut keys = Keys::for_write(&mut batch.txn, descriptor.space, time, &mut self.generations, 0);
-        keys.key_events = batch.outbox.key_events;
+        keys.key_events = batch.key_events;
         let answer = kv::apply_to(&mut keys, op)?;
-        batch.outbox.publications = keys.publications;
         if !keys.counts.is_empty() {
-            batch.outbox.counts = Some(keys.counts);
+            batch.notes.push(Note::Counted(batch.entry.term, keys.counts));
+        }
+        let publications = keys.publications;
+        if !publications.is_empty() {
+            batch.publish(publications);
         }
         Ok(answer)
     }
 
-    #[inline]
-    pub(crate) fn entry_applied(
+    pub(crate) fn take_note(&mut self, outbox: &mut Outbox, shard: &ShardState<'_>, note: Note) {
+        let leads = shard.raft.role() == Role::Leader;
+        match note {
+            Note::SweptKeys => self.expiry.is_sweeping = false,
+            Note::SweptElements => self.expiry.is_sweeping_elements = false,
+            Note::SweptDatabases => self.expiry.is_sweeping_databases = false,
+            Note::Answered(seed) => self.waits.applied(seed),
+            Note::Hidden(hidden) if !self.watches.is_empty() => self.watches.note_hidden(hidden),
+            Note::Counted(term, counts) if leads && term == shard.raft.term() => outbox.led_counts += counts,
+            Note::Published(entry, publications) => {
+                let published = Published {
+                    shard: shard.descriptor.shard,
+                    term: entry.term,
+                    index: entry.index,
+                    wall_ms: entry.wall_ms,
+                    is_late: entry.term != shard.raft.term(),
+                    publications,
+                };
+                let after = std::mem::replace(&mut self.last_published, entry);
+                outbox.published.push((Link { after, published }, leads));
+            }
+            Note::Hidden(_) | Note::Counted(..) | Note::ExpiredSessions => {}
+        }
+    }
+
+    /// A3: this goes by the watches and waits of now, some of which may have begun while the job ran.
+    pub(crate) fn note_summary(
         &mut self,
-        outbox: &mut Outbox,
-        shard: &ShardState<'_>,
-        entry: &Entry,
-        command: &Command,
-    ) {
-        if let Some((_, run)) = command.op.commands() {
-            self.waits.applied(run.seed);
+        before: &impl View,
+        descriptor: &Descriptor,
+        summary: &mut Summary,
+        has_flushed: bool,
+    ) -> Result<(), EngineError> {
+        if !summary.has_all_marks() {
+            self.expiry.frontiers = Frontiers::default();
         }
-        if let Some(counts) = outbox.counts.take()
-            && shard.raft.role() == Role::Leader
-            && entry.term == shard.raft.term()
-        {
-            outbox.led_counts += counts;
-        }
-        if !outbox.publications.is_empty() {
-            let published = Published {
-                shard: shard.descriptor.shard,
-                term: entry.term,
-                index: entry.index,
-                wall_ms: command.wall_ms().unwrap_or(shard.applied.stamp_ms),
-                is_late: entry.term != shard.raft.term(),
-                publications: std::mem::take(&mut outbox.publications),
-            };
-            let mark = EntryMark {
-                term: entry.term,
-                index: entry.index,
-                wall_ms: published.wall_ms,
-            };
-            let after = std::mem::replace(&mut self.last_published, mark);
-            outbox
-                .published
-                .push((Link { after, published }, shard.raft.role() == Role::Leader));
-        }
+        summary.pick(self.watches.names());
+        summary.pick(self.waits.names());
+        self.note_changes(before, descriptor, &Changes::new(&summary.rows, has_flushed))
     }
 
     pub(crate) fn note_changes(

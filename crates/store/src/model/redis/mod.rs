@@ -2,7 +2,7 @@
 //!
 //! | file | duty |
 //! | --- | --- |
-//! | `apply` | applies writes |
+//! | `apply`, `summary` | apply writes, and pick the rows of which the others must hear |
 //! | `reads`, `long_replies` | answer reads: at once, in parts, or for a backup |
 //! | `sweeps`, `expiry` | remove what has expired or was deleted (rules T) |
 //! | `conversion` | gives large keys of older versions their new forms |
@@ -36,6 +36,7 @@ mod reads;
 pub(super) mod round;
 mod rounds;
 pub(super) mod size_scan;
+pub(super) mod summary;
 mod sweeps;
 mod trial;
 mod waits;
@@ -110,6 +111,10 @@ impl Redis {
     pub(super) fn snapshot_installed(&mut self, space: Space, applied: Applied) {
         self.last_published = unknown_through(applied);
         self.generations = Generations::new(space);
+    }
+
+    pub(super) fn forget_cached(&mut self, of: &Descriptor) {
+        self.generations = Generations::new(of.sessions);
     }
 
     pub(super) fn last_published(&self) -> EntryMark {

@@ -39,6 +39,7 @@ use self::listening::Listening;
 use self::sending::{send, send_to_all, tell_workers};
 use super::audience::Audience;
 use crate::model::post::Post;
+use crate::pending::waiters::Waiter;
 use crate::records::descriptor::damaged;
 use crate::time::Times;
 
@@ -87,30 +88,20 @@ impl Link {
 }
 
 /// What the entries of a batch publish. It goes out when the batch is written.
+#[derive(Default)]
 pub(crate) struct Outbox {
-    pub(super) key_events: KeyEvents,
-    /// What the entry that is being applied has published.
-    pub(super) publications: Vec<Publication>,
-    /// What the entries before it have, and whether their replica leads.
+    /// The messages of each entry, and whether its replica leads.
     pub(in crate::model) published: Vec<(Link, bool)>,
     /// The keys that leaders have changed, while any client tracks keys.
     pub(in crate::model) changed: Option<Box<Report>>,
-    /// What the entry that is being applied has found of keys, if anything.
-    pub(super) counts: Option<KeyCounts>,
-    /// The same of the entries before it that were proposed here.
+    /// What the entries that were proposed here have found of keys.
     pub(in crate::model) led_counts: KeyCounts,
 }
 
 impl Outbox {
-    pub(crate) fn new(key_events: KeyEvents) -> Self {
-        Self {
-            key_events,
-            publications: Vec::new(),
-            published: Vec::new(),
-            changed: None,
-            counts: None,
-            led_counts: KeyCounts::default(),
-        }
+    /// Adds the keys that a command has changed; `None` stands for all.
+    pub(crate) fn note_changed(&mut self, keys: Option<Vec<Bytes>>, writer: Option<&Waiter>) {
+        self.changed.get_or_insert_default().add(keys, writer);
     }
 }
 

@@ -60,6 +60,11 @@ impl Waits {
         self.held.is_empty() && self.promises.is_empty() && self.counts.is_empty()
     }
 
+    /// The keys that are waited for.
+    pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+        self.lines.keys().map(|(key, _)| key)
+    }
+
     /// Keeps a read that asks for `wait`.
     pub(crate) fn hold(&mut self, wait: Arc<Wait>, read: PendingRead) {
         // It was woken before, and another was faster.

@@ -1,6 +1,7 @@
 //! Applies Prepare and Finish. They go by the prepared row alone, never by what a leader has in memory.
 
 use quorate_keyspace::batches::prepared_key;
+use quorate_keyspace::watches::Hidden;
 use quorate_proto::{Answer, Finish, Op, Prepare, PreparedAnswer, Ran, Reply, SessionTotals, SessionWrite};
 use quorate_request::Address;
 use quorate_shard::Txn;
@@ -9,6 +10,7 @@ use quorate_shard::sessions::{self, Standing};
 use quorate_storage::engine::{EngineError, View};
 
 use crate::model::context::Applying;
+use crate::model::notes::Note;
 use crate::model::redis::Redis;
 use crate::records::descriptor::{Applied, Descriptor};
 
@@ -86,7 +88,7 @@ impl Redis {
         prepare: Prepare,
     ) -> Result<(), EngineError> {
         if prepare.flushes {
-            self.watches.applying(&Op::Flush);
+            batch.notes.push(Note::Hidden(Hidden::Flushed));
         }
         // From here on they are like the effects of a script, also for watches, waits and subscribers.
         let effects = Ran {
@@ -97,7 +99,6 @@ impl Redis {
         };
         self.apply_effects(batch, of, &effects)?;
         quorate_keyspace::forms::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)?;
-        self.watches.applying(&Op::Ran(Box::new(effects)));
         let txn = &mut batch.txn;
         self.generations.raise(txn, prepare.generation)?;
         for PreparedAnswer { slot, write, answer } in &prepare.answers {

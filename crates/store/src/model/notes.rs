@@ -1,0 +1,24 @@
+//! What a replica's memory must learn of applied commands, and their rows do not show.
+//!
+//! A command may be undone, or run on another thread. So it leaves notes, which the reactor takes when the rows are written.
+
+use quorate_keyspace::KeyCounts;
+use quorate_keyspace::watches::Hidden;
+use quorate_proto::{EntryMark, Publication};
+use quorate_raft::Term;
+
+pub(crate) enum Note {
+    /// Background work of this kind is applied, and the leader may propose more.
+    ExpiredSessions,
+    SweptKeys,
+    SweptElements,
+    SweptDatabases,
+    /// The write with this seed has its answer. Its client may have been blocked.
+    Answered(u64),
+    /// It has flushed or swapped databases.
+    Hidden(Hidden),
+    /// What a command that was proposed in this term has found of keys.
+    Counted(Term, KeyCounts),
+    /// All that an entry has published.
+    Published(EntryMark, Vec<Publication>),
+}

@@ -1,0 +1,73 @@
+//! Whose turn it is to apply entries, and how much work this turn still allows (A4).
+
+use std::collections::VecDeque;
+
+use quorate_storage::ShardId;
+
+use crate::io::StoreOptions;
+use crate::replica::Replica;
+
+/// What a shard's step costs besides its entries: its records, and its core's turn.
+const STEP_ROWS: u64 = 8;
+/// However small the budget is, a turn has room for so many steps.
+const STEPS_MIN: u64 = 8;
+
+#[derive(Default)]
+pub(super) struct ApplyLine {
+    /// The shards that can go on. One that has had its share goes to the back.
+    shards: VecDeque<ShardId>,
+    spent_rows: u64,
+    /// The places of the replicas that have a step in the batch under way. It is here for its allocation.
+    pub(super) stepped: Vec<usize>,
+}
+
+impl ApplyLine {
+    pub(super) fn begin_turn(&mut self) {
+        self.spent_rows = 0;
+    }
+
+    /// Puts a replica in line if it can go on.
+    #[inline]
+    pub(super) fn offer(&mut self, replica: &mut Replica) {
+        if !replica.backlog.is_in_line && replica.backlog.can_go_on() {
+            replica.backlog.is_in_line = true;
+            self.shards.push_back(replica.descriptor().shard);
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.shards.is_empty()
+    }
+
+    /// Whether a shard can go on in this turn.
+    #[inline]
+    pub(super) fn has_work(&self, options: &StoreOptions) -> bool {
+        !self.is_empty() && self.rows_left(options) > 0
+    }
+
+    #[inline]
+    fn rows_left(&self, options: &StoreOptions) -> u64 {
+        options
+            .turn_rows_max()
+            .max(STEPS_MIN * STEP_ROWS)
+            .saturating_sub(self.spent_rows)
+    }
+
+    /// The next shard of this turn, and its share of the rows.
+    #[inline]
+    pub(super) fn next(&mut self, options: &StoreOptions) -> Option<(ShardId, u64)> {
+        if !self.has_work(options) {
+            return None;
+        }
+        let share = self.rows_left(options) / self.shards.len() as u64;
+        // Smaller shares would spend the turn on steps.
+        Some((self.shards.pop_front()?, share.max(4 * STEP_ROWS)))
+    }
+
+    /// A step has taken so many rows.
+    #[inline]
+    pub(super) fn spend(&mut self, rows: u64) {
+        self.spent_rows += STEP_ROWS + rows;
+    }
+}
