@@ -33,6 +33,7 @@ mod kill_loop;
 mod large_values;
 mod life;
 mod locks;
+mod long_commands;
 mod long_replies;
 mod lookups;
 mod manual;

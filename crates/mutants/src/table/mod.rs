@@ -1,6 +1,7 @@
 //! Every mutant: its name, what it breaks, which suite is expected to catch it and by which check, and the text that it
 //! replaces.
 
+mod applies;
 mod batches;
 mod clients;
 mod consensus;
@@ -88,6 +89,7 @@ pub fn mutants() -> Vec<Mutant> {
     [
         consensus::MUTANTS,
         persistence::MUTANTS,
+        applies::MUTANTS,
         clients::MUTANTS,
         pipelines::MUTANTS,
         shards::MUTANTS,

@@ -1,4 +1,4 @@
-//! Races of scripts, waits, messages, watches, deadlines and sleep that random runs seldom meet (rules X, W, E, V, T and Z),
+//! Races of scripts, waits, messages, watches, deadlines, sleep and long entries that random runs seldom meet (rules X, W, E, V, T, Z and A),
 //! and generated scripts.
 
 /// A scene takes a seed. An even one plays in database 0, an odd one in database 1.
@@ -23,6 +23,7 @@ macro_rules! scenes {
     };
 }
 
+mod applies;
 mod caches;
 mod conversion;
 mod fields;
@@ -50,6 +51,7 @@ pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
         sleep::SCENES,
         conversion::SCENES,
         ranks::SCENES,
+        applies::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "an error is a failed test, in helpers too")]
 
+mod applies;
 mod backups;
 mod clocks;
 mod cluster;

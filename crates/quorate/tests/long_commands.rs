@@ -1,0 +1,159 @@
+//! Commands on large keys hold up no other shard, and cause no election.
+
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use quorate::client::{Client, Reply};
+
+use crate::support::{Cluster, ask, bulk, metric, ok, until};
+
+/// Database 1 lies in the shard of slot 0, and this key of database 0 in another one.
+const ELSEWHERE: &str = "{t}other";
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+fn connect(cluster: &Cluster, node: usize, database: u8) -> Client {
+    let mut client = Client::connect(&cluster.nodes[node].addr(), PATIENCE).unwrap();
+    until("the database can be used", || {
+        ask(&mut client, &format!("SELECT {database}")) == ok()
+            && ask(&mut client, "SCARD none") == Reply::Int(0)
+    });
+    client
+}
+
+/// A connection to database 1 that can send ahead.
+struct Piped {
+    sender: TcpStream,
+    replies: Client,
+}
+
+impl Piped {
+    fn to(cluster: &Cluster) -> Self {
+        let (sender, _) = connect(cluster, 0, 1).into_socket();
+        let replies = Client::over(sender.try_clone().unwrap(), &cluster.nodes[0].addr(), PATIENCE);
+        Self { sender, replies }
+    }
+}
+
+/// Sends commands without waiting for each, and demands that none fails.
+fn pipeline(client: &mut Piped, commands: &[String]) {
+    for part in commands.chunks(500) {
+        client
+            .sender
+            .write_all((part.join("\r\n") + "\r\n").as_bytes())
+            .unwrap();
+        for _ in part {
+            let reply = client.replies.receive().unwrap();
+            assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
+        }
+    }
+}
+
+/// Adds so many elements, a thousand at a time.
+fn fill(client: &mut Piped, head: &str, count: usize, element: fn(usize) -> String) {
+    for first in (0..count).step_by(1000) {
+        let elements: Vec<_> = (first..first + 1000).map(element).collect();
+        pipeline(client, &[format!("{head} {}", elements.join(" "))]);
+    }
+}
+
+fn total(cluster: &Cluster, name: &str) -> f64 {
+    cluster.nodes.iter().map(|node| metric(node, name)).sum()
+}
+
+#[test]
+fn jobs_apply_a_long_command_on_all_replicas_and_it_survives_a_kill() {
+    let mut cluster = Cluster::start(3, &["--request-timeout-ms=50000"]);
+    let mut client = Piped::to(&cluster);
+    for first in (0..4000).step_by(100) {
+        let members: Vec<_> = (first..first + 100).map(|n| format!("m{n}")).collect();
+        pipeline(&mut client, &[format!("SADD s {}", members.join(" "))]);
+    }
+    pipeline(
+        &mut client,
+        &["MULTI", "INCR runs", "COPY s c", "EXEC"].map(String::from),
+    );
+    until("each node has had a job", || {
+        cluster
+            .nodes
+            .iter()
+            .all(|node| metric(node, "quorate_store_apply_jobs_total") > 0.0)
+    });
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes.iter_mut().for_each(|node| node.start());
+    cluster.wait_ready();
+    let mut client = connect(&cluster, 1, 1);
+    assert_eq!(ask(&mut client, "GET runs"), bulk("1"));
+    assert_eq!(ask(&mut client, "SINTERCARD 2 s c"), Reply::Int(4000));
+}
+
+/// Prints a row of the table: how long the commands take, and how long clients of another shard wait meanwhile.
+fn measure(cluster: &Cluster, client: &mut Piped, command: &str, times: usize) {
+    let mut others: Vec<_> = (0..3).map(|node| connect(cluster, node, 0)).collect();
+    let elections = total(cluster, "quorate_store_elections_total");
+    let mut waits = Vec::new();
+    let took = std::thread::scope(|scope| {
+        let long = scope.spawn(|| {
+            let begun = Instant::now();
+            pipeline(client, &vec![command.to_owned(); times]);
+            let took = begun.elapsed();
+            // Followers end later.
+            std::thread::sleep(took / 4 + Duration::from_millis(100));
+            took
+        });
+        while !long.is_finished() {
+            for other in &mut others {
+                for (command, reply) in [
+                    (format!("SET {ELSEWHERE} v"), ok()),
+                    (format!("GET {ELSEWHERE}"), bulk("v")),
+                ] {
+                    let begun = Instant::now();
+                    assert_eq!(ask(other, &command), reply);
+                    waits.push(begun.elapsed());
+                }
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        long.join().unwrap()
+    });
+    waits.sort_unstable();
+    let (p99, longest) = (waits[waits.len() * 99 / 100], waits[waits.len() - 1]);
+    println!("| {times} x `{command}` | {took:.1?} | {p99:.1?} | {longest:.1?} |");
+    assert_eq!(total(cluster, "quorate_store_elections_total"), elections);
+}
+
+#[test]
+#[ignore = "a measurement of minutes, for a release build on a quiet machine"]
+fn other_shards_are_served_during_commands_on_a_million_elements() {
+    const COUNT: usize = 1_000_000;
+    let cluster = Cluster::start(3, &[]);
+    let client = &mut Piped::to(&cluster);
+    fill(client, "ZADD z", COUNT, |n| format!("{n} m{n}"));
+    fill(client, "SADD s", COUNT, |n| format!("m{n}"));
+    fill(client, "RPUSH l", COUNT, |n| format!("m{n}"));
+    pipeline(
+        client,
+        &[
+            "SETBIT b 96000000 1".into(),
+            "XGROUP CREATE x g 0 MKSTREAM".into(),
+        ],
+    );
+    pipeline(client, &vec!["XADD x * f v".into(); COUNT]);
+    for _ in 0..COUNT / 10_000 {
+        pipeline(client, &["XREADGROUP GROUP g a COUNT 10000 STREAMS x >".into()]);
+    }
+    println!("| command | takes | others' p99 | their longest wait |");
+    for (command, times) in [
+        ("XTRIM x MAXLEN 1000", 1),
+        ("XGROUP DELCONSUMER x g a", 1),
+        ("ZREVRANK z m500000", 50),
+        ("ZUNIONSTORE u 1 z", 1),
+        ("ZREMRANGEBYSCORE z 0 500000", 1),
+        ("LREM l 1 m500000", 1),
+        ("COPY s c", 1),
+        ("GETBIT b 5", 100),
+    ] {
+        measure(&cluster, client, command, times);
+    }
+}
