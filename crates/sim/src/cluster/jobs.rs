@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_storage::engine::ModelDisk;
 use quorate_store::{Job, JobDone};
 
 use crate::rng::Rng;
@@ -36,4 +37,12 @@ pub(super) fn duration_us(rng: &mut Rng, may_be_slow: bool) -> u64 {
     } else {
         rng.range_log(10, 2_000)
     }
+}
+
+/// At a tick: now and then the engine has other shares of its rows in memory, or is congested until the next tick.
+pub(super) fn vary_engine(engine: &ModelDisk, rng: &mut Rng, may_be_slow: bool) {
+    if rng.one_in(50) {
+        engine.set_cold(*rng.pick(&[0, 0, 0, 1, 5, 50]), rng.below(1 << 32));
+    }
+    engine.set_congested(may_be_slow && rng.one_in(100));
 }

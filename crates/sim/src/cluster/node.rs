@@ -315,8 +315,11 @@ impl Node {
                 .unwrap_or(self.script_rng.range_log(least_us, most_us));
             self.later(sim, takes_us, Due::Round { worker, number });
         }
+        let may_be_slow = !sim.is_healing && !sim.plan.faults.is_empty();
+        if turn.ticked && !sim.plan.faults.is_empty() {
+            super::jobs::vary_engine(&self.disks.engine, &mut self.job_rng, may_be_slow);
+        }
         for &(worker, number) in &turn.jobs {
-            let may_be_slow = !sim.is_healing && !sim.plan.faults.is_empty();
             let drawn_us = super::jobs::duration_us(&mut self.job_rng, may_be_slow);
             let takes_us = sim.plan.job_us.unwrap_or(drawn_us);
             self.later(sim, takes_us, Due::Job { worker, number });
