@@ -1,7 +1,7 @@
 //! Strings in chunks answer as those that lie whole, before, during and after their conversion.
 
 use bytes::Bytes;
-use quorate_keyspace::{Space, Spaces, Stored, commands, feature_of_pair, forms};
+use quorate_keyspace::{Generations, Space, Spaces, Stored, Txn, commands, feature_of_pair, forms};
 use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, Run, Token};
 use quorate_random::Rng;
 
@@ -196,6 +196,26 @@ fn restore_makes_chunks_that_tell_their_version() {
         .iter()
         .filter(|(row, value)| feature_of_pair(row, value) == Some(Feature::LargeKeys));
     assert_eq!(Vec::from_iter(new.map(|(row, _)| row[0])), b"dn");
+}
+
+#[test]
+fn a_batch_that_brings_an_old_form_has_the_keys_walked_again() {
+    for (mut source, is_new) in [(MapView::default(), false), (converted(), true)] {
+        run(&mut source, "set k *70000");
+        let rows = source.pairs.into_iter().filter(|(row, _)| row[0] != b'n');
+        let changes = Vec::from_iter(rows.map(|(row, value)| (row, Some(value))));
+        let mut view = converted();
+        let mut txn = Txn::new(&view);
+        assert_eq!(
+            forms::note_batch(&mut txn, &mut Generations::default(), &changes).unwrap(),
+            is_new
+        );
+        let mut batch = txn.into_batch();
+        batch.changes.extend(changes);
+        view.write(batch);
+        assert_eq!(convert(&mut view), !is_new);
+        assert_eq!(longest_row(&view), CHUNK);
+    }
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl Keys<'_, '_> {
     }
 }
 
-/// Has the keys walked again if a batch over shards has written one in an old form.
+/// Has the keys walked again if a batch over shards has written one in an old form. Returns whether it has written a new form.
 ///
 /// # Errors
 ///
@@ -92,13 +92,18 @@ pub fn note_batch(
     txn: &mut Txn<'_>,
     generations: &mut Generations,
     changes: &[(Bytes, Option<Bytes>)],
-) -> Result<(), EngineError> {
-    let mut values = changes
+) -> Result<bool, EngineError> {
+    let values = changes
         .iter()
         .filter(|(row, _)| matches!(row.first(), Some(&(layout::DATA | home::KEY))))
-        .filter_map(|(_, value)| value.as_ref());
-    if values.any(|value| Stored::decode(value).is_ok_and(|stored| is_old(&stored))) {
+        .filter_map(|(_, value)| Stored::decode(value.as_ref()?).ok());
+    let (mut has_old, mut has_new) = (false, false);
+    for stored in values {
+        has_old |= is_old(&stored);
+        has_new |= is_new(&stored);
+    }
+    if has_old {
         Walk::repeat(txn, generations)?;
     }
-    Ok(())
+    Ok(has_new)
 }

@@ -4,7 +4,7 @@
 
 use quorate_keyspace::KeyCounts;
 use quorate_keyspace::watches::Hidden;
-use quorate_proto::{EntryMark, Publication};
+use quorate_proto::{EntryMark, Feature, Publication};
 use quorate_raft::Term;
 
 pub(crate) enum Note {
@@ -15,6 +15,8 @@ pub(crate) enum Note {
     SweptDatabases,
     /// The write with this seed has its answer. Its client may have been blocked.
     Answered(u64),
+    /// Its rows need a newer version of the cluster than its entry shows.
+    Needs(Feature),
     /// It has flushed or swapped databases.
     Hidden(Hidden),
     /// What a command that was proposed in this term has found of keys.

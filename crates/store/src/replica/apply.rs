@@ -176,6 +176,9 @@ impl Replica {
         }
         for note in std::mem::take(&mut run.notes) {
             self.forgetting.is_under_way &= !matches!(note, Note::ExpiredSessions);
+            if let Note::Needs(feature) = &note {
+                batch.version = batch.version.max(feature.since());
+            }
             let (model, shard) = self.lend();
             model.take_note(&mut batch.outbox, &shard, note);
         }

@@ -218,6 +218,11 @@ impl Run<'_> {
         let journal = self.is_tracked.then(|| self.state.txn.begin_journal());
         let outcome = self.once(&command)?;
         let changed = match journal {
+            Some(begun) if matches!(command.op, Op::Convert { .. }) => {
+                // Its key holds what it held before.
+                self.state.txn.end_journal(begun);
+                Some(Vec::new())
+            }
             Some(begun) => self
                 .state
                 .changed_keys(&self.descriptor, begun)?

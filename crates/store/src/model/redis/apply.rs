@@ -118,7 +118,7 @@ impl Redis {
                 let after = std::mem::replace(&mut self.last_published, entry);
                 outbox.published.push((Link { after, published }, leads));
             }
-            Note::Hidden(_) | Note::Counted(..) | Note::ExpiredSessions => {}
+            Note::Hidden(_) | Note::Counted(..) | Note::ExpiredSessions | Note::Needs(_) => {}
         }
     }
 

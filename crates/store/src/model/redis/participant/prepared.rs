@@ -1,8 +1,11 @@
 //! Applies Prepare and Finish. They go by the prepared row alone, never by what a leader has in memory.
 
 use quorate_keyspace::batches::prepared_key;
+use quorate_keyspace::forms;
 use quorate_keyspace::watches::Hidden;
-use quorate_proto::{Answer, Finish, Op, Prepare, PreparedAnswer, Ran, Reply, SessionTotals, SessionWrite};
+use quorate_proto::{
+    Answer, Feature, Finish, Op, Prepare, PreparedAnswer, Ran, Reply, SessionTotals, SessionWrite,
+};
 use quorate_request::Address;
 use quorate_shard::Txn;
 use quorate_shard::layout::malformed;
@@ -98,7 +101,10 @@ impl Redis {
             reply: Reply::of(|_| {}),
         };
         self.apply_effects(batch, of, &effects)?;
-        quorate_keyspace::forms::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)?;
+        // The coordinator may have heard of the switch before this store.
+        if forms::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
+            batch.notes.push(Note::Needs(Feature::LargeKeys));
+        }
         let txn = &mut batch.txn;
         self.generations.raise(txn, prepare.generation)?;
         for PreparedAnswer { slot, write, answer } in &prepare.answers {
