@@ -5,6 +5,7 @@ use quorate_keyspace::{Due, Frontier};
 use quorate_proto::Op;
 use quorate_raft::Term;
 
+use super::pace::Pace;
 use crate::pending::search::Search;
 use crate::time::NothingDue;
 
@@ -17,6 +18,7 @@ pub(crate) struct Frontiers {
     pub(super) database_deadlines: Frontier,
     /// The job to which the three are lent.
     pub(super) search: Search<(Vec<Op>, [Frontier; 3])>,
+    pub(super) pace: Pace,
 }
 
 impl Frontiers {

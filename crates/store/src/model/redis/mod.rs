@@ -28,6 +28,7 @@ mod holding;
 mod idle;
 pub(super) mod listings;
 pub(super) mod long_replies;
+mod pace;
 pub(super) mod participant;
 mod promises;
 pub(super) mod pubsub;

@@ -44,6 +44,8 @@ impl Redis {
             }
             sweeps.push(sweep);
         }
+        let pace = &mut self.expiry.frontiers.in_term(shard.raft.term()).pace;
+        pace.repeat(&mut sweeps, shard.applied.index.0, shard.last_taken().0);
         sweeps.extend(self.counting.next_step(searcher, shard, tick)?);
         Ok(sweeps)
     }

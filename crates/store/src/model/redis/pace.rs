@@ -1,0 +1,81 @@
+//! Lets sweeps keep up with much garbage.
+//!
+//! An entry removes a thousand rows, and one command can leave millions. An entry that is repeated takes the next rows, or does
+//! nothing. So the longer a sweep stays at one place, the more often it is proposed in a tick.
+
+use std::mem::discriminant;
+
+use quorate_proto::Op;
+
+/// The most repetitions in a tick.
+const REPEATS_MAX: usize = 32;
+
+/// A leader's memory of its last sweeps.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// The last ones of each kind, and how many before each began at the same place.
+    last: Vec<(Op, usize)>,
+    /// About where the last repetitions end in the log. No others follow until that is applied.
+    end_index: u64,
+}
+
+impl Pace {
+    /// Adds repetitions to the sweeps of a tick.
+    pub(super) fn repeat(&mut self, sweeps: &mut Vec<Op>, applied_index: u64, last_index: u64) {
+        if sweeps.is_empty() || applied_index < self.end_index {
+            return;
+        }
+        let with_streak = |sweep: &Op| {
+            let before = self.last.iter().find(|(before, _)| goes_on(before, sweep));
+            (sweep.clone(), before.map_or(0, |(_, streak)| streak + 1))
+        };
+        let now: Vec<_> = sweeps.iter().map(with_streak).collect();
+        self.last.retain(|(before, _)| {
+            sweeps
+                .iter()
+                .all(|sweep| discriminant(sweep) != discriminant(before))
+        });
+        let repeats = now
+            .iter()
+            .flat_map(|(sweep, streak)| std::iter::repeat_n(sweep, *streak));
+        sweeps.extend(repeats.take(REPEATS_MAX).cloned());
+        self.end_index = last_index + sweeps.len() as u64;
+        self.last.extend(now);
+    }
+}
+
+/// Whether a sweep has work that the one before has left.
+fn goes_on(before: &Op, sweep: &Op) -> bool {
+    match (before, sweep) {
+        (Op::SweepElements { .. }, _) => before == sweep,
+        (Op::Sweep { due: before }, Op::Sweep { due }) => before.first() == due.first(),
+        (
+            Op::SweepDatabases {
+                due_from: from_before,
+                buried: before,
+                ..
+            },
+            Op::SweepDatabases { due_from, buried, .. },
+        ) => due_from.is_some() && due_from == from_before || buried.iter().any(|left| before.contains(left)),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_sweep_that_stays_is_repeated_and_only_when_the_last_ones_are_applied() {
+        let (mut pace, mut index) = (Pace::default(), 0);
+        let mut tick = |generation, unapplied| {
+            let mut sweeps = vec![Op::SweepElements { slot: 0, generation }];
+            pace.repeat(&mut sweeps, index - unapplied, index);
+            index += sweeps.len() as u64;
+            sweeps.len()
+        };
+        assert!((1..9).all(|generation| tick(generation, 0) == 1));
+        assert!((0..50).map(|_| tick(9, 0)).sum::<usize>() > 1000);
+        assert_eq!([tick(9, 0), tick(9, 1), tick(10, 0)], [1 + REPEATS_MAX, 1, 1]);
+    }
+}
