@@ -10,7 +10,7 @@ use quorate_proto::{Op, Whole, Wholes};
 pub use quorate_request::DATABASES;
 use quorate_storage::engine::{EngineError, Pair, View};
 
-use crate::collections::{Generations, MARKS_SWEPT, ROWS_SWEPT, generations_of, remove_marked};
+use crate::collections::{Generations, ROWS_SWEPT, generations_of, remove_marked};
 use crate::field_expiry::FIELDS_SWEPT;
 use crate::frontier::Frontier;
 use crate::home::{self, Home};
@@ -188,7 +188,7 @@ pub fn database_sweep(
         .filter(|(entry, _)| *entry < end)
         .map(|(entry, _)| entry.slice(HEADER_BYTES..));
     let mut buried = Vec::new();
-    for (mark, _) in marks.first(view, range_of(home::BURIED, space), MARKS_SWEPT)? {
+    for (mark, _) in marks.first_marks(view, range_of(home::BURIED, space))? {
         buried.push(home::buried_generation(&mark).ok_or_else(|| malformed("buried generation"))?);
     }
     let has_work = due_from.is_some() || !buried.is_empty();

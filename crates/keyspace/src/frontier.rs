@@ -9,6 +9,9 @@ use crate::{home, layout};
 
 /// The most keys that are remembered.
 const KNOWN_MAX: usize = 256;
+/// The marks that are swept at a time, and how often that doubles while there are more.
+const MARKS_SWEPT: usize = 8;
+const DOUBLINGS_MAX: u32 = 3;
 
 /// How far a range was read. An engine passes over removed rows until it has merged its tables, so a search that began at the
 /// start each time would become slower with each row that is swept. This is a leader's knowledge, not replicated state.
@@ -19,6 +22,8 @@ pub struct Frontier {
     unread: Vec<u8>,
     /// The keys of all rows before it.
     known: BTreeSet<Bytes>,
+    /// Of the number of marks that the next search returns.
+    doublings: u32,
 }
 
 impl Frontier {
@@ -54,6 +59,7 @@ impl Frontier {
             range: self.range.clone(),
             unread: std::mem::replace(&mut self.unread, self.range.1.clone()),
             known: std::mem::take(&mut self.known),
+            doublings: self.doublings,
         }
     }
 
@@ -67,6 +73,7 @@ impl Frontier {
             self.range = lent.range;
             self.known.clear();
         }
+        self.doublings = lent.doublings;
         self.known.extend(lent.known);
         self.known.retain(|key| key[..] < self.unread[..]);
         while self.known.len() > KNOWN_MAX
@@ -126,5 +133,21 @@ impl Frontier {
         self.known
             .extend(found.iter().map(|(key, _)| Bytes::copy_from_slice(key)));
         Ok(found)
+    }
+
+    /// The first marks of what is gone, as many as are to be swept now.
+    pub(crate) fn first_marks(
+        &mut self,
+        view: &dyn View,
+        range: (Vec<u8>, Vec<u8>),
+    ) -> Result<Vec<Pair>, EngineError> {
+        let count = MARKS_SWEPT << self.doublings;
+        let marks = self.first(view, range, count)?;
+        self.doublings = if marks.len() == count {
+            DOUBLINGS_MAX.min(self.doublings + 1)
+        } else {
+            0
+        };
+        Ok(marks)
     }
 }

@@ -16,8 +16,6 @@ use crate::value::malformed;
 pub(crate) const ROWS_SWEPT: usize = 1000;
 /// and the bytes after which it ends early, since it reads them.
 const BYTES_SWEPT: usize = 4 << 20;
-/// Collections that are swept at a time.
-pub(crate) const MARKS_SWEPT: usize = 8;
 
 /// The entries that remove the next elements of a shard's deleted collections.
 ///
@@ -29,7 +27,7 @@ pub fn element_sweeps(view: &dyn View, spaces: Spaces, marks: &mut Frontier) -> 
         let (slot, generation) = split_buried_key(&mark).ok_or_else(|| malformed("buried collection"))?;
         Ok(Op::SweepElements { slot, generation })
     };
-    let marks = marks.first(view, own_range(&spaces, BURIED), MARKS_SWEPT)?;
+    let marks = marks.first_marks(view, own_range(&spaces, BURIED))?;
     marks.into_iter().map(sweep_of).collect()
 }
 

@@ -155,6 +155,12 @@ impl Hash {
         !self.deadlines.is_empty()
     }
 
+    /// [Converts](Members::convert) some of the fields.
+    pub(crate) fn convert_members(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        self.fields.convert(keys)?;
+        self.deadlines.convert_members(keys)
+    }
+
     /// [Converts](SortedSet::convert) some of the deadlines.
     pub(crate) fn convert_deadlines(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         self.deadlines.convert(keys)

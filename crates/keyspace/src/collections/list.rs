@@ -187,14 +187,10 @@ impl List {
             Self::Small(elements) => elements.insert(index as usize, element),
             Self::Spread { rows, at } => {
                 if index < length / 2 {
-                    for position in at.start..at.start + index {
-                        move_row(rows, keys, position, position - 1)?;
-                    }
+                    move_rows(rows, keys, at.start..at.start + index, &[], at.start - 1)?;
                     at.start -= 1;
                 } else {
-                    for position in (at.start + index..at.end).rev() {
-                        move_row(rows, keys, position, position + 1)?;
-                    }
+                    move_rows(rows, keys, at.start + index..at.end, &[], at.start + index + 1)?;
                     at.end += 1;
                 }
                 rows.put(keys, &name_of(at.start + index), element);
@@ -223,16 +219,18 @@ impl List {
         let longest = (0..=indices.len())
             .max_by_key(|number| run(*number).end - run(*number).start)
             .unwrap_or(0);
-        let mut kept = run(longest);
-        for position in (0..longest).flat_map(run).rev() {
-            kept.start -= 1;
-            move_row(rows, keys, position, kept.start)?;
-        }
-        for position in (longest + 1..=indices.len()).flat_map(run) {
-            move_row(rows, keys, position, kept.end)?;
-            kept.end += 1;
-        }
-        let kept = kept.start - at.start..kept.end - at.start;
+        let stays = run(longest);
+        let removed: Vec<u64> = indices.iter().map(|index| at.start + index).collect();
+        let (before, behind) = removed.split_at(longest);
+        move_rows(
+            rows,
+            keys,
+            at.start..stays.start,
+            before,
+            at.start + before.len() as u64,
+        )?;
+        move_rows(rows, keys, stays.end..at.end, behind, stays.end)?;
+        let kept = before.len() as u64..length - behind.len() as u64;
         self.remove_around(keys, kept);
         Ok(())
     }
@@ -293,12 +291,30 @@ fn name_of(position: u64) -> [u8; 8] {
     position.to_be_bytes()
 }
 
-fn move_row(rows: &mut Rows, keys: &mut Keys<'_, '_>, from: u64, to: u64) -> Result<(), EngineError> {
-    let element = rows.get(keys, &name_of(from))?;
-    rows.put(
-        keys,
-        &name_of(to),
-        element.ok_or_else(|| malformed("list with a gap"))?,
-    );
+/// Puts the elements at some positions, without those at the ascending ones of `except`, at the positions from `to` on.
+fn move_rows(
+    rows: &mut Rows,
+    keys: &mut Keys<'_, '_>,
+    from: Range<u64>,
+    except: &[u64],
+    to: u64,
+) -> Result<(), EngineError> {
+    let count = (from.end - from.start) as usize;
+    if count == except.len() {
+        return Ok(());
+    }
+    let found = rows.range(keys, &name_of(from.start), &name_of(from.end), Order::Ascending);
+    let elements: Vec<Bytes> = found
+        .map(|pair| pair.map(|(_, element)| element))
+        .collect::<Result<_, _>>()?;
+    if elements.len() != count {
+        return Err(malformed("list with a gap"));
+    }
+    let moved = from
+        .zip(elements)
+        .filter(|(position, _)| except.binary_search(position).is_err());
+    for (position, (_, element)) in (to..).zip(moved) {
+        rows.put(keys, &name_of(position), element);
+    }
     Ok(())
 }

@@ -7,30 +7,30 @@
 //! hash:6  0  member  ->  value
 //! hash:6  1          ->  members too long for a key, each with its value
 //! ```
+//!
+//! A [`Renewal`] puts a prefix in front of these names.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use quorate_proto::{decode_pairs, encode_pair};
 use quorate_storage::engine::EngineError;
 use siphasher::sip::SipHasher13;
 
-use super::{Rows, SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, form_of, to_copy};
+pub(super) use super::renewal::POSITION_BYTES;
+use super::renewal::{POSITIONS, Renewal, width_of};
+use super::{Rows, SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, form_of, to_copy};
 use crate::keys::Keys;
-use crate::txn::Order;
 use crate::value::malformed;
 
 /// The longest member that is part of its row's key.
 pub(super) const IN_KEY_BYTES_MAX: usize = 512;
-pub(super) const POSITION_BYTES: usize = 6;
-/// Positions are below 2^46, so that a cursor is exact also where numbers are floating-point ones, and above 0, which ends a scan.
-const POSITIONS: u64 = 1 << 46;
 /// Fixed for ever: rows are named by it.
 const HASH_KEY: [u8; 16] = *b"quorate/member/1";
 
-/// The length of what [`Members::encode`] writes if they are spread.
-pub(super) const SPREAD_BYTES: usize = 1 + super::rows::ENCODED_BYTES + size_of::<u64>();
+/// A page of a scan ends, even if it is empty, where it would have so many times its members on average. Redis does the same.
+const PAGE_REACH: u64 = 10;
 
 /// A random pick looks at a window of positions that has so many members on average,
 const MEMBERS_PER_WINDOW: u64 = 4;
@@ -52,7 +52,11 @@ pub(crate) enum Members {
     /// In the order in which they came.
     Small(Vec<Member>),
     /// In rows of their own.
-    Spread { rows: Rows, count: u64 },
+    Spread {
+        rows: Rows,
+        count: u64,
+        renewal: Renewal,
+    },
 }
 
 impl Default for Members {
@@ -66,17 +70,25 @@ type Positions<'k> = Box<dyn Iterator<Item = Result<(u64, Vec<Member>), EngineEr
 
 impl Members {
     pub(crate) fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
+        let (members, rest) = Self::decode_front(payload, slot)?;
+        rest.is_empty()
+            .then_some(members)
+            .ok_or_else(|| malformed("count of members"))
+    }
+
+    /// Also returns what follows them, if they are spread.
+    pub(crate) fn decode_front(payload: &Bytes, slot: u16) -> Result<(Self, Bytes), EngineError> {
         let (is_spread, rest) = form_of(payload)?;
-        if is_spread {
-            let (rows, count) = Rows::decode(&rest, slot)?;
-            let count = <[u8; 8]>::try_from(&count[..]).map_err(|_| malformed("count of members"))?;
-            return Ok(Self::Spread {
-                rows,
-                count: u64::from_le_bytes(count),
-            });
+        if !is_spread {
+            return Ok((Self::Small(members_of(rest)?), Bytes::new()));
         }
-        let members: Result<Vec<_>, _> = decode_pairs(rest).collect();
-        members.map(Self::Small).map_err(|_| malformed("members"))
+        let (rows, mut rest) = Rows::decode(&rest, slot)?;
+        let count = rest.try_get_u64_le().map_err(|_| malformed("count of members"))?;
+        let renewal = match rows.is_extended {
+            true => Renewal::decode(&mut rest)?,
+            false => Renewal::default(),
+        };
+        Ok((Self::Spread { rows, count, renewal }, rest))
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -87,9 +99,12 @@ impl Members {
                     encode_pair(out, member, value);
                 }
             }
-            Self::Spread { rows, count } => {
+            Self::Spread { rows, count, renewal } => {
                 rows.encode(out);
                 out.extend_from_slice(&count.to_le_bytes());
+                if rows.is_extended {
+                    renewal.encode(out);
+                }
             }
         }
     }
@@ -122,14 +137,14 @@ impl Members {
                 let found = members.iter().find(|(known, _)| known == member);
                 Ok(found.map(|(_, value)| value.clone()))
             }
-            Self::Spread { rows, .. } => {
-                let Some(row) = rows.get(keys, &name_of(member))? else {
+            Self::Spread { rows, renewal, .. } => {
+                let Some(row) = rows.get(keys, &name_of(renewal, member))? else {
                     return Ok(None);
                 };
                 if is_in_key(member) {
                     return Ok(Some(row));
                 }
-                let mut found = long_members(row)?.into_iter();
+                let mut found = members_of(row)?.into_iter();
                 Ok(found.find(|(known, _)| known == member).map(|(_, value)| value))
             }
         }
@@ -145,14 +160,14 @@ impl Members {
     ) -> Result<Option<Bytes>, EngineError> {
         let before = match self {
             Self::Small(members) => insert(members, member, value),
-            Self::Spread { rows, count } => {
-                let name = name_of(member);
+            Self::Spread { rows, count, renewal } => {
+                let name = name_of(renewal, member);
                 let row = rows.get(keys, &name)?;
                 let before = if is_in_key(member) {
                     rows.put(keys, &name, value);
                     row
                 } else {
-                    let mut there = row.map_or(Ok(Vec::new()), long_members)?;
+                    let mut there = row.map_or(Ok(Vec::new()), members_of)?;
                     let before = insert(&mut there, member, value);
                     rows.put(keys, &name, row_of(&there));
                     before
@@ -165,19 +180,38 @@ impl Members {
         Ok(before)
     }
 
+    /// Adds a member that is known to be absent, which saves a read.
+    pub(crate) fn insert_new(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        slot: u16,
+        member: &Bytes,
+        value: Bytes,
+    ) -> Result<(), EngineError> {
+        match self {
+            Self::Spread { rows, count, renewal } if is_in_key(member) => {
+                rows.put(keys, &name_of(renewal, member), value);
+                *count += 1;
+                Ok(())
+            }
+            _ => self.insert(keys, slot, member, value).map(drop),
+        }
+    }
+
     /// Removes a member. Returns its value.
     pub(crate) fn remove(
         &mut self,
         keys: &mut Keys<'_, '_>,
         member: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
+        let before = self.renewal().unwrap_or_default();
         let value = self.take(keys, member)?;
         if value.is_some()
-            && let Some(slot) = self.take_worn()
+            && let Some(slot) = self.take_worn().or_else(|| self.has_shrunk(&before))
             && let Some(all) = to_copy(self.iter(keys), |(member, value)| member.len() + value.len())?
         {
             for (member, _) in &all {
-                self.take(keys, member)?;
+                self.take_row(keys, member)?;
             }
             *self = Self::Small(all);
             self.spread_if_large(keys, slot)?;
@@ -187,25 +221,64 @@ impl Members {
 
     /// The key's slot, if the collection is due to be built anew.
     pub(super) fn take_worn(&mut self) -> Option<u16> {
-        let Self::Spread { rows, count } = self else {
+        let Self::Spread { rows, count, .. } = self else {
             return None;
         };
         rows.take_worn(*count).then(|| rows.slot())
     }
 
-    /// Removes a member, and leaves the others where they are.
+    /// The key's slot, if a round of renewal has just ended and found so little that it may fit into the key's value again.
+    fn has_shrunk(&self, before: &Renewal) -> Option<u16> {
+        let is_little = self
+            .renewal()?
+            .has_moved_all_since(before, self.len(), SMALL_BYTES_MAX);
+        is_little.then_some(self.rows()?.slot())
+    }
+
+    /// `None` until they have lost enough rows for it to matter.
+    fn renewal(&self) -> Option<Renewal> {
+        match self {
+            Self::Spread { rows, renewal, .. } if rows.is_extended => Some(*renewal),
+            _ => None,
+        }
+    }
+
+    /// Whether they were worn without the new forms, and are not renewed yet.
+    pub(crate) fn is_old(&self) -> bool {
+        matches!(self, Self::Spread { rows, renewal, .. } if renewal.is_old(rows))
+    }
+
+    /// One bounded step away from [that](Self::is_old).
+    pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        match self {
+            Self::Spread { rows, count, renewal } if renewal.is_old(rows) => {
+                renewal.convert(rows, *count, keys)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes a member, and leaves the others under their generation.
     pub(super) fn take(
         &mut self,
         keys: &mut Keys<'_, '_>,
         member: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
+        let value = self.take_row(keys, member)?;
+        if let (Some(value), Self::Spread { rows, count, renewal }) = (&value, self) {
+            renewal.after_removal(rows, *count, keys, member.len() + value.len())?;
+        }
+        Ok(value)
+    }
+
+    fn take_row(&mut self, keys: &mut Keys<'_, '_>, member: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self {
             Self::Small(members) => {
                 let at = members.iter().position(|(known, _)| known == member);
                 Ok(at.map(|at| members.remove(at).1))
             }
-            Self::Spread { rows, count } => {
-                let name = name_of(member);
+            Self::Spread { rows, count, renewal } => {
+                let name = name_of(renewal, member);
                 let Some(row) = rows.get(keys, &name)? else {
                     return Ok(None);
                 };
@@ -214,7 +287,7 @@ impl Members {
                     *count -= 1;
                     return Ok(Some(row));
                 }
-                let mut there = long_members(row)?;
+                let mut there = members_of(row)?;
                 let Some(at) = there.iter().position(|(known, _)| known == member) else {
                     return Ok(None);
                 };
@@ -237,20 +310,47 @@ impl Members {
     ) -> Box<dyn Iterator<Item = Result<Member, EngineError>> + 'k> {
         match self {
             Self::Small(members) => Box::new(members.iter().cloned().map(Ok)),
-            Self::Spread { rows, .. } => {
-                Box::new(scan(rows, keys, 0..POSITIONS).flat_map(|found| match found {
-                    Ok((_, members)) => members.into_iter().map(Ok).collect(),
-                    Err(error) => vec![Err(error)],
-                }))
-            }
+            Self::Spread { .. } => Box::new(one_by_one(self.scan(keys, 0..POSITIONS))),
         }
+    }
+
+    /// All members, in an order that comes to the first ones soon even if those at the beginning of a scan were removed.
+    pub(crate) fn samples<'k>(
+        &'k self,
+        keys: &'k Keys<'_, '_>,
+    ) -> Box<dyn Iterator<Item = Result<Member, EngineError>> + 'k> {
+        Box::new(one_by_one(self.scattered(keys)))
+    }
+
+    /// Window after window, each as far from the earlier ones as can be.
+    fn scattered<'k>(&'k self, keys: &'k Keys<'_, '_>) -> Positions<'k> {
+        let windows = self
+            .renewal()
+            .map_or(1, |_| (self.len() / MEMBERS_PER_WINDOW).next_power_of_two());
+        Box::new((0..windows).flat_map(move |number| {
+            let start = number.reverse_bits() >> (u64::BITS - POSITIONS.ilog2());
+            self.scan(keys, start..start + POSITIONS / windows)
+        }))
     }
 
     /// Positions with their members, from a cursor on. Those of a small collection are all at one position.
     pub(crate) fn positions<'k>(&self, keys: &'k Keys<'_, '_>, cursor: u64) -> Positions<'k> {
+        self.scan(keys, cursor..POSITIONS)
+    }
+
+    fn scan<'k>(&self, keys: &'k Keys<'_, '_>, positions: Range<u64>) -> Positions<'k> {
         match self {
-            Self::Small(members) => Box::new(std::iter::once(Ok((cursor, members.clone())))),
-            Self::Spread { rows, .. } => Box::new(scan(rows, keys, cursor..POSITIONS)),
+            Self::Small(members) => Box::new(std::iter::once(Ok((positions.start, members.clone())))),
+            Self::Spread { rows, renewal, .. } => {
+                Box::new(renewal.scan(rows, keys, positions).map(|found| {
+                    let (position, (rest, row)) = found?;
+                    let members = match rest[0] {
+                        IN_KEY => vec![(rest.slice(1..), row)],
+                        _ => members_of(row)?,
+                    };
+                    Ok((position, members))
+                }))
+            }
         }
     }
 
@@ -262,13 +362,13 @@ impl Members {
         cursor: u64,
         count: usize,
     ) -> Result<(u64, Vec<Member>), EngineError> {
-        let rows = match self {
-            Self::Small(members) => return Ok((0, members.clone())),
-            Self::Spread { rows, .. } => rows,
-        };
+        let reach = PAGE_REACH.saturating_mul(count.max(1) as u64);
+        let end = self
+            .renewal()
+            .map_or(POSITIONS, |_| cursor.saturating_add(width_of(reach, self.len())));
         let mut page = Vec::new();
         let mut last = 0;
-        for found in scan(rows, keys, cursor..POSITIONS) {
+        for found in self.scan(keys, cursor..end) {
             let (position, members) = found?;
             // Members at one position are never parted: the cursor could not go on between them.
             if page.len() >= count.max(1) && position != last {
@@ -277,7 +377,7 @@ impl Members {
             last = position;
             page.extend(members);
         }
-        Ok((0, page))
+        Ok((if end < POSITIONS { end } else { 0 }, page))
     }
 
     /// Any member; none if there is none.
@@ -287,7 +387,7 @@ impl Members {
                 let at = keys.random.below(members.len() as u64) as usize;
                 Ok(members.get(at).cloned())
             }
-            Self::Spread { rows, count } => random(rows, *count, keys),
+            Self::Spread { .. } => random(self, keys),
         }
     }
 
@@ -299,32 +399,35 @@ impl Members {
             return Ok(());
         }
         let mut rows = Rows::new(keys, slot)?;
-        let count = members.len() as u64;
+        let (count, renewal) = (members.len() as u64, Renewal::default());
         let mut long: BTreeMap<Vec<u8>, Vec<Member>> = BTreeMap::new();
         for (member, value) in std::mem::take(members) {
             if is_in_key(&member) {
-                rows.put(keys, &name_of(&member), value);
+                rows.put(keys, &name_of(&renewal, &member), value);
             } else {
-                long.entry(name_of(&member)).or_default().push((member, value));
+                long.entry(name_of(&renewal, &member))
+                    .or_default()
+                    .push((member, value));
             }
         }
         for (name, members) in long {
             rows.put(keys, &name, row_of(&members));
         }
-        *self = Self::Spread { rows, count };
+        *self = Self::Spread { rows, count, renewal };
         Ok(())
     }
 }
 
 /// Picks a window of positions and a place in it, until a member is there. Taking the member behind a random position would
 /// prefer those behind wide gaps, and SPOP would widen these until each pick passes over most of what was removed.
-fn random(rows: &Rows, count: u64, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
+fn random(all: &Members, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
+    let count = all.len();
     let windows = count.div_ceil(MEMBERS_PER_WINDOW).max(1);
     let width = POSITIONS.div_ceil(windows);
     for _ in 0..WINDOWS_TRIED {
         let start = keys.random.below(windows) * width;
         let mut members = Vec::new();
-        for found in scan(rows, keys, start..start + width).take(WINDOW_ROWS_MAX) {
+        for found in all.scan(keys, start..start + width).take(WINDOW_ROWS_MAX) {
             members.extend(found?.1);
         }
         let places = PLACES_PER_WINDOW.min(count).max(members.len() as u64);
@@ -335,34 +438,14 @@ fn random(rows: &Rows, count: u64, keys: &mut Keys<'_, '_>) -> Result<Option<Mem
     // The members are crowded into few windows, as when those of a scan are removed in its order.
     let place = keys.random.below(count.min(WINDOW_ROWS_MAX as u64)) as usize;
     let mut member = None;
-    for found in scan(rows, keys, 0..POSITIONS).take(place + 1) {
+    for found in all.scattered(keys).take(place + 1) {
         member = found?.1.pop();
     }
     Ok(member)
 }
 
-/// The rows at some positions: the position, and the members of the row.
-fn scan<'k>(
-    rows: &Rows,
-    keys: &'k Keys<'_, '_>,
-    positions: Range<u64>,
-) -> impl Iterator<Item = Result<(u64, Vec<Member>), EngineError>> + use<'k> {
-    let start = &positions.start.min(POSITIONS).to_be_bytes()[8 - POSITION_BYTES..];
-    let end = &positions.end.min(POSITIONS).to_be_bytes()[8 - POSITION_BYTES..];
-    rows.range(keys, start, end, Order::Ascending).map(|pair| {
-        let (name, row) = pair?;
-        let (position, kind) = name
-            .split_first_chunk::<POSITION_BYTES>()
-            .and_then(|(position, rest)| Some((position, *rest.first()?)))
-            .ok_or_else(|| malformed("name of a member"))?;
-        let mut number = [0; 8];
-        number[8 - POSITION_BYTES..].copy_from_slice(position);
-        let members = match kind {
-            IN_KEY => vec![(name.slice(POSITION_BYTES + 1..), row)],
-            _ => long_members(row)?,
-        };
-        Ok((u64::from_be_bytes(number), members))
-    })
+fn one_by_one(positions: Positions<'_>) -> impl Iterator<Item = Result<Member, EngineError>> {
+    positions.flat_map(|found| flattened(found.map(|(_, members)| members.into_iter().map(Ok))))
 }
 
 fn is_in_key(member: &[u8]) -> bool {
@@ -370,24 +453,22 @@ fn is_in_key(member: &[u8]) -> bool {
 }
 
 /// Where a member stands in a scan.
+fn position(member: &[u8]) -> u64 {
+    1 + SipHasher13::new_with_key(&HASH_KEY).hash(member) % (POSITIONS - 1)
+}
+
+/// The same as a part of a name.
 pub(super) fn position_of(member: &[u8]) -> [u8; POSITION_BYTES] {
-    let position = 1 + SipHasher13::new_with_key(&HASH_KEY).hash(member) % (POSITIONS - 1);
-    let mut bytes = [0; POSITION_BYTES];
-    bytes.copy_from_slice(&position.to_be_bytes()[8 - POSITION_BYTES..]);
+    let [_, _, bytes @ ..] = position(member).to_be_bytes();
     bytes
 }
 
 /// The name of a member's row.
-fn name_of(member: &[u8]) -> Vec<u8> {
-    let mut name = Vec::with_capacity(POSITION_BYTES + 1 + member.len().min(IN_KEY_BYTES_MAX));
-    name.extend_from_slice(&position_of(member));
-    if is_in_key(member) {
-        name.push(IN_KEY);
-        name.extend_from_slice(member);
-    } else {
-        name.push(IN_VALUE);
+fn name_of(renewal: &Renewal, member: &[u8]) -> Vec<u8> {
+    match is_in_key(member) {
+        true => renewal.name(position(member), [&[IN_KEY], member]),
+        false => renewal.name(position(member), [&[IN_VALUE], &[]]),
     }
-    name
 }
 
 fn insert(members: &mut Vec<Member>, member: &Bytes, value: Bytes) -> Option<Bytes> {
@@ -400,7 +481,7 @@ fn insert(members: &mut Vec<Member>, member: &Bytes, value: Bytes) -> Option<Byt
     }
 }
 
-fn long_members(row: Bytes) -> Result<Vec<Member>, EngineError> {
+fn members_of(row: Bytes) -> Result<Vec<Member>, EngineError> {
     let members: Result<Vec<_>, _> = decode_pairs(row).collect();
     members.map_err(|_| malformed("members"))
 }

@@ -5,8 +5,8 @@
 //! known at once, such as the count. So deleting, renaming or expiring a collection costs one row whatever its size. The rows
 //! that it leaves are removed later, a few at a time, by entries of the log ([`sweep_buried`]).
 //!
-//! An engine passes over removed rows until it has merged its tables. So a collection that has lost many times the rows that it
-//! has is built anew: in its key's value if it fits, otherwise under a new generation.
+//! An engine passes over removed rows until it has merged its tables. Each type keeps its readers away from them in its own way;
+//! docs/adr/0007-collections.md compares these.
 
 mod buried;
 mod generations;
@@ -14,6 +14,7 @@ mod hash;
 mod list;
 mod live;
 mod members;
+mod renewal;
 mod rows;
 mod sorted_set;
 pub(crate) mod stream;
@@ -25,7 +26,7 @@ use quorate_storage::engine::EngineError;
 use crate::value::{Kind, Stored, malformed};
 
 pub use buried::element_sweeps;
-pub(crate) use buried::{MARKS_SWEPT, ROWS_SWEPT, remove_marked, sweep_buried};
+pub(crate) use buried::{ROWS_SWEPT, remove_marked, sweep_buried};
 pub use generations::Generations;
 pub(crate) use hash::{ALWAYS_DUE, FIELD_DEADLINE_MS_MAX, FieldTimes, Hash};
 pub(crate) use list::{End, List};
@@ -136,4 +137,15 @@ fn to_copy<T>(
         all.push(element);
     }
     Ok(Some(all))
+}
+
+/// The items of a result, or its error as the only one.
+fn flattened<T>(
+    items: Result<impl Iterator<Item = Result<T, EngineError>>, EngineError>,
+) -> impl Iterator<Item = Result<T, EngineError>> {
+    let (items, error) = match items {
+        Ok(items) => (Some(items), None),
+        Err(error) => (None, Some(Err(error))),
+    };
+    items.into_iter().flatten().chain(error)
 }

@@ -8,11 +8,13 @@ use crate::txn::Order;
 use crate::value::malformed;
 
 /// Generation, and the counts of changes and of removals.
-pub(super) const ENCODED_BYTES: usize = 24;
+const ENCODED_BYTES: usize = 24;
+/// A flag in the count of removals.
+const EXTENDED: u64 = 1 << 63;
 
-/// A collection is built anew when it has lost so many rows for each element that it has, and so many in all,
+/// Without the new forms, a collection is built anew when it has lost so many rows for each element that it has, and so many in all,
 const WORN_PER_ELEMENT: u64 = 16;
-const WORN_MIN: u64 = 256;
+pub(super) const WORN_MIN: u64 = 256;
 /// if it has at most so many elements, since that happens in one command.
 const RENEWED_MAX: u64 = 2048;
 
@@ -25,6 +27,8 @@ pub(crate) struct Rows {
     changes: u64,
     /// Rows that were removed since it was last found worn.
     removed: u64,
+    /// Whether the key's value has a part that came with the new forms: the renewal of members, or the index of a stream.
+    pub(crate) is_extended: bool,
 }
 
 impl Rows {
@@ -35,6 +39,7 @@ impl Rows {
             generation: keys.generations.next(keys.txn)?,
             changes: 0,
             removed: 0,
+            is_extended: false,
         })
     }
 
@@ -50,7 +55,8 @@ impl Rows {
             slot,
             generation,
             changes,
-            removed,
+            removed: removed & !EXTENDED,
+            is_extended: removed & EXTENDED != 0,
         };
         Ok((rows, payload.slice(ENCODED_BYTES..)))
     }
@@ -60,7 +66,8 @@ impl Rows {
         out.push(super::SPREAD);
         out.extend_from_slice(&self.generation.to_le_bytes());
         out.extend_from_slice(&self.changes.to_le_bytes());
-        out.extend_from_slice(&self.removed.to_le_bytes());
+        let flag = if self.is_extended { EXTENDED } else { 0 };
+        out.extend_from_slice(&(self.removed | flag).to_le_bytes());
     }
 
     pub(crate) fn slot(&self) -> u16 {
@@ -75,11 +82,16 @@ impl Rows {
         self.removed
     }
 
+    pub(super) fn forget_removals(&mut self) {
+        self.removed = 0;
+    }
+
     /// Whether a collection of `count` elements is due to be built anew. The count of removals begins again then, so that
     /// one whose elements are too large for it is not tried with each command.
     pub(super) fn take_worn(&mut self, count: u64) -> bool {
-        let is_worn =
-            (1..=RENEWED_MAX).contains(&count) && self.removed >= WORN_MIN.max(WORN_PER_ELEMENT * count);
+        let is_worn = !self.is_extended
+            && (1..=RENEWED_MAX).contains(&count)
+            && self.removed >= WORN_MIN.max(WORN_PER_ELEMENT * count);
         if is_worn {
             self.removed = 0;
         }
@@ -109,7 +121,7 @@ impl Rows {
         self.changes
     }
 
-    /// Sets or removes a page, which holds more than what has changed. The caller tells the meter of that.
+    /// Sets or removes a page, or a row that only moves. The caller tells the meter what the client has changed.
     pub(super) fn change_unmetered(&mut self, keys: &mut Keys<'_, '_>, name: &[u8], value: Option<Bytes>) {
         self.changes += 1;
         let (key, meter) = (self.key(keys, name), keys.txn.meter.take());

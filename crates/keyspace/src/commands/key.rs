@@ -436,7 +436,7 @@ fn copy_members(keys: &mut Keys<'_, '_>, to: &[u8], members: &Members) -> Result
     let all: Vec<(Bytes, Bytes)> = members.iter(keys).collect::<Result<_, _>>()?;
     let mut copy = Members::default();
     for (member, value) in all {
-        copy.insert(keys, slot_of(to), &member, value)?;
+        copy.insert_new(keys, slot_of(to), &member, value)?;
     }
     Ok(copy)
 }

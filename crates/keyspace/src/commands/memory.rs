@@ -83,7 +83,7 @@ fn element_bytes(keys: &mut Keys<'_, '_>, key: &[u8], kind: Kind, samples: usize
             return Ok(0);
         }
         let mut lengths = members
-            .iter(keys)
+            .samples(keys)
             .map(|pair| pair.map(|(member, value)| member.len() + value.len()));
         estimate(members.len(), &mut lengths)
     };

@@ -139,7 +139,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let mut added = 0;
     for member in args.from(2) {
         if set.value.0.get(keys, member)?.is_none() {
-            set.value.0.insert(keys, slot_of(key), member, Bytes::new())?;
+            set.value.0.insert_new(keys, slot_of(key), member, Bytes::new())?;
             added += 1;
         }
     }
@@ -179,7 +179,10 @@ fn move_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
         keys.close_with(from, source, Class::Set, "srem");
         // Otherwise WATCH would see a change.
         if target.value.0.get(keys, member)?.is_none() {
-            target.value.0.insert(keys, slot_of(to), member, Bytes::new())?;
+            target
+                .value
+                .0
+                .insert_new(keys, slot_of(to), member, Bytes::new())?;
             keys.close_with(to, target, Class::Set, "sadd");
         }
     }
@@ -278,13 +281,16 @@ fn intersect(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
 /// At most so many members that are in all sets.
 fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<Bytes>, Stop> {
     let mut found = Vec::new();
-    let Some(smallest) = sets.iter().min_by_key(|set| set.0.len()) else {
+    // Smaller sets are asked first, since they are more likely to lack a member.
+    let mut sets = Vec::from_iter(sets);
+    sets.sort_by_key(|set| set.0.len());
+    let Some((smallest, others)) = sets.split_first() else {
         return Ok(found);
     };
     'members: for member in smallest.0.iter(keys) {
         let (member, _) = member?;
-        for set in sets {
-            if !std::ptr::eq(set, smallest) && set.0.get(keys, &member)?.is_none() {
+        for set in others {
+            if set.0.get(keys, &member)?.is_none() {
                 continue 'members;
             }
         }
@@ -297,6 +303,11 @@ fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<
 }
 
 fn unite(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
+    members_of(keys, sets)
+}
+
+/// The members of any of the sets, in ascending order.
+fn members_of<'s>(keys: &Keys<'_, '_>, sets: impl IntoIterator<Item = &'s Set>) -> Result<Vec<Bytes>, Stop> {
     let mut all = std::collections::BTreeSet::new();
     for set in sets {
         for member in set.0.iter(keys) {
@@ -312,9 +323,15 @@ fn subtract(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
     let Some((first, others)) = sets.split_first() else {
         return Ok(found);
     };
+    // Each of the others costs its own size or that of the first, whichever is less.
+    let (smaller, larger): (Vec<_>, Vec<_>) = others.iter().partition(|set| set.0.len() < first.0.len());
+    let excluded = members_of(keys, smaller)?;
     'members: for member in first.0.iter(keys) {
         let (member, _) = member?;
-        for set in others {
+        if excluded.binary_search(&member).is_ok() {
+            continue;
+        }
+        for set in &larger {
             if set.0.get(keys, &member)?.is_some() {
                 continue 'members;
             }
@@ -348,7 +365,7 @@ fn store(
     let sets = read_all(keys, args.from(2))?;
     let mut set = Set::default();
     for member in how(keys, &sets)? {
-        set.0.insert(keys, slot_of(target), &member, Bytes::new())?;
+        set.0.insert_new(keys, slot_of(target), &member, Bytes::new())?;
     }
     reply.length(set.0.len());
     keys.store(target, set, Class::Set, event)

@@ -7,6 +7,7 @@
 mod orders;
 mod search;
 mod walk;
+mod wear;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -27,7 +28,7 @@ pub(crate) use walk::{WALK, Walk};
 pub fn is_old(stored: &Stored) -> bool {
     match stored.kind {
         Kind::String => stored.payload.len() > WHOLE_BYTES_MAX,
-        _ => orders::is_old(stored),
+        _ => orders::is_old(stored) || wear::is_old(stored),
     }
 }
 
@@ -35,7 +36,7 @@ pub fn is_old(stored: &Stored) -> bool {
 pub(crate) fn is_new(stored: &Stored) -> bool {
     match stored.kind {
         Kind::String => stored.is_chunked,
-        _ => orders::is_new(stored),
+        _ => orders::is_new(stored) || wear::is_new(stored),
     }
 }
 
@@ -48,7 +49,7 @@ fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), E
             Ok(())
         }
         _ if orders::is_old(stored) => orders::convert(keys, key, stored),
-        _ => Ok(()),
+        _ => wear::convert(keys, key, stored),
     }
 }
 

@@ -194,6 +194,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         replacement: "1",
     },
     Mutant {
+        area: "collections",
+        name: "renewal-leaves-the-old-row",
+        breaks: "a member that is moved away from removed rows also stays under its old name",
+        suite: "everything",
+        check: "a collection has the rows that it counts",
+        file: "crates/keyspace/src/collections/renewal.rs",
+        original: "`rows.change_unmetered(keys, &from, None)`;",
+        replacement: "drop(from)",
+    },
+    Mutant {
         area: "databases",
         name: "snapshot-without-databases",
         breaks: "a snapshot omits the databases from 1 on",

@@ -209,6 +209,11 @@ impl Survey<'_> {
                 // A member that is not in the tree has a second row.
                 (number(3)?.saturating_mul(2) + rows).wrapping_sub(entries)
             }
+            Kind::Stream if number(2)? >> 63 == 1 => {
+                let tree =
+                    |nth: usize| self.tree(place, number(0)?, &field::<12>(payload, 1 + 4 * 8 + 12 * nth)?);
+                number(3)? + tree(0)?.1 + tree(1)?.1
+            }
             _ => number(3)?,
         };
         self.claim(number(0)?, place, Use::Collection(rows, 0))

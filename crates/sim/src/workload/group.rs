@@ -18,6 +18,8 @@ pub(super) const DATABASES: [u8; 2] = [1, 2];
 const SPREADING_BYTES: usize = 4200;
 /// Bytes of a member that is too long for the key of its row.
 const LONG_BYTES: usize = 520;
+/// Some more than the removals after which the members of a collection are renewed.
+const WEARING_MEMBERS: usize = 300;
 
 /// A key of a group, named after what it mostly holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -205,6 +207,7 @@ impl<'a> Draft<'a> {
         match self.rng.below(40) {
             0..=14 => self.add(kind, key, member, number),
             15..=26 => self.remove(kind, key, member),
+            27 if kind == Role::Set && self.rng.one_in(3) => self.wear(key),
             27 => self.spread(kind, key),
             28..=30 => {
                 // If the other key holds no list, it fails after it has taken the element.
@@ -261,6 +264,15 @@ impl<'a> Draft<'a> {
         self.add(kind, key, member, "5".into());
         self.add(kind, key, long.clone(), "5".into());
         self.push(removal, key, [long]);
+    }
+
+    /// Lets so many members of a set come and go that it is renewed, in several steps.
+    fn wear(&mut self, key: Role) {
+        for name in ["sadd", "srem"] {
+            let start = [name.into(), self.key(key)];
+            let members = (0..WEARING_MEMBERS).map(|number| Bytes::from(number.to_string()));
+            self.commands.push(start.into_iter().chain(members).collect());
+        }
     }
 
     /// These end a collection's life, so they are rare: most must live to see splits and snapshots.

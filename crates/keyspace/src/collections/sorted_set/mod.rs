@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use self::uncounted::Uncounted;
-use super::members::{SPREAD_BYTES, position_of};
+use super::members::position_of;
 use super::{Collection, Members, Rows, SMALL_ELEMENTS_MAX, Tree, to_copy};
 use crate::across::unless_page_is_missed;
 use crate::keys::Keys;
@@ -50,12 +50,7 @@ impl Collection for SortedSet {
     const KIND: Kind = Kind::SortedSet;
 
     fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
-        let at = if super::form_of(payload)?.0 {
-            SPREAD_BYTES.min(payload.len())
-        } else {
-            payload.len()
-        };
-        let (members, mut rest) = (Members::decode(&payload.slice(..at), slot)?, payload.slice(at..));
+        let (members, mut rest) = Members::decode_front(payload, slot)?;
         let mut tree = Tree::default();
         if rest.first() == Some(&HAS_TREE) {
             tree = Tree::decode(&rest[1..])?;
@@ -96,7 +91,7 @@ impl SortedSet {
             return Ok(set);
         }
         for (member, score) in by_position(&all) {
-            set.members.insert(keys, slot, member, value_of(*score))?;
+            set.members.insert_new(keys, slot, member, value_of(*score))?;
         }
         set.plant(keys, &mut all)?;
         Ok(set)
@@ -349,6 +344,11 @@ impl SortedSet {
     /// Whether any of its order is in the new form.
     pub(crate) fn has_tree(&self) -> bool {
         self.tree.len() > 0
+    }
+
+    /// [Converts](Members::convert) some of the members.
+    pub(crate) fn convert_members(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        self.members.convert(keys)
     }
 
     /// Moves a bounded number of members into the tree.

@@ -2,11 +2,13 @@
 //!
 //! A [`Group`] or a [`Consumer`] is a copy of its row: who changes one saves it.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
+use super::gap::Mark;
 use super::queue::Queue;
 use super::unread::{Unread, counted, damaged};
 use super::{CONSUMER, GROUP, Id, NAME_BYTES_MAX, OWNED, PENDING, Stream};
@@ -148,18 +150,18 @@ impl Stream {
         &'k self,
         keys: &'k Keys<'_, '_>,
     ) -> impl Iterator<Item = Result<Group, EngineError>> + 'k {
-        let rows = self.table.range(keys, &[GROUP], &[GROUP + 1], Order::Ascending);
+        let rows = self.table.list(keys, &[GROUP], &[GROUP + 1]);
         let rows = rows.take(self.group_count as usize);
         rows.map(|row| row.and_then(|(name, row)| Group::decode(name.slice(1..), row)))
     }
 
-    pub(crate) fn save_group(&mut self, keys: &mut Keys<'_, '_>, group: Group) {
+    pub(crate) fn save_group(&mut self, keys: &mut Keys<'_, '_>, group: Group) -> Result<(), EngineError> {
         let mut row = group.last_id.bytes().to_vec();
         row.extend_from_slice(&group.read.unwrap_or(-1).to_le_bytes());
         row.extend_from_slice(&group.consumer_count.to_le_bytes());
         group.pending.encode(&mut row);
         self.group_count += u64::from(group.is_new);
-        self.table.put(keys, &row_of(&group.name), row, group.is_new);
+        self.table.put(keys, &row_of(&group.name), row, group.is_new)
     }
 
     pub(crate) fn remove_group(
@@ -170,10 +172,10 @@ impl Stream {
         let consumers: Vec<_> = self.consumers(keys, &group).collect::<Result<_, _>>()?;
         for mut consumer in consumers {
             consumer.pending.remove_first(&mut self.table, keys, u64::MAX)?;
-            self.table.delete(keys, &group.row_of(&consumer.name));
+            self.table.delete(keys, &group.row_of(&consumer.name))?;
         }
         group.pending.remove_first(&mut self.table, keys, u64::MAX)?;
-        self.table.delete(keys, &row_of(&group.name));
+        self.table.delete(keys, &row_of(&group.name))?;
         self.group_count -= 1;
         Ok(())
     }
@@ -199,19 +201,24 @@ impl Stream {
         group: &'k Group,
     ) -> impl Iterator<Item = Result<Consumer, EngineError>> + 'k {
         let (start, end) = (group.row_of(b""), group.row_of(&[255; NAME_BYTES_MAX + 1]));
-        let rows = self.table.range(keys, &start, &end, Order::Ascending);
+        let rows = self.table.list(keys, &start, &end);
         let rows = rows.take(group.consumer_count as usize);
         rows.map(move |row| {
             row.and_then(|(name, row)| Consumer::decode(group, name.slice(start.len()..), row))
         })
     }
 
-    pub(crate) fn save_consumer(&mut self, keys: &mut Keys<'_, '_>, group: &mut Group, consumer: Consumer) {
+    pub(crate) fn save_consumer(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        group: &mut Group,
+        consumer: Consumer,
+    ) -> Result<(), EngineError> {
         let mut row = consumer.seen_ms.to_le_bytes().to_vec();
         consumer.pending.encode(&mut row);
         group.consumer_count += u64::from(consumer.is_new);
         self.table
-            .put(keys, &group.row_of(&consumer.name), row, consumer.is_new);
+            .put(keys, &group.row_of(&consumer.name), row, consumer.is_new)
     }
 
     /// Its entries are no longer pending then.
@@ -225,11 +232,9 @@ impl Stream {
             .pending
             .range(&self.table, keys, Id::ZERO..=Id::MAX, Order::Ascending);
         let ids: Vec<Id> = rows.map(|row| row.map(|(id, _)| id)).collect::<Result<_, _>>()?;
-        for id in ids {
-            group.pending.remove(&mut self.table, keys, id)?;
-        }
+        group.pending.remove_all(&mut self.table, keys, &ids)?;
         consumer.pending.remove_first(&mut self.table, keys, u64::MAX)?;
-        self.table.delete(keys, &group.row_of(&consumer.name));
+        self.table.delete(keys, &group.row_of(&consumer.name))?;
         group.consumer_count -= 1;
         Ok(())
     }
@@ -268,8 +273,30 @@ impl Stream {
     pub(crate) fn deliver(
         &mut self,
         keys: &mut Keys<'_, '_>,
-        (group, consumer): (&mut Group, &mut Consumer),
+        to: (&mut Group, &mut Consumer),
         id: Id,
+        delivery: (u64, u64),
+    ) -> Result<(), EngineError> {
+        let entry = self.entries.row(&self.table, keys, id)?;
+        self.make_pending(keys, to, (id, entry.map(|(mark, _)| mark.ordinal)), delivery)
+    }
+
+    /// The same for an entry that was just read.
+    pub(crate) fn deliver_marked(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        to: (&mut Group, &mut Consumer),
+        mark: Mark,
+        delivery: (u64, u64),
+    ) -> Result<(), EngineError> {
+        self.make_pending(keys, to, (mark.id, Some(mark.ordinal)), delivery)
+    }
+
+    fn make_pending(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        (group, consumer): (&mut Group, &mut Consumer),
+        (id, ordinal): (Id, Option<u64>),
         (at_ms, count): (u64, u64),
     ) -> Result<(), EngineError> {
         let delivery = Delivery {
@@ -278,8 +305,9 @@ impl Stream {
             consumer: consumer.name.clone(),
         };
         let row = delivery.encode();
+        let place = (id, if keys.has_new_forms()? { ordinal } else { None });
         match self.delivery(keys, group, id)? {
-            None => group.pending.insert(&mut self.table, keys, id, &row),
+            None => group.pending.insert(&mut self.table, keys, place, &row)?,
             Some(before) => {
                 group.pending.replace(&mut self.table, keys, id, &row)?;
                 if before.consumer == consumer.name {
@@ -288,8 +316,7 @@ impl Stream {
                 self.take_from(keys, group, &before.consumer, id)?;
             }
         }
-        consumer.pending.insert(&mut self.table, keys, id, b"");
-        Ok(())
+        consumer.pending.insert(&mut self.table, keys, place, b"")
     }
 
     /// Ends a delivery, and returns whether there was one. `held` is the consumer of which the caller has a copy.
@@ -311,6 +338,35 @@ impl Stream {
         Ok(true)
     }
 
+    /// Ends the deliveries with these ascending ids, and returns how many there were.
+    pub(crate) fn acknowledge_all(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        group: &mut Group,
+        ids: &[Id],
+    ) -> Result<u64, EngineError> {
+        let ended = group.pending.remove_all(&mut self.table, keys, ids)?;
+        let (count, mut by_owner) = (ended.len() as u64, BTreeMap::<Bytes, Vec<Id>>::new());
+        for (id, row) in ended {
+            by_owner
+                .entry(Delivery::decode(&mut Unread(row))?.consumer)
+                .or_default()
+                .push(id);
+        }
+        for (owner, ids) in by_owner {
+            // The key counts the writes of rows, and older versions write the consumer for each id.
+            if !keys.has_new_forms()? {
+                ids.iter()
+                    .try_for_each(|id| self.take_from(keys, group, &owner, *id))?;
+                continue;
+            }
+            let mut owner = self.consumer(keys, group, &owner)?.ok_or_else(damaged)?;
+            owner.pending.remove_all(&mut self.table, keys, &ids)?;
+            self.save_consumer(keys, group, owner)?;
+        }
+        Ok(count)
+    }
+
     fn take_from(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -320,7 +376,6 @@ impl Stream {
     ) -> Result<(), EngineError> {
         let mut owner = self.consumer(keys, group, owner)?.ok_or_else(damaged)?;
         owner.pending.remove(&mut self.table, keys, id)?;
-        self.save_consumer(keys, group, owner);
-        Ok(())
+        self.save_consumer(keys, group, owner)
     }
 }

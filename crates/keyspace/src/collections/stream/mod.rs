@@ -8,10 +8,13 @@
 //! 'k' counted group, consumer              ->  when it was seen
 //! 'p' counted group, id                    ->  a delivery that is not acknowledged
 //! 'q' counted group, counted consumer, id  ->  (the same, to be found by its consumer)
+//! 254 number                               ->  a page of the index
 //! ```
 
+mod gap;
 mod groups;
 mod id;
+mod index;
 mod pieces;
 mod queue;
 mod table;
@@ -27,6 +30,7 @@ use crate::keys::{Keys, Opened};
 use crate::layout::slot_of;
 use crate::txn::Order;
 use crate::value::Kind;
+use gap::Mark;
 use queue::Queue;
 use table::Table;
 use unread::Unread;
@@ -136,6 +140,17 @@ impl Stream {
         self.table.spread_if_large(keys, slot_of(key))
     }
 
+    /// Whether it was spread without the new forms, and its index is not complete yet.
+    pub(crate) fn is_old(&self) -> bool {
+        self.table.is_old()
+    }
+
+    /// One bounded step away from that.
+    pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        let first = self.entries.name(self.entries.first().unwrap_or(Id::MAX));
+        self.table.convert(keys, first.into())
+    }
+
     /// The fields and values of an entry, as elements one behind the other.
     pub(crate) fn entry(&self, keys: &Keys<'_, '_>, id: Id) -> Result<Option<Bytes>, EngineError> {
         self.entries.get(&self.table, keys, id)
@@ -150,11 +165,26 @@ impl Stream {
         self.entries.range(&self.table, keys, ids, order)
     }
 
+    /// The entries from an id on, as [`Stream::deliver_marked`] takes them.
+    pub(crate) fn marked_from<'k>(
+        &'k self,
+        keys: &'k Keys<'_, '_>,
+        id: Id,
+    ) -> impl Iterator<Item = Result<(Mark, Bytes), EngineError>> + 'k {
+        self.entries
+            .rows(&self.table, keys, id..=Id::MAX, Order::Ascending)
+    }
+
     /// Adds an entry whose id is greater than the last one.
-    pub(crate) fn append(&mut self, keys: &mut Keys<'_, '_>, id: Id, fields: &[u8]) {
-        self.entries.insert(&mut self.table, keys, id, fields);
+    pub(crate) fn append(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        id: Id,
+        fields: &[u8],
+    ) -> Result<(), EngineError> {
         self.history.last_id = id;
         self.history.added = self.history.added.wrapping_add(1);
+        self.entries.insert(&mut self.table, keys, (id, None), fields)
     }
 
     /// Removes an entry. Returns whether it was there.

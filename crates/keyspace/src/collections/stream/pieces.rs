@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use quorate_proto::decode_elements;
-use quorate_storage::engine::EngineError;
+use quorate_storage::engine::{EngineError, Pairs};
 
 use super::unread::{Unread, counted, damaged};
-use super::{CONSUMER, Consumer, Delivery, ENTRY, GROUP, Group, History, Id, OWNED, PENDING, Stream};
+use super::{CONSUMER, Consumer, Delivery, ENTRY, GROUP, Group, History, Id, PENDING, Stream};
+use crate::collections::flattened;
 use crate::keys::Keys;
-use crate::txn::Order;
 
 const HISTORY: u8 = b'a';
 
@@ -133,15 +133,29 @@ impl Stream {
         let history = from
             .is_empty()
             .then(|| Ok((Bytes::new(), Piece::History(self.history))));
-        // What was trimmed need not be passed over.
-        let first = [&[ENTRY], &self.entries.first().unwrap_or(Id::MAX).bytes()[..]].concat();
-        let rows = self
-            .table
-            .range(keys, from.max(&first), &[OWNED], Order::Ascending);
+        let (from, end) = (Bytes::copy_from_slice(from), &[CONSUMER + 1][..]);
+        let rows: Pairs<'k> = Box::new([ENTRY, GROUP, PENDING].into_iter().flat_map(
+            move |kind| match kind {
+                ENTRY => self.entries.pairs_from(&self.table, keys, &from),
+                GROUP => self.table.list(keys, (&from[..]).clamp(&[GROUP], end), end),
+                _ => self.pending_from(keys, from.clone()),
+            },
+        ));
         history.into_iter().chain(rows.map(|row| {
             let (name, row) = row?;
             Piece::of_row(&name, row).map(|piece| (name, piece))
         }))
+    }
+
+    /// The rows of all groups' pending entries, from a name on.
+    fn pending_from<'k>(&'k self, keys: &'k Keys<'_, '_>, from: Bytes) -> Pairs<'k> {
+        let groups: Result<Vec<Group>, _> = self.groups(keys).collect();
+        Box::new(flattened(groups.map(move |mut groups| {
+            groups.sort_by_cached_key(|group| counted(&group.name));
+            groups
+                .into_iter()
+                .flat_map(move |group| group.pending.pairs_from(&self.table, keys, &from))
+        })))
     }
 
     /// Adds the next piece. Returns whether it fits those before it; if not, nothing is changed.
@@ -151,10 +165,10 @@ impl Stream {
             Piece::Entry(id, fields)
                 if id > self.entries.last().unwrap_or(Id::ZERO) && id <= self.history.last_id =>
             {
-                self.entries.insert(&mut self.table, keys, id, &fields);
+                self.entries.insert(&mut self.table, keys, (id, None), &fields)?;
             }
             Piece::Group { name, last_id, read } if self.group(keys, &name)?.is_none() => {
-                self.save_group(keys, Group::new(name, last_id, read));
+                self.save_group(keys, Group::new(name, last_id, read))?;
             }
             Piece::Consumer { group, name, seen_ms } => {
                 let Some(mut group) = self.group(keys, &group)? else {
@@ -164,8 +178,8 @@ impl Stream {
                     return Ok(false);
                 }
                 let consumer = Consumer::new(&group, name, seen_ms);
-                self.save_consumer(keys, &mut group, consumer);
-                self.save_group(keys, group);
+                self.save_consumer(keys, &mut group, consumer)?;
+                self.save_group(keys, group)?;
             }
             Piece::Pending { group, id, delivery } => {
                 let Some(mut group) = self.group(keys, &group)? else {
@@ -181,8 +195,8 @@ impl Stream {
                     id,
                     (delivery.at_ms, delivery.count),
                 )?;
-                self.save_consumer(keys, &mut group, consumer);
-                self.save_group(keys, group);
+                self.save_consumer(keys, &mut group, consumer)?;
+                self.save_group(keys, group)?;
             }
             _ => return Ok(false),
         }

@@ -1,40 +1,28 @@
 //! Rows in the order of ids: the entries of a stream, and those that are pending in a group or with a consumer.
 //!
 //! An engine passes over removed rows until it has merged its tables, and a queue removes nearly all that it ever had. So it knows
-//! its first and its last row, and a few gaps between rows, as behind an entry that nobody acknowledges. Reads leave out the rest.
+//! its first and its last row, and a few gaps between rows, as behind an entry that nobody acknowledges. Further gaps are in the
+//! stream's [index](super::index). Reads leave them all out.
 
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Pair};
+use quorate_storage::engine::{EngineError, Pairs};
 
 use super::Id;
+use super::gap::{Gap, Mark, around};
 use super::table::Table;
 use super::unread::{Unread, damaged};
+use crate::collections::flattened;
 use crate::keys::Keys;
 use crate::txn::Order;
 
 const GAPS_MAX: usize = 4;
-/// A narrower gap is cheap to pass over, and must not take the place of a wide one.
-const GAP_WIDTH_MIN: u64 = 16;
+/// Reading so many rows costs about as much as beginning to read at another place.
+const NEAR_ROWS: usize = 16;
 
-/// A row's id, and how many rows were inserted before it.
-#[derive(Clone, Copy, Debug, Default)]
-struct Mark {
-    id: Id,
-    ordinal: u64,
-}
-
-/// Two rows with none between them.
-#[derive(Clone, Copy, Debug)]
-struct Gap(Mark, Mark);
-
-impl Gap {
-    /// One more than the rows that were removed in it, if they came in the order of their ids. Otherwise it is a guess.
-    fn width(self) -> u64 {
-        self.0.ordinal.abs_diff(self.1.ordinal)
-    }
-}
+/// The rows before and behind one.
+type Neighbours = (Option<Mark>, Option<Mark>);
 
 /// What is known of the rows without reading them.
 #[derive(Debug)]
@@ -67,21 +55,17 @@ impl Queue {
 
     /// Reads what [`Queue::encode`] writes, which must be the end of a row.
     pub(super) fn decode(prefix: Vec<u8>, mut from: Unread) -> Result<Self, EngineError> {
-        let mark = |from: &mut Unread| -> Result<Mark, EngineError> {
-            let (id, ordinal) = (from.id()?, from.number()?);
-            Ok(Mark { id, ordinal })
-        };
         let mut queue = Self {
             prefix,
             count: from.number()?,
             bytes: from.number()?,
             inserted: from.number()?,
-            first: mark(&mut from)?,
-            last: mark(&mut from)?,
+            first: Mark::decode(&mut from)?,
+            last: Mark::decode(&mut from)?,
             gaps: Vec::new(),
         };
         while !from.0.is_empty() {
-            queue.gaps.push(Gap(mark(&mut from)?, mark(&mut from)?));
+            queue.gaps.push(Gap::decode(&mut from)?);
         }
         Ok(queue)
     }
@@ -92,8 +76,7 @@ impl Queue {
         }
         let gaps = self.gaps.iter().flat_map(|gap| [gap.0, gap.1]);
         for mark in [self.first, self.last].into_iter().chain(gaps) {
-            out.extend_from_slice(&mark.id.bytes());
-            out.extend_from_slice(&mark.ordinal.to_le_bytes());
+            mark.encode(out);
         }
     }
 
@@ -134,32 +117,39 @@ impl Queue {
         rows.map(|row| row.map(|(mark, value)| (mark.id, value)))
     }
 
-    /// Adds a row under an id that has none.
-    pub(super) fn insert(&mut self, table: &mut Table, keys: &mut Keys<'_, '_>, id: Id, value: &[u8]) {
-        let ordinal = self.inserted;
+    /// Adds a row under an id that has none. Without an ordinal it gets the next of this queue.
+    pub(super) fn insert(
+        &mut self,
+        table: &mut Table,
+        keys: &mut Keys<'_, '_>,
+        (id, ordinal): (Id, Option<u64>),
+        value: &[u8],
+    ) -> Result<(), EngineError> {
+        let ordinal = ordinal.unwrap_or(self.inserted);
         let mark = Mark { id, ordinal };
         table.put(
             keys,
             &self.name(id),
             [&ordinal.to_le_bytes(), value].concat(),
             true,
-        );
+        )?;
         if self.count == 0 {
             (self.first, self.last) = (mark, mark);
         } else if id > self.last.id {
-            self.remember(Gap(self.last, mark));
+            self.remember(table, keys, Gap(self.last, mark))?;
             self.last = mark;
         } else if id < self.first.id {
-            self.remember(Gap(mark, self.first));
+            self.remember(table, keys, Gap(mark, self.first))?;
             self.first = mark;
-        } else if let Some(at) = self.gaps.iter().position(|gap| gap.0.id < id && id < gap.1.id) {
-            let Gap(before, behind) = self.gaps.remove(at);
-            self.remember(Gap(before, mark));
-            self.remember(Gap(mark, behind));
+        } else if let Some(gap) = self.gap_around(table, keys, id)? {
+            self.forget_gap(table, keys, gap)?;
+            self.remember(table, keys, Gap(gap.0, mark))?;
+            self.remember(table, keys, Gap(mark, gap.1))?;
         }
         self.inserted += 1;
         self.count += 1;
         self.bytes += value.len() as u64;
+        Ok(())
     }
 
     /// Gives a row that is there another value.
@@ -173,8 +163,7 @@ impl Queue {
         let (mark, old) = self.row(table, keys, id)?.ok_or_else(damaged)?;
         self.bytes = self.bytes + value.len() as u64 - old.len() as u64;
         let row = [&mark.ordinal.to_le_bytes(), value].concat();
-        table.put(keys, &self.name(id), row, false);
-        Ok(())
+        table.put(keys, &self.name(id), row, false)
     }
 
     /// Returns the value, if there was such a row.
@@ -184,24 +173,46 @@ impl Queue {
         keys: &mut Keys<'_, '_>,
         id: Id,
     ) -> Result<Option<Bytes>, EngineError> {
-        let Some((_, value)) = self.row(table, keys, id)? else {
+        let Some((mark, value)) = self.row(table, keys, id)? else {
             return Ok(None);
         };
-        let neighbour = |ids: Option<RangeInclusive<Id>>, order| {
-            let row = ids.and_then(|ids| self.rows(table, keys, ids, order).next());
-            row.transpose().map(|row| row.map(|(mark, _)| mark))
-        };
-        let before = neighbour(id.previous().map(|to| Id::ZERO..=to), Order::Descending)?;
-        let behind = neighbour(id.next().map(|from| from..=Id::MAX), Order::Ascending)?;
-        self.gaps.retain(|gap| gap.0.id != id && gap.1.id != id);
-        match (before, behind) {
-            (Some(before), Some(behind)) => self.remember(Gap(before, behind)),
-            (Some(before), None) => self.last = before,
-            (None, Some(behind)) => self.first = behind,
-            (None, None) => {}
-        }
-        self.forget(table, keys, id, value.len());
+        let before = self.neighbour(table, keys, id, Order::Descending)?;
+        let behind = self.neighbour(table, keys, id, Order::Ascending)?;
+        self.unlink(table, keys, (mark, value.len()), (before, behind))?;
         Ok(Some(value))
+    }
+
+    /// Does the same for ascending ids, and reads those in one pass that are near each other. Returns the rows that were there.
+    pub(super) fn remove_all(
+        &mut self,
+        table: &mut Table,
+        keys: &mut Keys<'_, '_>,
+        ids: &[Id],
+    ) -> Result<Vec<(Id, Bytes)>, EngineError> {
+        let (mut found, mut ids) = (Vec::new(), ids.iter().copied().peekable());
+        while let Some(start) = ids.peek().copied() {
+            let mut before = self.neighbour(table, keys, start, Order::Descending)?;
+            let mut rows = self.rows(table, keys, start..=Id::MAX, Order::Ascending);
+            let (mut next, mut passed) = (rows.next().transpose()?, 0);
+            while let Some(id) = ids.peek().copied().filter(|_| passed < NEAR_ROWS) {
+                let Some((mark, value)) = next.take_if(|(mark, _)| mark.id <= id) else {
+                    ids.next();
+                    continue;
+                };
+                next = rows.next().transpose()?;
+                if mark.id == id {
+                    found.push((mark, value, (before, next.as_ref().map(|(behind, _)| *behind))));
+                    passed = 0;
+                } else {
+                    (before, passed) = (Some(mark), passed + 1);
+                }
+            }
+        }
+        let remove = |(mark, value, neighbours): (Mark, Bytes, Neighbours)| {
+            self.unlink(table, keys, (mark, value.len()), neighbours)?;
+            Ok((mark.id, value))
+        };
+        found.into_iter().map(remove).collect()
     }
 
     /// Removes so many rows from the beginning.
@@ -221,78 +232,182 @@ impl Queue {
             removed.push((mark.id, value.len()));
         }
         for (id, bytes) in removed {
-            self.forget(table, keys, id, bytes);
+            self.forget(table, keys, id, bytes)?;
         }
         self.first = first;
         self.gaps.retain(|gap| gap.0.id >= first.id);
-        Ok(())
+        table.change_index(keys, |index, rows, keys| {
+            let start = index.gaps.rank(rows, keys, &self.prefix)?;
+            let end = index.gaps.rank(rows, keys, &behind(&self.prefix, first.id))?;
+            index.gaps.remove_range(rows, keys, start..end)
+        })
     }
 
-    fn forget(&mut self, table: &mut Table, keys: &mut Keys<'_, '_>, id: Id, bytes: usize) {
-        table.delete(keys, &self.name(id));
+    /// Removes a row with a value of so many bytes.
+    fn unlink(
+        &mut self,
+        table: &mut Table,
+        keys: &mut Keys<'_, '_>,
+        (mark, bytes): (Mark, usize),
+        (before, behind): Neighbours,
+    ) -> Result<(), EngineError> {
+        let sides = [
+            before.map(|before| Gap(before, mark)),
+            behind.map(|behind| Gap(mark, behind)),
+        ];
+        for gap in sides.into_iter().flatten().filter(|gap| gap.is_wide()) {
+            self.forget_gap(table, keys, gap)?;
+        }
+        match (before, behind) {
+            (Some(before), Some(behind)) => self.remember(table, keys, Gap(before, behind))?,
+            (Some(before), None) => self.last = before,
+            (None, Some(behind)) => self.first = behind,
+            (None, None) => {}
+        }
+        self.forget(table, keys, mark.id, bytes)
+    }
+
+    fn forget(
+        &mut self,
+        table: &mut Table,
+        keys: &mut Keys<'_, '_>,
+        id: Id,
+        bytes: usize,
+    ) -> Result<(), EngineError> {
         self.count -= 1;
         self.bytes -= bytes as u64;
+        table.delete(keys, &self.name(id))
     }
 
-    /// The newest gap stays even if it is the narrowest: it is the one that grows.
-    fn remember(&mut self, gap: Gap) {
-        if gap.width() < GAP_WIDTH_MIN {
-            return;
+    /// The newest gap stays here even if it is the narrowest: it is the one that grows.
+    fn remember(&mut self, table: &mut Table, keys: &mut Keys<'_, '_>, gap: Gap) -> Result<(), EngineError> {
+        if !gap.is_wide() {
+            return Ok(());
         }
         if self.gaps.len() >= GAPS_MAX
             && let Some(narrowest) = (0..self.gaps.len()).min_by_key(|at| self.gaps[*at].width())
         {
-            self.gaps.remove(narrowest);
+            let other = self.gaps.remove(narrowest);
+            table.change_index(keys, |index, rows, keys| {
+                index
+                    .gaps
+                    .insert(rows, keys, &self.name(other.1.id), &other.bytes())
+            })?;
         }
         let at = self.gaps.partition_point(|known| known.0.id < gap.0.id);
         self.gaps.insert(at, gap);
+        Ok(())
     }
 
-    fn row(&self, table: &Table, keys: &Keys<'_, '_>, id: Id) -> Result<Option<(Mark, Bytes)>, EngineError> {
+    /// After a conversion a gap may be both here and in the index.
+    fn forget_gap(
+        &mut self,
+        table: &mut Table,
+        keys: &mut Keys<'_, '_>,
+        gap: Gap,
+    ) -> Result<(), EngineError> {
+        self.gaps.retain(|known| known.1.id != gap.1.id);
+        table.change_index(keys, |index, rows, keys| {
+            index.gaps.remove(rows, keys, &self.name(gap.1.id))
+        })
+    }
+
+    fn gap_around(&self, table: &Table, keys: &Keys<'_, '_>, id: Id) -> Result<Option<Gap>, EngineError> {
+        if let Some(gap) = self.gaps.iter().find(|gap| gap.contains(id)) {
+            return Ok(Some(*gap));
+        }
+        let next = table.gaps(keys, &self.prefix, (id, id), Order::Ascending).next();
+        Ok(next.transpose()?.filter(|gap| gap.contains(id)))
+    }
+
+    /// The next row from an id on, without that.
+    fn neighbour(
+        &self,
+        table: &Table,
+        keys: &Keys<'_, '_>,
+        id: Id,
+        order: Order,
+    ) -> Result<Option<Mark>, EngineError> {
+        let ids = match order {
+            Order::Ascending => id.next().map(|from| from..=Id::MAX),
+            Order::Descending => id.previous().map(|to| Id::ZERO..=to),
+        };
+        let row = ids.and_then(|ids| self.rows(table, keys, ids, order).next());
+        Ok(row.transpose()?.map(|(mark, _)| mark))
+    }
+
+    pub(super) fn row(
+        &self,
+        table: &Table,
+        keys: &Keys<'_, '_>,
+        id: Id,
+    ) -> Result<Option<(Mark, Bytes)>, EngineError> {
         if self.count == 0 || id < self.first.id || id > self.last.id {
             return Ok(None);
         }
-        let row = table.get(keys, &self.name(id))?;
-        row.map(|row| marked(id, row)).transpose()
+        let name = self.name(id);
+        table
+            .get(keys, &name)?
+            .map(|row| Mark::of_row(&name, row))
+            .transpose()
     }
 
-    fn rows<'k>(
+    pub(super) fn rows<'k>(
         &'k self,
         table: &'k Table,
         keys: &'k Keys<'_, '_>,
         ids: RangeInclusive<Id>,
         order: Order,
     ) -> impl Iterator<Item = Result<(Mark, Bytes), EngineError>> + 'k {
-        let starts = self
-            .first()
-            .into_iter()
-            .chain(self.gaps.iter().map(|gap| gap.1.id));
-        let ends = self.gaps.iter().map(|gap| gap.0.id).chain(self.last());
-        let mut parts: Vec<(Id, Id)> = starts
-            .zip(ends)
-            .map(|(start, end)| (start.max(*ids.start()), end.min(*ids.end())))
-            .filter(|(start, end)| start <= end)
-            .collect();
-        if order == Order::Descending {
-            parts.reverse();
-        }
-        let rows = parts.into_iter().flat_map(move |(start, end)| {
-            let behind = [&self.name(end)[..], &[0]].concat();
-            table.range(keys, &self.name(start), &behind, order)
-        });
-        rows.map(|row| {
-            let (name, row): Pair = row?;
-            marked(Unread(name.slice(self.prefix.len()..)).id()?, row)
-        })
+        let pairs = self.pairs(table, keys, ids, order);
+        pairs.map(|pair| pair.and_then(|(name, row)| Mark::of_row(&name, row)))
     }
 
-    fn name(&self, id: Id) -> Vec<u8> {
+    /// Its rows as the table has them, from the name of any row of the stream on.
+    pub(super) fn pairs_from<'k>(&self, table: &'k Table, keys: &'k Keys<'_, '_>, name: &[u8]) -> Pairs<'k> {
+        let start = match name.strip_prefix(&self.prefix[..]) {
+            Some(id) => Id(id.first_chunk().copied().map_or(0, u128::from_be_bytes)),
+            None if name < &self.prefix[..] => Id::ZERO,
+            None => return Box::new(std::iter::empty()),
+        };
+        self.pairs(table, keys, start..=Id::MAX, Order::Ascending)
+    }
+
+    fn pairs<'k>(
+        &self,
+        table: &'k Table,
+        keys: &'k Keys<'_, '_>,
+        ids: RangeInclusive<Id>,
+        order: Order,
+    ) -> Pairs<'k> {
+        let ids = (self.first.id.max(*ids.start()), self.last.id.min(*ids.end()));
+        if self.count == 0 || ids.0 > ids.1 {
+            return Box::new(std::iter::empty());
+        }
+        let (prefix, mut own) = (self.prefix.clone(), self.gaps.clone());
+        if order == Order::Descending {
+            own.reverse();
+        }
+        let parts = around(ids, table.gaps(keys, &prefix, ids, order), order).flat_map(move |part| {
+            flattened(part.map(|part| around(part, own.clone().into_iter().map(Ok), order)))
+        });
+        let read = move |(start, end): (Id, Id)| {
+            table.range(
+                keys,
+                &[&prefix[..], &start.bytes()].concat(),
+                &behind(&prefix, end),
+                order,
+            )
+        };
+        Box::new(parts.flat_map(move |part| flattened(part.map(&read))))
+    }
+
+    pub(super) fn name(&self, id: Id) -> Vec<u8> {
         [&self.prefix[..], &id.bytes()].concat()
     }
 }
 
-fn marked(id: Id, row: Bytes) -> Result<(Mark, Bytes), EngineError> {
-    let mut row = Unread(row);
-    let ordinal = row.number()?;
-    Ok((Mark { id, ordinal }, row.0))
+/// The least name behind that of a row.
+fn behind(prefix: &[u8], id: Id) -> Vec<u8> {
+    [prefix, &id.bytes(), &[0]].concat()
 }

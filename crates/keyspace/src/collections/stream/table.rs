@@ -7,8 +7,11 @@ use bytes::Bytes;
 use quorate_proto::{decode_pairs, encode_pair};
 use quorate_storage::engine::{EngineError, Pairs};
 
+use super::Id;
+use super::gap::Gap;
+use super::index::{Index, is_listed};
 use super::unread::{Unread, damaged};
-use crate::collections::{Rows, SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, form_of};
+use crate::collections::{Rows, SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, form_of};
 use crate::keys::Keys;
 use crate::txn::Order;
 
@@ -16,7 +19,12 @@ use crate::txn::Order;
 #[derive(Debug)]
 pub(super) enum Table {
     Small(BTreeMap<Bytes, Bytes>),
-    Spread { rows: Rows, count: u64 },
+    /// `count` is without the rows of the index, which an old stream lacks.
+    Spread {
+        rows: Rows,
+        count: u64,
+        index: Option<Index>,
+    },
 }
 
 impl Default for Table {
@@ -33,7 +41,8 @@ impl Table {
             let (rows, rest) = Rows::decode(&rest, slot)?;
             let mut rest = Unread(rest);
             let count = rest.number()?;
-            return Ok((Self::Spread { rows, count }, rest.0));
+            let index = rows.is_extended.then(|| Index::decode(&mut rest)).transpose()?;
+            return Ok((Self::Spread { rows, count, index }, rest.0));
         }
         let rows: Result<BTreeMap<_, _>, _> = decode_pairs(rest).collect();
         let mut rows = rows.map_err(|_| damaged())?;
@@ -51,9 +60,12 @@ impl Table {
                     encode_pair(out, name, value);
                 }
             }
-            Self::Spread { rows, count } => {
+            Self::Spread { rows, count, index } => {
                 rows.encode(out);
                 out.extend_from_slice(&count.to_le_bytes());
+                if let Some(index) = index {
+                    index.encode(out);
+                }
                 out.extend_from_slice(head);
             }
         }
@@ -67,25 +79,125 @@ impl Table {
     }
 
     /// Writes a row, of which the caller knows whether it is new.
-    pub(super) fn put(&mut self, keys: &mut Keys<'_, '_>, name: &[u8], value: Vec<u8>, is_new: bool) {
+    pub(super) fn put(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        name: &[u8],
+        value: impl Into<Bytes>,
+        is_new: bool,
+    ) -> Result<(), EngineError> {
         match self {
             Self::Small(rows) => drop(rows.insert(Bytes::copy_from_slice(name), value.into())),
-            Self::Spread { rows, count } => {
+            Self::Spread { rows, count, .. } => {
                 *count += u64::from(is_new);
                 rows.put(keys, name, value.into());
             }
         }
+        if is_new && is_listed(name) {
+            self.change_index(keys, |index, rows, keys| {
+                index.names.insert(rows, keys, name, b"")
+            })?;
+        }
+        Ok(())
     }
 
     /// Removes a row that is there.
-    pub(super) fn delete(&mut self, keys: &mut Keys<'_, '_>, name: &[u8]) {
+    pub(super) fn delete(&mut self, keys: &mut Keys<'_, '_>, name: &[u8]) -> Result<(), EngineError> {
         match self {
             Self::Small(rows) => drop(rows.remove(name)),
-            Self::Spread { rows, count } => {
+            Self::Spread { rows, count, .. } => {
                 *count -= 1;
                 rows.delete(keys, name);
             }
         }
+        if is_listed(name) {
+            self.change_index(keys, |index, rows, keys| index.names.remove(rows, keys, name))?;
+        }
+        Ok(())
+    }
+
+    /// Changes the index, if there is one. The meter does not count that, so a transaction can write as much as without it.
+    pub(super) fn change_index<T>(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        change: impl FnOnce(&mut Index, &mut Rows, &mut Keys<'_, '_>) -> Result<T, EngineError>,
+    ) -> Result<(), EngineError> {
+        let Self::Spread {
+            rows,
+            index: Some(index),
+            ..
+        } = self
+        else {
+            return Ok(());
+        };
+        let meter = keys.txn.meter.take();
+        let done = change(index, rows, keys);
+        keys.txn.meter = meter;
+        done.map(drop)
+    }
+
+    fn index(&self) -> Option<(&Rows, &Index)> {
+        match self {
+            Self::Small(_) => None,
+            Self::Spread { rows, index, .. } => Some((rows, index.as_ref()?)),
+        }
+    }
+
+    /// Whether it is spread, and has no complete index.
+    pub(super) fn is_old(&self) -> bool {
+        matches!(self, Self::Spread { index, .. } if index.as_ref().is_none_or(|index| !index.unread.is_empty()))
+    }
+
+    /// One bounded step away from that. There is no row before `first`.
+    pub(super) fn convert(&mut self, keys: &mut Keys<'_, '_>, first: Bytes) -> Result<(), EngineError> {
+        if let Self::Spread {
+            rows,
+            index: index @ None,
+            ..
+        } = self
+        {
+            rows.is_extended = true;
+            index.insert(Index::default()).unread = first;
+        }
+        self.change_index(keys, Index::convert)
+    }
+
+    /// The gaps of the index that reach into the ids from one to another of the queue with this prefix, and perhaps one
+    /// more on each side.
+    pub(super) fn gaps<'k>(
+        &'k self,
+        keys: &'k Keys<'_, '_>,
+        prefix: &[u8],
+        ids: (Id, Id),
+        order: Order,
+    ) -> Box<dyn Iterator<Item = Result<Gap, EngineError>> + 'k> {
+        let Some((rows, index)) = self.index().filter(|(_, index)| index.gaps.len() > 0) else {
+            return Box::new(std::iter::empty());
+        };
+        let rank = |id: Id| index.gaps.rank(rows, keys, &[prefix, &id.bytes()].concat());
+        let ranks = rank(ids.0).and_then(|start| Ok(start..rank(ids.1)? + 1));
+        let (found, prefix) = (
+            ranks.map(|ranks| index.gaps.range(rows, keys, ranks, order)),
+            prefix.to_vec(),
+        );
+        let own =
+            flattened(found).filter(move |pair| !matches!(pair, Ok((name, _)) if !name.starts_with(&prefix)));
+        Box::new(own.map(|pair| Gap::decode(&mut Unread(pair?.1))))
+    }
+
+    /// As [`Table::range`] in ascending order, for the rows of groups and consumers.
+    pub(super) fn list<'k>(&'k self, keys: &'k Keys<'_, '_>, start: &[u8], end: &[u8]) -> Pairs<'k> {
+        let Some((rows, index)) = self.index().filter(|_| !self.is_old()) else {
+            return self.range(keys, start, end, Order::Ascending);
+        };
+        let rank = |name: &[u8]| index.names.rank(rows, keys, name);
+        let ranks = rank(start).and_then(|start| Ok(start..rank(end)?));
+        let names = ranks.map(|ranks| index.names.range(rows, keys, ranks, Order::Ascending));
+        Box::new(flattened(names).map(move |pair| {
+            let (name, _) = pair?;
+            let row = rows.get(keys, &name)?.ok_or_else(damaged)?;
+            Ok((name, row))
+        }))
     }
 
     /// The rows from `start` to below `end`, which is not less.
@@ -115,11 +227,16 @@ impl Table {
         if small.len() <= SMALL_ELEMENTS_MAX && bytes.sum::<usize>() <= SMALL_BYTES_MAX {
             return Ok(());
         }
-        let (mut rows, count) = (Rows::new(keys, slot)?, small.len() as u64);
-        for (name, value) in std::mem::take(small) {
-            rows.put(keys, &name, value);
-        }
-        *self = Self::Spread { rows, count };
-        Ok(())
+        let (mut rows, small) = (Rows::new(keys, slot)?, std::mem::take(small));
+        rows.is_extended = keys.has_new_forms()?;
+        let index = rows.is_extended.then(Index::default);
+        *self = Self::Spread {
+            rows,
+            count: 0,
+            index,
+        };
+        small
+            .into_iter()
+            .try_for_each(|(name, value)| self.put(keys, &name, value, true))
     }
 }

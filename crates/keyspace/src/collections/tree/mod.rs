@@ -69,15 +69,6 @@ impl Tree {
         self.len
     }
 
-    pub(crate) fn get(
-        &self,
-        rows: &Rows,
-        keys: &Keys<'_, '_>,
-        key: &[u8],
-    ) -> Result<Option<Bytes>, EngineError> {
-        Ok(Reader { rows, keys }.find(*self, key)?.1)
-    }
-
     /// How many keys are less than this one.
     pub(crate) fn rank(&self, rows: &Rows, keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, EngineError> {
         Reader { rows, keys }.find(*self, key)?.0.rank()

@@ -97,7 +97,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     }
     let stream = &mut opened.value;
     let id = wanted.behind(stream.history.last_id, keys.now_ms())?;
-    stream.append(keys, id, &fields_of(strings)?);
+    stream.append(keys, id, &fields_of(strings)?)?;
     let removed = trim.apply(keys, stream)?;
     keys.close_stream(key, opened)?;
     keys.notify(Class::Stream, "xadd", key);

@@ -134,9 +134,9 @@ fn close_group(
         if consumer.is_new {
             keys.notify(Class::Stream, "xgroup-createconsumer", key);
         }
-        opened.value.save_consumer(keys, &mut group, consumer);
+        opened.value.save_consumer(keys, &mut group, consumer)?;
     }
-    opened.value.save_group(keys, group);
+    opened.value.save_group(keys, group)?;
     Ok(keys.close_stream(key, opened)?)
 }
 

@@ -55,9 +55,9 @@ fn acknowledge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
     let (key, mut count) = (args.get(1)?, 0);
     let mut opened = keys.open::<Stream>(key)?;
     if let Some(mut group) = opened.value.group(keys, args.get(2)?)? {
-        for id in ids::sorted(args.from(3))? {
-            count += u64::from(opened.value.acknowledge(keys, &mut group, None, id)?);
-        }
+        count = opened
+            .value
+            .acknowledge_all(keys, &mut group, &ids::sorted(args.from(3))?)?;
         if count > 0 {
             close_group(keys, key, opened, group, None)?;
         }

@@ -206,13 +206,17 @@ impl<'a> Asked<'a> {
         start: Id,
         reply: &mut ReplyWriter,
     ) -> Done {
-        let mut ids = Vec::new();
-        let entries = stream.range(keys, start..=Id::MAX, Order::Ascending);
-        put_all(reply, entries.take(self.count), |reply, (id, fields)| {
-            ids.push(id);
-            put_entry(reply, id, fields)
-        })?;
-        for id in ids {
+        let mut marks = Vec::new();
+        put_all(
+            reply,
+            stream.marked_from(keys, start).take(self.count),
+            |reply, (mark, fields)| {
+                marks.push(mark);
+                put_entry(reply, mark.id, fields)
+            },
+        )?;
+        for mark in marks {
+            let id = mark.id;
             let is_next = if keys.is_corrected {
                 stream.is_whole_after(group.last_id)
             } else {
@@ -224,7 +228,7 @@ impl<'a> Asked<'a> {
                 _ => stream.added_through(id),
             };
             if self.awaits_ack {
-                stream.deliver(keys, (group, consumer), id, (keys.now_ms(), 1))?;
+                stream.deliver_marked(keys, (group, consumer), mark, (keys.now_ms(), 1))?;
             }
         }
         Ok(())

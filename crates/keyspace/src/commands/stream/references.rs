@@ -84,7 +84,7 @@ impl References {
                 return Ok(Removal::Refused);
             }
             if self == Self::Delete && stream.acknowledge(keys, &mut group, None, id)? {
-                stream.save_group(keys, group);
+                stream.save_group(keys, group)?;
                 otherwise = Removal::OnlyReferences;
             }
         }
@@ -137,7 +137,7 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
                 reply.int(NOT_FOUND);
                 continue;
             }
-            stream.save_group(keys, group);
+            stream.save_group(keys, group)?;
         }
         let removal = references.remove(keys, stream, id)?;
         has_changed |= acknowledges || matches!(removal, Removal::Done | Removal::OnlyReferences);

@@ -1,0 +1,95 @@
+//! Ranges of a queue's ids that have no rows.
+
+use std::iter;
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use super::Id;
+use super::unread::{Unread, damaged};
+use crate::txn::Order;
+
+/// A narrower gap is cheap to pass over.
+const WIDTH_MIN: u64 = 16;
+
+/// A row's id, and how many entries were added before the one with that id. So no more rows than the difference of two ordinals
+/// were ever between them. Pending entries from before the new forms count the rows of their own queue instead.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Mark {
+    pub(crate) id: Id,
+    pub(super) ordinal: u64,
+}
+
+impl Mark {
+    pub(super) fn decode(from: &mut Unread) -> Result<Self, EngineError> {
+        let (id, ordinal) = (from.id()?, from.number()?);
+        Ok(Self { id, ordinal })
+    }
+
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.id.bytes());
+        out.extend_from_slice(&self.ordinal.to_le_bytes());
+    }
+
+    /// That of a queue's row, and the rest of the row's value.
+    pub(super) fn of_row(name: &[u8], row: Bytes) -> Result<(Self, Bytes), EngineError> {
+        let id = Id(u128::from_be_bytes(*name.last_chunk().ok_or_else(damaged)?));
+        let mut row = Unread(row);
+        let ordinal = row.number()?;
+        Ok((Self { id, ordinal }, row.0))
+    }
+}
+
+/// Two rows with none between them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gap(pub(super) Mark, pub(super) Mark);
+
+impl Gap {
+    pub(super) fn decode(from: &mut Unread) -> Result<Self, EngineError> {
+        Ok(Self(Mark::decode(from)?, Mark::decode(from)?))
+    }
+
+    pub(super) fn bytes(self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.0.encode(&mut bytes);
+        self.1.encode(&mut bytes);
+        bytes
+    }
+
+    pub(super) fn width(self) -> u64 {
+        self.0.ordinal.abs_diff(self.1.ordinal)
+    }
+
+    /// Whether it is worth remembering.
+    pub(super) fn is_wide(self) -> bool {
+        self.width() >= WIDTH_MIN
+    }
+
+    pub(super) fn contains(self, id: Id) -> bool {
+        self.0.id < id && id < self.1.id
+    }
+}
+
+/// What gaps leave of the ids from one to another, both inclusive. The gaps come in `order`, and so do the parts.
+pub(super) fn around(
+    ids: (Id, Id),
+    mut gaps: impl Iterator<Item = Result<Gap, EngineError>>,
+    order: Order,
+) -> impl Iterator<Item = Result<(Id, Id), EngineError>> {
+    let mut rest = Some(ids);
+    let parts = iter::from_fn(move || {
+        let (start, end) = rest.take().filter(|(start, end)| start <= end)?;
+        let Some(gap) = gaps.next() else {
+            return Some(Ok((start, end)));
+        };
+        Some(gap.map(|gap| {
+            let mut sides = [(start, end.min(gap.0.id)), (start.max(gap.1.id), end)];
+            if order == Order::Descending {
+                sides.reverse();
+            }
+            rest = Some(sides[1]);
+            sides[0]
+        }))
+    });
+    parts.filter(|part| !matches!(part, Ok((start, end)) if start > end))
+}

@@ -1,0 +1,81 @@
+//! What keeps the readers of a stream away from removed rows, beyond the few gaps that each queue knows.
+//!
+//! One tree has the other gaps of all queues; it is empty while entries go in about the order in which they came. Another
+//! has the names of the rows of groups and consumers, which come and go in any order.
+
+use bytes::{Buf as _, Bytes};
+use quorate_storage::engine::{EngineError, Pair};
+
+use super::gap::{Gap, Mark};
+use super::unread::{Unread, counted, damaged};
+use super::{CONSUMER, GROUP, OWNED};
+use crate::collections::{COPIED_BYTES_MAX, ROWS_SWEPT, Rows, Tree};
+use crate::keys::Keys;
+use crate::txn::Order;
+
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    /// Each under the name of the row behind it.
+    pub(super) gaps: Tree,
+    pub(super) names: Tree,
+    /// The row at which the conversion of an old stream goes on; empty if the index is complete.
+    pub(super) unread: Bytes,
+}
+
+impl Index {
+    pub(super) fn decode(Unread(from): &mut Unread) -> Result<Self, EngineError> {
+        let take = |from: &mut Bytes, bytes| {
+            (bytes <= from.len())
+                .then(|| from.split_to(bytes))
+                .ok_or_else(damaged)
+        };
+        let gaps = Tree::decode(&take(from, Tree::ENCODED_BYTES)?)?;
+        let names = Tree::decode(&take(from, Tree::ENCODED_BYTES)?)?;
+        let length = from.try_get_u16().map_err(|_| damaged())?;
+        let unread = take(from, length.into())?;
+        Ok(Self { gaps, names, unread })
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        self.gaps.encode(out);
+        self.names.encode(out);
+        out.extend_from_slice(&counted(&self.unread));
+    }
+
+    /// Reads the next rows of an old stream. The last one is read again by the next step, for the gap behind it. If it is
+    /// removed meanwhile, the removal finds that gap.
+    pub(super) fn convert(&mut self, rows: &mut Rows, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        let (mut found, mut bytes) = (Vec::<Pair>::new(), 0);
+        let from = std::mem::take(&mut self.unread);
+        for row in rows.range(keys, &from, &[OWNED + 1], Order::Ascending) {
+            let (name, value) = row?;
+            bytes += value.len();
+            found.push((name.clone(), value));
+            if found.len() == ROWS_SWEPT || found.len() > 1 && bytes >= COPIED_BYTES_MAX {
+                self.unread = name;
+                break;
+            }
+        }
+        let mut previous = None;
+        for (name, value) in &found {
+            if is_listed(name) {
+                self.names.insert(rows, keys, name, b"")?;
+                continue;
+            }
+            let (mark, _) = Mark::of_row(name, value.clone())?;
+            let queue = &name[..name.len() - size_of_val(&mark.id)];
+            if let Some((other, before)) = previous.replace((queue, mark))
+                && other == queue
+                && Gap(before, mark).is_wide()
+            {
+                self.gaps.insert(rows, keys, name, &Gap(before, mark).bytes())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether it is the name of a group's or a consumer's row.
+pub(super) fn is_listed(name: &[u8]) -> bool {
+    matches!(name.first(), Some(&(GROUP | CONSUMER)))
+}
