@@ -93,8 +93,8 @@ fn spop_thins_a_set_out_evenly() {
     for _ in 0..200 {
         shard.run("spop k");
     }
-    // Ten members for each pick, and forty removed rows for each member.
-    shard.has_cost_at_most(200 * 500, "spop");
+    // Ten members for each pick, and at most four removed rows for each member.
+    shard.has_cost_at_most(200 * 80, "spop");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn members_that_come_and_go_do_not_slow_down_the_others() {
     shard.fill("hset k stays# v", 150);
     shard.fill("hset k # v;hdel k #", 20_000);
     assert_eq!(shard.run("hkeys k").len(), 150);
-    shard.has_cost_at_most(150 * 18, "hkeys");
+    shard.has_cost_at_most(150 * 5, "hkeys");
     assert_eq!(shard.rows(), 151);
 }
 

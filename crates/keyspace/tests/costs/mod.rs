@@ -1,8 +1,13 @@
 //! What commands and sweeps cost, in rows of an engine that passes over all that was ever removed.
 
+mod churn;
 mod collections;
+mod engine;
 mod fields;
 mod limits;
+mod routes;
 mod shard;
 mod streams;
+mod subjects;
 mod sweeps;
+mod table;

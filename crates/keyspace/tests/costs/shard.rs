@@ -1,67 +1,89 @@
-//! A shard on an engine that never forgets a removed row, and counts the rows that are touched.
-
-use std::cell::Cell;
-use std::collections::BTreeMap;
+//! A shard on the [engine](super::engine) that counts.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::FINGERPRINT;
-use quorate_keyspace::{Frontier, Generations, Space, Txn, apply, database_sweep, element_sweeps};
-use quorate_proto::{Answer, Op, Run, RunIn, Token};
-use quorate_storage::engine::{EngineError, Pair, Pairs, View};
+use quorate_keyspace::{
+    Frontier, Generations, Read, ReadTime, Space, Txn, apply, census, database_sweep, element_sweeps, forms,
+    part, query,
+};
+use quorate_proto::{Answer, Op, Query, Run, RunIn, Token};
+use quorate_request::SLOTS;
+
+use super::engine::{Cost, Rows};
 
 const SPACE: Space = Space(0);
 
-#[derive(Default)]
-struct Rows {
-    all: BTreeMap<Bytes, Option<Bytes>>,
-    touched: Cell<usize>,
-}
+type Changes = Vec<(Bytes, Option<Bytes>)>;
 
-impl Rows {
-    fn range(
-        &self,
-        start: &[u8],
-        end: &[u8],
-    ) -> impl DoubleEndedIterator<Item = Result<Pair, EngineError>> + use<'_> {
-        let range = Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end.max(start));
-        self.all.range(range).filter_map(|(key, value)| {
-            self.touched.update(|rows| rows + 1);
-            Some(Ok((key.clone(), value.clone()?)))
-        })
-    }
-}
-
-impl View for Rows {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.touched.update(|rows| rows + 1);
-        Ok(self.all.get(key).cloned().flatten())
-    }
-
-    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        Box::new(self.range(start, end))
-    }
-
-    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        Box::new(self.range(start, end).rev())
-    }
-}
-
-#[derive(Default)]
 pub(crate) struct Shard {
-    database: u8,
+    pub(super) database: u8,
     pub(crate) now_ms: u64,
     rows: Rows,
     generations: Generations,
     frontiers: [Frontier; 3],
     seed: u64,
+    counts_keys: bool,
+    /// Set by [`Shard::try_out`].
+    pub(super) has_written: bool,
+}
+
+impl Default for Shard {
+    fn default() -> Self {
+        Self::in_database(0)
+    }
 }
 
 impl Shard {
+    /// One that creates the new forms.
     pub(crate) fn in_database(database: u8) -> Self {
         Self {
-            database,
-            ..Self::default()
+            generations: Generations::new(SPACE).with_new_forms(true),
+            ..Self::of_old_forms(database)
         }
+    }
+
+    /// One that writes what cluster version 10 does, until it is upgraded.
+    pub(crate) fn of_old_forms(database: u8) -> Self {
+        Self {
+            database,
+            now_ms: 0,
+            rows: Rows::default(),
+            generations: Generations::new(SPACE),
+            frontiers: Default::default(),
+            seed: 0,
+            counts_keys: false,
+            has_written: false,
+        }
+    }
+
+    pub(crate) fn copy(&self) -> Self {
+        Self {
+            rows: self.rows.clone(),
+            generations: self.generations.clone(),
+            frontiers: Default::default(),
+            ..*self
+        }
+    }
+
+    /// Converts and counts all keys, as a leader does after an upgrade.
+    pub(crate) fn upgrade(&mut self) {
+        while let ops @ [_, ..] = &forms::search(&self.rows, SPACE.into()).unwrap()[..] {
+            ops.iter().for_each(|op| drop(self.apply(op)));
+        }
+        while !self.counts_keys {
+            let mut txn = Txn::new(&self.rows);
+            self.counts_keys = census::step(&mut txn, SPACE.into(), 0..SLOTS, census::STEP_ROWS).unwrap();
+            census::settle(&mut txn, 0, SPACE.into()).unwrap();
+            let changes = txn.into_batch().changes;
+            self.rows.all.extend(changes);
+        }
+    }
+
+    /// Allows the new forms, and takes one step of a key's conversion.
+    pub(crate) fn convert_once(&mut self, key: &'static str) {
+        let (database, key) = (self.database, key.into());
+        self.apply(&Op::Walked { pass: 0, next: None });
+        self.apply(&Op::Convert { database, key });
     }
 
     /// Runs commands, parted by semicolons, as one entry. Returns their replies.
@@ -75,19 +97,27 @@ impl Shard {
         self.send(vec![vec![FINGERPRINT.into(), key.into()]])
     }
 
-    fn send(&mut self, commands: Vec<Vec<Bytes>>) -> Vec<Token> {
+    pub(super) fn run_of(&mut self, commands: Vec<Vec<Bytes>>) -> Run {
         self.seed += 1;
-        let run = Run {
+        Run {
             keys: Vec::new(),
             commands,
             is_transaction: false,
             watched: Vec::new(),
             seed: self.seed,
-        };
-        let op = match self.database {
+        }
+    }
+
+    pub(super) fn op_of(&self, run: Run) -> Op {
+        match self.database {
             0 => Op::Run(Box::new(run)),
             database => Op::RunIn(Box::new(RunIn { database, run })),
-        };
+        }
+    }
+
+    fn send(&mut self, commands: Vec<Vec<Bytes>>) -> Vec<Token> {
+        let run = self.run_of(commands);
+        let op = self.op_of(run);
         let Answer::Reply(reply) = self.apply(&op) else {
             panic!("no reply")
         };
@@ -135,6 +165,11 @@ impl Shard {
 
     /// Rows that were read, passed over or written since the last call.
     pub(crate) fn cost(&self) -> usize {
+        self.full_cost().rows
+    }
+
+    /// The same with their bytes.
+    pub(crate) fn full_cost(&self) -> Cost {
         self.rows.touched.take()
     }
 
@@ -153,15 +188,49 @@ impl Shard {
             .count()
     }
 
+    pub(super) fn read(&self, asked: &Query) -> Answer {
+        let time = ReadTime {
+            shard_ms: self.now_ms,
+            wall_ms: self.now_ms,
+        };
+        if let Some(part) = part(&self.rows, SPACE.into(), time, asked, None).unwrap() {
+            assert_eq!(part.next, None);
+            return Answer::Reply(part.tokens);
+        }
+        match query(&self.rows, SPACE, time, asked).unwrap() {
+            Read::Answer(answer) => answer,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Counts what an entry would cost, and changes nothing.
+    pub(super) fn try_out(&mut self, op: &Op) -> Answer {
+        let generations = self.generations.clone();
+        let (answer, changes) = self.changes_of(op);
+        self.generations = generations;
+        self.has_written |= !changes.is_empty();
+        answer
+    }
+
     fn apply(&mut self, op: &Op) -> Answer {
-        let mut txn = Txn::new(&self.rows);
-        let answer = apply(&mut txn, SPACE, self.now_ms, &mut self.generations, op).unwrap();
-        let changes = txn.into_batch().changes;
+        let (answer, changes) = self.changes_of(op);
         self.frontiers
             .iter_mut()
             .for_each(|frontier| frontier.note(&changes));
-        self.rows.touched.update(|rows| rows + changes.len());
         self.rows.all.extend(changes);
         answer
+    }
+
+    fn changes_of(&mut self, op: &Op) -> (Answer, Changes) {
+        let mut txn = Txn::new(&self.rows);
+        let answer = apply(&mut txn, SPACE, self.now_ms, &mut self.generations, op).unwrap();
+        if self.counts_keys {
+            census::settle(&mut txn, 0, SPACE.into()).unwrap();
+        }
+        let changes = txn.into_batch().changes;
+        changes
+            .iter()
+            .for_each(|(key, value)| self.rows.touch(key, value.as_ref()));
+        (answer, changes)
     }
 }

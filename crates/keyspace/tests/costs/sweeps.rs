@@ -51,7 +51,8 @@ fn more_marks_than_a_leader_remembers_are_all_swept() {
         shard.fill("sadd lives #", 200);
         shard.sweep();
         shard.fill(&format!("rpush # {};del #", "v".repeat(5000)), 700);
-        while shard.sweep() {}
+        let ticks = (0..).take_while(|_| shard.sweep()).count();
+        assert!(ticks < 20, "{ticks} ticks");
         assert_eq!(shard.rows(), 201);
     }
 }

@@ -17,7 +17,7 @@ mod key;
 mod lcs;
 mod list;
 mod newer;
-mod peer;
+pub(crate) mod peer;
 mod reply;
 mod set;
 mod sort;
