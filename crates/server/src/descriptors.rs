@@ -55,6 +55,20 @@ pub(crate) fn clients_max(wanted: usize, segments: u64) -> usize {
     room.min(wanted)
 }
 
+/// How many tables the engine keeps open: an eighth of the limit, as far as `clients` leave that.
+pub(crate) fn tables_max(clients: usize) -> usize {
+    tables(
+        getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+        clients as u64,
+    ) as usize
+}
+
+fn tables(limit: u64, clients: u64) -> u64 {
+    // The other half is for the log's segments.
+    let spare = limit.saturating_sub(OWN + clients) / 2;
+    (256 + spare).min(limit / 8).min(1 << 16)
+}
+
 /// Descriptors that are left for clients. Under a low limit the node takes only half for itself.
 fn room(limit: u64, segments: u64) -> usize {
     usize::try_from(limit - (OWN + segments).min(limit.div_ceil(2))).unwrap_or(usize::MAX)
@@ -69,6 +83,15 @@ pub(crate) fn share(usual: usize, share: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tables_get_more_only_where_clients_have_enough() {
+        let limits = [1024, 8192, 12_024, 65_536, u64::MAX];
+        assert_eq!(
+            limits.map(|limit| tables(limit, 10_000)),
+            [128, 256, 756, 8192, 65_536]
+        );
+    }
 
     #[test]
     fn clients_leave_the_node_what_it_needs() {

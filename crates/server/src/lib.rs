@@ -78,6 +78,7 @@ mod view;
 mod zones;
 
 pub use data_dir::DataDirError;
+pub use memory::for_cache_mib;
 pub use run::{RunError, check, run, run_and_tell};
 
 use quorate_api::AUDIT;

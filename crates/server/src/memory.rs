@@ -38,6 +38,12 @@ pub(crate) fn for_log_mib(usable_bytes: u64) -> u64 {
     ((usable_bytes / 8) >> 20).clamp(16, 1024)
 }
 
+/// The default of `cache_bytes` in MiB, for each of so many nodes that share a machine.
+#[must_use]
+pub fn for_cache_mib(nodes: u64) -> u64 {
+    ((usable_bytes() / 4 / nodes.max(1)) >> 20).clamp(8, 1 << 22)
+}
+
 /// The engine gets at most a quarter of `usable_bytes` for its cache, and as much for changes that wait for the disk.
 pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
     /// Writes wait from so many on: see [`LsmOptions::memtable_bytes`].

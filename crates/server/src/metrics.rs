@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use quorate_resp::histogram::{BOUNDS_US, Histogram};
+use quorate_storage::engine::EngineFigures;
 use quorate_store::Counter;
 
 use crate::grpc;
@@ -53,6 +54,7 @@ pub fn prometheus(shared: &Shared) -> String {
             out.counter(&counter);
         }
         out.disk(&status);
+        out.engine(&status.engine);
         out.cluster(&status);
         out.shards(&status.shards);
     }
@@ -235,6 +237,64 @@ impl Exposition {
             "How long the state engine has been stalled; 0 while it makes progress.",
             status.engine_stalled_s.unwrap_or(0) as f64,
         );
+    }
+
+    fn engine(&mut self, engine: &EngineFigures) {
+        let figures = [
+            (
+                "quorate_engine_cache_capacity_bytes",
+                "The part of cache_bytes that is for blocks of tables.",
+                engine.cache_capacity_bytes,
+            ),
+            (
+                "quorate_engine_cache_data_bytes",
+                "Cached blocks of data.",
+                engine.cache_data_bytes,
+            ),
+            (
+                "quorate_engine_cache_index_bytes",
+                "Cached filters and indexes. At three quarters of the capacity they no longer fit.",
+                engine.cache_index_bytes,
+            ),
+            (
+                "quorate_engine_cache_hits_total",
+                "Blocks of data that were found in the cache.",
+                engine.cache_hits,
+            ),
+            (
+                "quorate_engine_cache_misses_total",
+                "Blocks that were read from the page cache or the disk.",
+                engine.cache_misses,
+            ),
+            (
+                "quorate_engine_cold_reads_total",
+                "Reads that a worker gave up because it would have waited for a block.",
+                engine.cold_reads,
+            ),
+            (
+                "quorate_engine_skipped_deletes_total",
+                "Tombstones passed over by scans that met mostly those.",
+                engine.skipped_deletes,
+            ),
+            (
+                "quorate_engine_unflushed_bytes",
+                "Memtables that are not flushed yet.",
+                engine.unflushed_bytes,
+            ),
+            (
+                "quorate_engine_tables_bytes",
+                "Data in tables, after compression.",
+                engine.table_bytes,
+            ),
+            (
+                "quorate_engine_congested_bool",
+                "1 while applies wait for flushes or compactions.",
+                engine.is_congested.into(),
+            ),
+        ];
+        for (name, help, value) in figures {
+            self.value(name, help, value as f64);
+        }
     }
 
     /// What this node knows of other nodes' replicas.

@@ -210,6 +210,7 @@ impl Publisher {
                 from.view.all_routes().len(),
             ),
             engine_stalled_s: account.engine_stalled_us.map(|us| us / 1_000_000),
+            engine: from.store.engine().figures(),
             slots_without_leader: from.view.slots_without_leader(),
             shards: account.shards,
             counters: account.counters,

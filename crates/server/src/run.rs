@@ -350,6 +350,7 @@ fn open_logs(
 fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunError> {
     let options = LsmOptions {
         tidy: crate::allocator::tidy,
+        open_files: descriptors::tables_max(config.connections_max),
         ..memory::for_engine(memory::usable_bytes(), config.cache_bytes)
     };
     LsmEngine::open_with(dir.engine(), options).map_err(|source| RunError::Engine {

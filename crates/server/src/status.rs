@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate_access::Table;
+use quorate_storage::engine::EngineFigures;
 use quorate_store::{Counter, ShardRoute, counters};
 use serde::{Serialize, Serializer};
 
@@ -203,6 +204,9 @@ pub struct NodeStatus {
     pub shards_depending_on_zone: BTreeMap<String, u64>,
     /// Seconds for which the state engine has stood still, if that is long: what is written there does not become durable.
     pub engine_stalled_s: Option<u64>,
+    /// The state engine and its cache.
+    #[serde(skip)]
+    pub engine: EngineFigures,
     /// One row for each local replica, sorted by shard.
     pub shards: Vec<ShardRow>,
     /// Totals.

@@ -15,6 +15,8 @@ use super::saved::SavedCluster;
 
 /// Lines of its log that are shown when a node has stopped.
 const TAIL_LINES: usize = 12;
+/// Unless this is set, the nodes divide the cache that one would take.
+const CACHE_BYTES: &str = "QUORATE_CACHE_BYTES";
 /// Settings for a single node. In the environment they would affect all nodes.
 pub(super) const NOT_INHERITED: [&str; 19] = [
     "QUORATE_CONFIG",
@@ -125,6 +127,10 @@ impl Node {
 
         let exe = std::env::current_exe().map_err(|e| cannot("find the own executable", &e))?;
         let mut command = Command::new(exe);
+        if std::env::var_os(CACHE_BYTES).is_none() {
+            let mib = quorate_server::for_cache_mib(all.len() as u64);
+            command.env(CACHE_BYTES, format!("{mib}MiB"));
+        }
         command
             .arg("serve")
             .arg("--exit-with-stdin")

@@ -283,7 +283,8 @@ settings! {
 
     "Storage" {
         /// Size of the data cache. A node uses at most a quarter of its machine's or container's memory for it.
-        cache_bytes: Size as u64 = ByteSize::mib(104), in ByteSize::mib(8)..=ByteSize::gib(1 << 12);
+        cache_bytes: Size as u64 = ByteSize::mib(memory::for_cache_mib(1)) => "a quarter of the memory",
+            in ByteSize::mib(8)..=ByteSize::gib(1 << 12);
         /// Size of a segment of the Raft log.
         log_segment_bytes: Size as u64 = ByteSize::mib((memory::for_log_mib(memory::usable_bytes()) / 2).min(64))
             => "a 16th of the memory, at most 64MiB",

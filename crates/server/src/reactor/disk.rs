@@ -1,5 +1,6 @@
 //! Writes the log, and watches how much space the disks have left.
 
+use quorate_proto::Feature;
 use quorate_storage::engine::{Engine as _, LsmEngine};
 use quorate_store::{Effects, Input, LogToken, Store, StoreError, Times};
 
@@ -73,6 +74,10 @@ impl Disk {
         }
         self.engine.log_stall(store.engine_stalled_us());
         if store.worker().is_first() {
+            // No older release, which could not read such tables, can run this store any more.
+            if store.knows(Feature::LargeKeys) {
+                store.engine().allow_compression();
+            }
             self.measure(store, config, times)?;
         }
         if store.health().is_full {
