@@ -160,7 +160,7 @@ impl Memtable {
     }
 
     /// A key's value at a pinned batch, or at [`NEWEST`]. `Some(None)` if it was deleted here.
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, hash: Hash, key: &[u8], batch: u64) -> Option<Option<Bytes>> {
         let (word, bits) = self.filter_bits(hash);
         if word.load(Relaxed) & bits != bits {

@@ -81,8 +81,16 @@ impl Tables {
     /// What is stored under a key. That may be the marker of a large value.
     pub(super) fn row(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
         let hash = rows::hash(key);
-        for table in self.runs.iter().filter_map(|run| run.table_of(key)) {
-            if let Some(value) = table.get(key, hash, disk, |value| value.map(Bytes::copy_from_slice))? {
+        let copy = |value: Option<&[u8]>| value.map(Bytes::copy_from_slice);
+        for (nth, run) in self.runs.iter().enumerate() {
+            let Some(table) = run.table_of(key) else { continue };
+            // Most keys that get so far are there, and a filter's "yes" misses the processor's cache six times.
+            if nth + 1 == self.runs.len()
+                && let Some(found) = table.get_cached(key, hash, copy)
+            {
+                return Ok(found.flatten());
+            }
+            if let Some(value) = table.get(key, hash, disk, copy)? {
                 return Ok(value);
             }
         }

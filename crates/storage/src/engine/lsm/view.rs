@@ -35,12 +35,15 @@ pub(super) struct Current {
 
 impl Current {
     /// A key's newest change in memory.
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         let hash = Hash::of(key);
-        self.memtables
-            .iter()
-            .find_map(|memtable| memtable.get(hash, key, NEWEST))
+        for memtable in &self.memtables {
+            if let Some(value) = memtable.get(hash, key, NEWEST) {
+                return Some(value);
+            }
+        }
+        None
     }
 
     pub(super) fn snapshot(&self) -> LsmSnapshot {

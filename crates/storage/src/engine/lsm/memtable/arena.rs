@@ -1,19 +1,16 @@
 //! Records one behind the other in large pieces of memory, so that all of them are freed at once.
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// Records begin at multiples of this, so that 32 bits are enough for a place.
-const ALIGNMENT: usize = 4;
-const PLACES: usize = CHUNK_BYTES / ALIGNMENT;
 
-/// Where a record begins.
+/// Where a record begins: its chunk, and its offset there.
 pub(super) type Place = u32;
 pub(super) const NOWHERE: Place = Place::MAX;
 
 #[derive(Default)]
 pub(super) struct Arena {
-    chunks: Vec<Box<[u8]>>,
-    /// Where the next small record goes, and the bytes that its chunk has left.
-    next: Place,
+    chunks: Vec<Vec<u8>>,
+    /// The chunk that takes small records, and the bytes that it has left.
+    current: usize,
     left: usize,
     bytes: usize,
 }
@@ -24,43 +21,45 @@ impl Arena {
         self.bytes
     }
 
-    #[inline]
-    pub(super) fn allocate(&mut self, len: usize) -> Place {
-        let len = len.next_multiple_of(ALIGNMENT);
+    /// The place of a record of so many bytes, and the chunk to which the caller appends it.
+    #[inline(always)]
+    pub(super) fn allocate(&mut self, len: usize) -> (Place, &mut Vec<u8>) {
         self.bytes += len;
-        if len > self.left {
-            if len > CHUNK_BYTES / 8 {
-                return self.add_chunk(len);
-            }
-            // Many memtables are flushed with a few records.
-            self.left = (2 * self.bytes).next_power_of_two().min(CHUNK_BYTES);
-            self.next = self.add_chunk(self.left);
-        }
-        let place = self.next;
-        self.next += (len / ALIGNMENT) as Place;
-        self.left -= len;
-        place
+        let at = if len <= self.left {
+            self.left -= len;
+            self.current
+        } else {
+            self.add_chunk(len)
+        };
+        let chunk = &mut self.chunks[at];
+        ((at * CHUNK_BYTES + chunk.len()) as Place, chunk)
     }
 
+    /// A large record gets one of its own.
     #[cold]
-    fn add_chunk(&mut self, len: usize) -> Place {
-        let at = self.chunks.len();
+    fn add_chunk(&mut self, len: usize) -> usize {
+        let (at, mut capacity) = (self.chunks.len(), len);
         assert!(
-            at < NOWHERE as usize / PLACES,
-            "a stripe of a memtable has gigabytes"
+            at < NOWHERE as usize / CHUNK_BYTES,
+            "a stripe of a memtable has over a gigabyte"
         );
-        self.chunks.push(vec![0; len].into());
-        (at * PLACES) as Place
+        if len <= CHUNK_BYTES / 4 {
+            // Many memtables are flushed with a few records.
+            capacity = (2 * self.bytes).next_power_of_two().min(CHUNK_BYTES);
+            (self.current, self.left) = (at, capacity - len);
+        }
+        self.chunks.push(Vec::with_capacity(capacity));
+        at
     }
 
     /// A record, and what follows it in its chunk.
     #[inline]
     pub(super) fn at(&self, place: Place) -> &[u8] {
-        &self.chunks[place as usize / PLACES][place as usize % PLACES * ALIGNMENT..]
+        &self.chunks[place as usize / CHUNK_BYTES][place as usize % CHUNK_BYTES..]
     }
 
     #[inline]
     pub(super) fn at_mut(&mut self, place: Place) -> &mut [u8] {
-        &mut self.chunks[place as usize / PLACES][place as usize % PLACES * ALIGNMENT..]
+        &mut self.chunks[place as usize / CHUNK_BYTES][place as usize % CHUNK_BYTES..]
     }
 }

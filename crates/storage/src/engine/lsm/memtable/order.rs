@@ -8,7 +8,9 @@ use super::arena::Place;
 use super::{Memtable, Row, STRIPES};
 use crate::engine::lsm::keys::{head, word};
 
-const FANOUT: usize = 64;
+const SLOTS: usize = 64;
+/// The last slot has the highest head, and stands for all free ones. So every search takes the same six steps.
+const FANOUT: usize = SLOTS - 1;
 /// More levels of inner nodes than the stripes can fill.
 const HEIGHT_MAX: usize = 6;
 const NONE: u32 = u32::MAX;
@@ -44,9 +46,9 @@ impl Entry {
 
 /// A leaf, or an inner node, whose entries are the first ones of its children.
 struct Node {
-    entries: [Entry; FANOUT],
+    entries: [Entry; SLOTS],
     /// Positions in `entries`, by ascending key. Twice as long as needed, so that each insertion moves as many bytes.
-    sorted: [u8; 2 * FANOUT],
+    sorted: [u8; 2 * SLOTS],
     len: usize,
     /// Its neighbours in its level.
     previous: u32,
@@ -56,12 +58,13 @@ struct Node {
 impl Node {
     fn new(entries: &[Entry]) -> Box<Self> {
         let mut node = Box::new(Self {
-            entries: [Entry::default(); FANOUT],
-            sorted: [0; 2 * FANOUT],
+            entries: [Entry::default(); SLOTS],
+            sorted: [0; 2 * SLOTS],
             len: 0,
             previous: NONE,
             next: NONE,
         });
+        node.entries[FANOUT].head = u128::MAX;
         node.fill(entries);
         node
     }
@@ -70,26 +73,30 @@ impl Node {
         self.len = entries.len();
         self.entries[..self.len].copy_from_slice(entries);
         self.sorted = std::array::from_fn(|at| at as u8);
+        self.sorted[self.len..].fill(FANOUT as u8);
     }
 
     #[inline]
     fn entry(&self, at: usize) -> &Entry {
-        &self.entries[usize::from(self.sorted[at]) % FANOUT]
+        &self.entries[usize::from(self.sorted[at]) % SLOTS]
     }
 
     #[inline]
     fn insert(&mut self, at: usize, entry: Entry) {
         self.entries[self.len] = entry;
-        self.sorted.copy_within(at..at + FANOUT, at + 1);
+        self.sorted.copy_within(at..at + SLOTS, at + 1);
         self.sorted[at] = self.len as u8;
         self.len += 1;
     }
 
     /// The first entry from `from` on that is not before a key.
-    #[inline]
+    #[inline(always)]
     fn seek(&self, from: usize, head: u128, key: &[u8], keys: &Memtable) -> usize {
-        let is_before = |at: &u8| self.entries[usize::from(*at) % FANOUT].head < head;
-        let at = from + self.sorted[from..self.len].partition_point(is_before);
+        let mut at = 0;
+        for step in [32, 16, 8, 4, 2, 1] {
+            at += step * usize::from(self.entry(at + step - 1).head < head);
+        }
+        let at = at.max(from);
         if at < self.len && self.entry(at).head == head {
             return self.seek_among_alike(at, key, keys);
         }
@@ -100,7 +107,7 @@ impl Node {
     fn seek_among_alike(&self, from: usize, key: &[u8], keys: &Memtable) -> usize {
         let (head, neck) = (head(key), word(key, 16));
         from + self.sorted[from..self.len].partition_point(|at| {
-            let entry = &self.entries[usize::from(*at) % FANOUT];
+            let entry = &self.entries[usize::from(*at) % SLOTS];
             entry.head == head
                 && entry
                     .neck
@@ -203,7 +210,7 @@ impl Order {
     }
 
     /// Leaves in `path` the gaps behind the entries that it has followed.
-    #[inline]
+    #[inline(always)]
     fn descend(&self, key: &[u8], keys: &Memtable, path: &mut [Gap; HEIGHT_MAX]) -> Gap {
         let (head, mut node) = (head(key), self.root);
         for step in &mut path[..self.height] {
@@ -259,7 +266,8 @@ impl Order {
         if let Some((parent, path)) = path.split_last() {
             return self.add(path, *parent, first);
         }
-        self.nodes.push(Node::new(&[all[0].leading_to(gap.node), first]));
+        self.nodes
+            .push(Node::new(&[Entry::default().leading_to(gap.node), first]));
         self.root = new + 1;
         self.height += 1;
     }

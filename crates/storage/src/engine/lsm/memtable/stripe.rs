@@ -30,11 +30,11 @@ pub(super) enum Value<'a> {
 }
 
 impl Value<'_> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn to_bytes(self) -> Option<Bytes> {
         match self {
             Value::Deleted => None,
-            Value::Inline(value) => Some(Bytes::copy_from_slice(value)),
+            Value::Inline(value) => Some(Box::<[u8]>::from(value).into()),
             Value::Shared(value) => Some(value.clone()),
         }
     }
@@ -61,13 +61,13 @@ impl Version {
     }
 
     #[inline]
-    fn write(self, record: &mut [u8], value: &[u8]) {
-        let (header, rest) = record.split_at_mut(VERSION_HEADER);
-        set_link(header, self.older);
+    fn header(self) -> [u8; VERSION_HEADER] {
+        let mut header = [0; VERSION_HEADER];
+        set_link(&mut header, self.older);
         header[4..8].copy_from_slice(&self.room.to_ne_bytes());
         header[8..12].copy_from_slice(&self.len.to_ne_bytes());
         header[12..].copy_from_slice(&self.batch.to_ne_bytes());
-        rest[..value.len()].copy_from_slice(value);
+        header
     }
 }
 
@@ -86,7 +86,7 @@ impl Stripe {
     }
 
     /// Returns the key's place if it is new. `pins` are the batches of snapshots, in ascending order.
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(
         &mut self,
         hash: u32,
@@ -113,13 +113,15 @@ impl Stripe {
             self.add_version(place, version, value, pins);
             return None;
         }
-        let place = self.arena.allocate(KEY_HEADER + key.len());
-        let first = self.arena.allocate(VERSION_HEADER + value.len());
-        version.write(self.arena.at_mut(first), value);
-        let (header, rest) = self.arena.at_mut(place).split_at_mut(KEY_HEADER);
-        set_link(header, first);
+        let (first, chunk) = self.arena.allocate(VERSION_HEADER + value.len());
+        chunk.extend_from_slice(&version.header());
+        chunk.extend_from_slice(value);
+        let mut header = [0; KEY_HEADER];
+        set_link(&mut header, first);
         header[4..].copy_from_slice(&(key.len() as u16).to_ne_bytes());
-        rest[..key.len()].copy_from_slice(key);
+        let (place, chunk) = self.arena.allocate(KEY_HEADER + key.len());
+        chunk.extend_from_slice(&header);
+        chunk.extend_from_slice(key);
         self.keys
             .insert_unique(wide(hash), (hash, place), |(hash, _)| wide(*hash));
         Some(place)
@@ -147,33 +149,42 @@ impl Stripe {
         }
         (place, new.room) = free.unwrap_or_else(|| {
             let room = new.room + if has_grown { new.room / 4 } else { 0 };
-            (self.arena.allocate(VERSION_HEADER + room as usize), room)
+            let len = VERSION_HEADER + room as usize;
+            let (place, chunk) = self.arena.allocate(len);
+            chunk.resize(chunk.len() + len, 0);
+            (place, room)
         });
         let key = self.arena.at_mut(key);
         new.older = link(key);
         set_link(key, place);
-        new.write(self.arena.at_mut(place), value);
+        let (header, rest) = self.arena.at_mut(place).split_at_mut(VERSION_HEADER);
+        header.copy_from_slice(&new.header());
+        rest[..value.len()].copy_from_slice(value);
     }
 
-    #[inline]
+    #[inline(always)]
     fn find(&self, hash: u32, key: &[u8]) -> Option<Place> {
-        let is_it = |(other, place): &(u32, Place)| *other == hash && self.key(*place) == key;
-        self.keys.find(wide(hash), is_it).map(|(_, place)| *place)
+        for &(other, place) in self.keys.iter_hash(wide(hash)) {
+            if other == hash && self.key(place) == key {
+                return Some(place);
+            }
+        }
+        None
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, hash: u32, key: &[u8], batch: u64) -> Option<Value<'_>> {
         self.value(self.find(hash, key)?, batch)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn key(&self, place: Place) -> &[u8] {
         let (header, rest) = self.arena.at(place).split_at(KEY_HEADER);
         &rest[..u16::from_ne_bytes(field(header, 4)).into()]
     }
 
     /// None if the key came after that batch.
-    #[inline]
+    #[inline(always)]
     pub(super) fn value(&self, key: Place, batch: u64) -> Option<Value<'_>> {
         let mut place = link(self.arena.at(key));
         while place != NOWHERE {

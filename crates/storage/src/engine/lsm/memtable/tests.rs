@@ -19,7 +19,7 @@ fn each_pinned_batch_reads_as_an_ordered_map_did_then() {
     // Keys that begin alike, that are short or end in zeros, that ascend, that descend.
     let kinds: [fn(u64, u64) -> Vec<u8>; 5] = [
         |random, _| [b"the same twenty-three b", &random.to_be_bytes()[6..]].concat(),
-        |random, _| vec![0; 1 + random as usize % 40],
+        |random, nth| vec![[0, 255][nth as usize % 2]; 1 + random as usize % 40],
         |_, nth| nth.to_be_bytes().to_vec(),
         |_, nth| (u128::MAX - u128::from(nth)).to_be_bytes()[3..].to_vec(),
         |random, _| random.to_le_bytes()[..1 + random as usize % 3].to_vec(),

@@ -58,6 +58,18 @@ impl Reader {
             .and_then(|()| self.index.preload(&self.file));
     }
 
+    /// As [`Self::get`] without the filter, if the key's block is cached.
+    pub(super) fn get_cached<T>(
+        &self,
+        key: &[u8],
+        hash: u64,
+        take: impl Fn(Option<&[u8]>) -> T,
+    ) -> Option<Option<T>> {
+        self.index.cached(self.index.last_keys.seek(key)?, |part| {
+            part.cached(part.last_keys.seek(key)?, |rows| rows.get(key, hash).map(take))
+        })?
+    }
+
     /// Asks the filter.
     fn may_have(&self, key: &[u8], hash: u64, disk: Disk) -> Result<bool, EngineError> {
         if key < self.first_key() {
