@@ -350,6 +350,7 @@ fn open_logs(
 fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunError> {
     let options = LsmOptions {
         tidy: crate::allocator::tidy,
+        do_writes_wait: false,
         open_files: descriptors::tables_max(config.connections_max),
         ..memory::for_engine(memory::usable_bytes(), config.cache_bytes)
     };

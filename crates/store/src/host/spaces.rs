@@ -3,9 +3,10 @@
 //! It is removed in slices, and only once the batch that dropped the last reference is durable. Removal is not ordered
 //! with batches, so it could otherwise survive a crash that undoes the batch.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_shard::Space;
+use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, WriteBatch};
 
 use crate::model::garbage::Garbage;
@@ -17,6 +18,10 @@ const SLICE: usize = 4096;
 /// Ranges that share a tick's slice. Most are small or empty, but the engine finishes them only between two merges, and each of
 /// a test suite's FLUSHALLs leaves four for each shard.
 const RANGES: usize = 512;
+/// A flush is much quicker than removing what it leaves. So its shard then pauses a tick for so many ranges that wait.
+const RANGES_PER_PAUSE: usize = 4 * RANGES;
+/// Well below the timeout of a request.
+const PAUSE_TICKS_MAX: usize = 10;
 
 /// The next unused space. Workers and jobs share it.
 #[derive(Clone, Debug)]
@@ -37,6 +42,8 @@ pub(crate) struct SpaceList {
     fresh: FreshSpaces,
     ranges: VecDeque<(Vec<u8>, Vec<u8>)>,
     pub(super) scattered: Scattered,
+    /// Shards that apply no commands for so many ticks.
+    paused: BTreeMap<ShardId, usize>,
 }
 
 /// Garbage that lies between rows of other shards, and has to be searched for.
@@ -71,6 +78,7 @@ impl SpaceList {
             fresh: FreshSpaces(next),
             ranges: VecDeque::new(),
             scattered: Scattered::default(),
+            paused: BTreeMap::new(),
         }
     }
 
@@ -94,8 +102,26 @@ impl SpaceList {
         }
     }
 
+    /// A shard has applied a flush. It pauses if earlier ones have left much.
+    #[cold]
+    pub(crate) fn flushed(&mut self, shard: ShardId) {
+        let ticks = (self.ranges.len() / RANGES_PER_PAUSE).min(PAUSE_TICKS_MAX);
+        if ticks > 0 {
+            self.paused.insert(shard, ticks);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn pauses(&self, shard: ShardId) -> bool {
+        self.paused.contains_key(&shard)
+    }
+
     /// Removes the next slice of the ranges.
     pub(crate) fn tick<E: Engine>(&mut self, engine: &mut E) -> Result<(), EngineError> {
+        self.paused.retain(|_, ticks| {
+            *ticks -= 1;
+            *ticks > 0
+        });
         let count = self.ranges.len().min(RANGES);
         for at in (0..count).rev() {
             let (start, end) = &self.ranges[at];

@@ -82,7 +82,9 @@ impl<E: Engine> Store<E> {
             (None, Some(entry)) => match data_of(entry) {
                 // A5: the replica is put in line again with its next turn, at the latest by a tick.
                 Some(data)
-                    if host.engine.is_congested() && !data.is_empty() && replica.model.can_be_undone() =>
+                    if (host.engine.is_congested() || host.spaces.pauses(replica.descriptor().shard))
+                        && !data.is_empty()
+                        && replica.model.can_be_undone() =>
                 {
                     return Ok(0);
                 }
@@ -101,6 +103,9 @@ impl<E: Engine> Store<E> {
         match run.attempt(&view, entries.iter(), limits, &mut rows)? {
             Attempt::Done(mut executed, written) => {
                 let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
+                if has_flushed {
+                    host.spaces.flushed(replica.descriptor().shard);
+                }
                 let (model, shard) = replica.lend();
                 let changes = Changes::new(&written.changes, has_flushed);
                 model.note_changes(&host.engine, shard.descriptor, &changes)?;
@@ -124,6 +129,9 @@ impl<E: Engine> Store<E> {
         let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
         let commands = executed.command_count() as u64;
         let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
+        if has_flushed {
+            self.host.spaces.flushed(replica.descriptor().shard);
+        }
         let (model, shard) = replica.lend();
         model.forget_cached(shard.descriptor);
         model.note_summary(&self.host.engine, shard.descriptor, &mut summary, has_flushed)?;

@@ -180,3 +180,20 @@ fn the_job_of_a_removed_replica_writes_nothing() {
     cluster.run();
     assert_eq!(cluster.nodes[gone].data_pairs(), 0);
 }
+
+#[test]
+fn flushes_are_slowed_while_the_ranges_of_earlier_ones_wait() {
+    let mut cluster = Cluster::with_versions(&[1], &StoreOptions::default());
+    cluster.wait_leader();
+    let flush = |cluster: &mut Cluster| {
+        cluster.ask(0, 0, ForwardBody::Write(Op::Flush));
+        cluster.run();
+        cluster.nodes[0].replies.pop() == Some(OK)
+    };
+    // Nothing is removed without a tick.
+    let quick = (0..1000).take_while(|_| flush(&mut cluster)).count();
+    assert!((100..1000).contains(&quick), "{quick} flushes");
+    cluster.tick(10);
+    assert_eq!(cluster.nodes[0].replies.pop(), Some(OK));
+    assert!((0..100).all(|_| flush(&mut cluster)));
+}
