@@ -45,6 +45,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         }
         | Op::Expire { expiry, .. } => *expiry = Expiry::At(absolute_ms(*expiry, now_ms)),
         Op::Set { .. }
+        | Op::Sets { .. }
         | Op::GetExpire { .. }
         | Op::Append { .. }
         | Op::SetRange { .. }
@@ -119,20 +120,27 @@ pub fn apply(
 /// As [`apply`].
 pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError> {
     match op {
+        Op::Sets { sets, .. } => {
+            for set in sets.iter() {
+                let answer = shard.set_unread(set.key, (set.value, sets.bytes()), set.expiry)?;
+                debug_assert_eq!(answer, Answer::Ok, "a short SET without conditions cannot fail");
+            }
+            Ok(Answer::Ok)
+        }
         Op::Set {
             key,
             value,
             expiry: SetExpiry::Clear,
             condition: SetCondition::Always,
             get: false,
-        } => shard.set_unread(key, value, None),
+        } => shard.set_unread(key, (value, value), None),
         Op::Set {
             key,
             value,
             expiry: SetExpiry::Set(at),
             condition: SetCondition::Always,
             get: false,
-        } => shard.set_unread(key, value, Some(*at)),
+        } => shard.set_unread(key, (value, value), Some(*at)),
         Op::Set {
             key,
             value,

@@ -61,6 +61,7 @@ pub fn longest_key(body: &ForwardBody) -> usize {
 pub fn slot_of_op(op: &Op) -> Option<u16> {
     match op {
         Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(DATABASES_SLOT),
+        Op::Sets { last_slot, .. } => Some(*last_slot),
         Op::Load { slot, .. } | Op::ForgetSessions { slot } => Some(*slot),
         Op::SettleAt(address) if address.key_space().is_none() => Some(DATABASES_SLOT),
         Op::Convert { database: 1.., .. } => Some(DATABASES_SLOT),

@@ -263,7 +263,8 @@ impl Watches {
         }
     }
 
-    fn doubt(&mut self, key: &[u8], index: u64) {
+    /// A write of this key is proposed at this index.
+    pub fn doubt(&mut self, key: &[u8], index: u64) {
         for watch in self.keys.get_mut(key).into_iter().flatten() {
             watch.in_doubt_until = index;
             watch.converted_behind = None;

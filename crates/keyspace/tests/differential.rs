@@ -182,6 +182,7 @@ impl Model {
             | Op::Prepare(_)
             | Op::Finish(_)
             | Op::Across(_)
+            | Op::Sets { .. }
             | Op::Decide(_)
             | Op::Ran(_)
             | Op::Walked { .. }

@@ -58,7 +58,7 @@ const WITH_QUEUES: u8 = 7;
 const WITH_WATCHES: u8 = 8;
 const WITH_ORDERED_KEYS: u8 = 9;
 const WITH_BATCHES: u8 = 10;
-const WITH_LARGE_KEYS: u8 = 11;
+pub(crate) const WITH_LARGE_KEYS: u8 = 11;
 
 /// Set in the flags byte when a session follows the time.
 const FLAG_SESSION: u8 = 1;
@@ -180,7 +180,7 @@ fn header_len(behind_ms: Option<u64>, session: Option<&SessionWrite>) -> usize {
         })
 }
 
-fn put_header(
+pub(crate) fn put_header(
     out: &mut Vec<u8>,
     version: u8,
     stamp_ms: u64,
@@ -211,6 +211,7 @@ fn op_len_hint(op: &Op) -> usize {
         Op::Append { value, .. } | Op::SetRange { value, .. } => value.len(),
         Op::CompareAndSet { expected, value, .. } => expected.len() + value.len(),
         Op::SetAllIfAbsent { pairs } => pairs.iter().map(|(_, value)| value.len() + 4).sum(),
+        Op::Sets { sets, .. } => sets.bytes().len(),
         Op::Load { records, .. } => records.len(),
         Op::Ordered(write) => write.bytes(),
         Op::Run(run) => arguments_len(run),

@@ -39,6 +39,7 @@ mod roles;
 mod safe_point;
 mod session;
 mod set;
+mod sets;
 mod stored;
 mod users;
 
@@ -97,6 +98,7 @@ pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};
 pub use set::{Expiry, SetCondition, SetExpiry};
+pub use sets::{PlainSet, Sets, SetsWriter};
 pub use stored::{
     META_VERSION, decode_admission, decode_conf_change, decode_conf_state, decode_config, decode_delta,
     decode_entry, decode_epoch, decode_first_region, decode_first_state, decode_membership, decode_moment,

@@ -9,6 +9,7 @@ use crate::codec::{Fixed, wire};
 use crate::holds::{Finish, Prepare};
 use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
+use crate::sets::{self, Sets};
 use crate::{
     Across, ControlCommand, Decide, Epoch, Expiry, Feature, ForwardBody, Publication, Query, Reply,
     SetCondition, SetExpiry,
@@ -22,6 +23,7 @@ const TAG_SWEEP_ELEMENTS: u8 = 20;
 const TAG_RUN_IN: u8 = 21;
 const TAG_FLUSH_DATABASES: u8 = 22;
 const TAG_SWEEP_DATABASES: u8 = 23;
+pub(crate) const TAG_SETS: u8 = 120;
 
 wire! {
     /// A write on the keys of one shard.
@@ -41,6 +43,13 @@ wire! {
             /// Answer the old value instead of Ok.
             get: bool,
         } = 1 by set,
+        /// Plain SETs of any slots of the shard. Answers Ok. Proposed by the shard's leader only.
+        Sets {
+            /// The highest of their slots, which a split takes away first.
+            last_slot: u16,
+            /// The SETs.
+            sets: Sets,
+        } = TAG_SETS by sets,
         /// Answers the new length.
         Append {
             /// The key.
@@ -287,6 +296,15 @@ wire! {
 }
 
 impl Op {
+    /// The writes that it stands for: those of an [`Op::Sets`], or itself.
+    #[must_use]
+    pub fn unbundled(self) -> Vec<Op> {
+        match self {
+            Op::Sets { sets, .. } => sets.iter().map(sets::PlainSet::to_op).collect(),
+            op => vec![op],
+        }
+    }
+
     /// The database and the commands of an [`Op::Run`] or an [`Op::RunIn`].
     #[must_use]
     #[inline]
@@ -325,6 +343,7 @@ impl Op {
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),
             Op::ForgetSessions { .. } => Some(Feature::Backups),
+            Op::Sets { .. } => Some(Feature::LargeKeys),
             Op::Ran(_) => Some(Feature::Queues),
             Op::Walked { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
             Op::Prepare(_) | Op::Finish(_) | Op::Across(_) | Op::Decide(_) => Some(Feature::CrossShard),
@@ -337,7 +356,7 @@ impl Op {
         }
     }
 
-    /// The keys of Redis that it names, in order. A command on the whole shard names none.
+    /// The keys of Redis that it names, in order. A command on the whole shard names none, and neither does [`Op::Sets`].
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let keys: &[Bytes] = match self {
             Op::Run(run) => &run.keys,
@@ -362,6 +381,7 @@ impl Op {
             Op::Sweep { due } => (None, &[], due),
             Op::Flush
             | Op::CountKeys
+            | Op::Sets { .. }
             | Op::Noop
             | Op::SettleAt(_)
             | Op::ExpireSessions { .. }

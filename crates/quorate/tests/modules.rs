@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 const CHECKED: &[&str] = &["sim", "store"];
 
 /// The store's folders and the files beside them. Each imports only those before it.
-const STORE_LAYERS: &str = "api error error_replies counters time shared records pending model io outage workers host \
+const STORE_LAYERS: &str = "time api error error_replies counters shared records pending model io outage workers host \
                             replica shards requests snapshots membership repair users control start store";
 
 /// Structs whose fields are counted, with their crates.

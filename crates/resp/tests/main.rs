@@ -17,5 +17,6 @@ mod resp_parity;
 mod resp_parity_random;
 mod resp_parity_types;
 mod session_streams;
+mod shortcut;
 mod stale_reads;
 mod tracking;

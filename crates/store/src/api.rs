@@ -1,9 +1,11 @@
 //! Requests of this node's clients, and their outcomes.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, ForwardBody, KeySpace, Region, Session, UnknownReason};
+use quorate_proto::{Answer, ForwardBody, KeySpace, Op, Query, Region, Session, UnknownReason};
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
+
+use crate::time::Times;
 
 /// A request's id, which the driver chooses. The outcome carries it, exactly once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -77,6 +79,29 @@ pub struct ClientRequest {
     pub read_from: ReadFrom,
     /// Milliseconds until the client must have its answer.
     pub timeout_ms: u32,
+}
+
+/// What a driver may try before it makes a [`ClientRequest`] without a session for a key of `slot`. The store must have got
+/// the earlier requests of that stream and slot, and `times` must have been read after the command was received.
+pub trait Shortcut {
+    /// The answer, if the leader is here and has it at once.
+    fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer>;
+    /// Returns whether the write is taken. Then it ends like a request with this id.
+    fn write(
+        &mut self,
+        times: Times,
+        id: RequestId,
+        stream: u64,
+        slot: u16,
+        op: &Op,
+        timeout_ms: u32,
+    ) -> bool;
+}
+
+impl std::fmt::Debug for dyn Shortcut {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Shortcut")
+    }
 }
 
 /// A read that waits until its client has room for the answer: see [`Store::read_within`](crate::Store::read_within).

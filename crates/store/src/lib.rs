@@ -50,7 +50,7 @@ mod workers;
 
 pub use api::{
     ClientOutcome, ClientRequest, Deferred, Notice, ReadFrom, Refusal, RequestId, RouteMode, ShardRoute,
-    Target,
+    Shortcut, Target,
 };
 pub use counters::{Counter, Counters};
 pub use error::StoreError;

@@ -15,16 +15,19 @@ const TOO_LONG: Answer = Answer::Error(CommandError::TooLong);
 impl Keys<'_, '_> {
     /// SET without conditions. It reads nothing, so it leaves a stale entry in the expiry index to the sweep. But if
     /// the shard may have large keys, it must check whether it overwrites one.
+    ///
+    /// The value lies in `within`, whose memory a long one shares.
+    #[inline]
     pub(super) fn set_unread(
         &mut self,
         key: &[u8],
-        value: &Bytes,
+        (value, within): (&[u8], &Bytes),
         expiry: Option<Expiry>,
     ) -> Result<Answer, EngineError> {
         let is_long = value.len() > WHOLE_BYTES_MAX && (!fits(value.len() as u64) || self.has_new_forms()?);
         if is_long || self.generations.any(self.txn)? {
             let expiry = expiry.map_or(SetExpiry::Clear, SetExpiry::Set);
-            return self.set(key, value, expiry, SetCondition::Always);
+            return self.set(key, &within.slice_ref(value), expiry, SetCondition::Always);
         }
         self.notify_unread(key)?;
         let at = self.home.data_key(key);
@@ -220,7 +223,7 @@ impl Keys<'_, '_> {
         }
         for (key, value) in pairs {
             // A key may be named twice.
-            self.set_unread(key, value, None)?;
+            self.set_unread(key, (value, value), None)?;
         }
         Ok(Answer::Int(1))
     }

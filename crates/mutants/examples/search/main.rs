@@ -207,7 +207,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "workers" => 4,
         "databases" | "zones" => 20,
         "batches" => 64,
-        "holds" => 60,
+        "holds" => 80,
         "key-spaces" => 64,
         _ => 400,
     })

@@ -19,6 +19,7 @@ mod queues;
 mod read_jobs;
 mod recovery;
 mod shards;
+mod shortcut;
 mod sleep;
 mod strings;
 mod trees;
@@ -91,6 +92,7 @@ pub fn mutants() -> Vec<Mutant> {
         persistence::MUTANTS,
         applies::MUTANTS,
         clients::MUTANTS,
+        shortcut::MUTANTS,
         pipelines::MUTANTS,
         shards::MUTANTS,
         key_spaces::MUTANTS,

@@ -60,7 +60,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/store/src/model/redis/holding.rs",
-        original: "if `!self.watches.is_empty()` {",
+        original: "if `!self.watches.is_empty()` { if let Op::Convert",
         replacement: "false",
     },
     Mutant {

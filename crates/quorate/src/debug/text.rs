@@ -356,6 +356,10 @@ fn op(of: &Op) -> String {
         Op::SettleAt(address) => format!("STATUS at {address}"),
         Op::Settle { key } => format!("STATUS {}", shown(key)),
         Op::Prepare(prepare) => format!("prepare {} rows of {}", prepare.changes.len(), prepare.batch),
+        Op::Sets { sets, .. } => {
+            let sets: Vec<String> = sets.iter().map(|set| op(&set.to_op())).collect();
+            sets.join("; ")
+        }
         Op::Across(_) => "transaction".into(),
         Op::Decide(decide) => match &decide.commits {
             Some((batch, _)) => format!("decide {batch}"),

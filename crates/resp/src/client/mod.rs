@@ -70,6 +70,7 @@ mod sending;
 mod sentinel;
 mod server_info;
 mod session_ids;
+mod shortcut;
 mod table;
 mod tracking;
 mod transaction;
@@ -119,6 +120,8 @@ pub use view::{ClientContext, ClientLimits, Findings, NodeCommand, NodeStats, No
 /// The most requests that one call of [`ClientSession::process`] makes. Answers that come at once are taken between two
 /// calls.
 const REQUESTS_PER_CALL: usize = 16;
+/// The most commands that it runs. Those that take the shortcut make no request, and other clients must get their turn.
+const COMMANDS_PER_CALL: usize = 128;
 
 /// One client connection, without its socket.
 ///
@@ -264,13 +267,13 @@ impl ClientSession {
         }
         self.ask_rest(ctx);
         let enough = ctx.requests.len() + REQUESTS_PER_CALL;
-        loop {
+        for commands in 0.. {
             let must_log_in = !self.is_logged_in() && {
                 self.greet(&ctx.node.access);
                 !ctx.node.access.users.default_user().is_open()
             };
             self.input.restrict(must_log_in);
-            if self.must_stop(ctx.requests.len() >= enough) {
+            if self.must_stop(ctx.requests.len() >= enough || commands >= COMMANDS_PER_CALL) {
                 if self.input.has_reached(Stage::HungUp) {
                     self.notice_hang_up(ctx);
                 }
@@ -429,10 +432,13 @@ impl ClientSession {
         self.attempt(&args, ctx);
         self.count(&args, mark, ctx);
         self.mute(mark);
+        self.output.end_reply();
         let frame = self.input.recycle(args);
         self.time(mark.place, frame);
-        self.pipeline.follow(self.pipeline_order(ctx), self.crosses(ctx));
-        self.pipeline.admit(&mut self.ring, ctx.requests, sent);
+        if ctx.requests.len() > sent {
+            self.pipeline.follow(self.pipeline_order(ctx), self.crosses(ctx));
+            self.pipeline.admit(&mut self.ring, ctx.requests, sent);
+        }
         self.take_refusals(ctx);
     }
 

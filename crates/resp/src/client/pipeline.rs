@@ -104,7 +104,7 @@ impl Pipeline {
 
     /// Whether it can go whatever is under way.
     #[inline]
-    fn is_free(&self, trace: Trace) -> bool {
+    pub(super) fn is_free(&self, trace: Trace) -> bool {
         trace.is_plain()
             && self.barriers == 0
             && self.order != PipelineOrder::Full

@@ -178,12 +178,20 @@ impl ClientSession {
         query: Query,
         shape: Shape,
     ) -> Handled {
-        self.send_single(ctx, slot_of(key), ForwardBody::Read(query), shape)
+        let slot = slot_of(key);
+        if self.read_at_once(ctx, slot, &query, shape) {
+            return Ok(());
+        }
+        self.send_single(ctx, slot, ForwardBody::Read(query), shape)
     }
 
     /// Sends a write of `key`, whose answer becomes the reply.
     pub(super) fn write(&mut self, ctx: &mut ClientContext<'_>, key: &[u8], op: Op, shape: Shape) -> Handled {
-        self.send_single(ctx, slot_of(key), ForwardBody::Write(op), shape)
+        let slot = slot_of(key);
+        if self.write_at_once(ctx, slot, &op, shape) {
+            return Ok(());
+        }
+        self.send_single(ctx, slot, ForwardBody::Write(op), shape)
     }
 
     pub(super) fn send_single(

@@ -7,7 +7,7 @@ use quorate_proto::Feature;
 use quorate_random::scatter;
 use quorate_storage::{ClusterId, StoreId};
 use quorate_store::kv::KeyEvents;
-use quorate_store::{ClientRequest, RequestId, RouteMode, ShardRoute};
+use quorate_store::{ClientRequest, RequestId, RouteMode, ShardRoute, Shortcut};
 
 use super::{Access, Diagnosis, Leaders, Numbering, PipelineOrder, ScriptTexts, Sentinel};
 use crate::system::System;
@@ -24,6 +24,8 @@ pub struct ClientContext<'a> {
     pub requests: &'a mut Vec<ClientRequest>,
     /// Commands about the node itself are pushed here.
     pub node_commands: &'a mut Vec<NodeCommand>,
+    /// The store, if the driver lets the session call it.
+    pub shortcut: Option<&'a mut (dyn Shortcut + 'static)>,
 }
 
 impl ClientContext<'_> {

@@ -207,6 +207,7 @@ impl Harness {
     /// Calls the session with a context.
     pub fn with(&mut self, call: impl FnOnce(&mut ClientSession, &mut ClientContext<'_>)) {
         let mut context = ClientContext {
+            shortcut: None,
             node: &self.view,
             wall_ms: self.wall_ms,
             requests: &mut self.requests,

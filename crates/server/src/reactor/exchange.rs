@@ -55,6 +55,7 @@ impl Exchange {
             wall_ms: times.wall_ms,
             requests: &mut self.requests,
             node_commands: &mut self.node_commands,
+            shortcut: Some(store),
         };
         session.set_time(times.mono_us);
         work(session, &mut context);

@@ -5,10 +5,14 @@
 
 use std::collections::VecDeque;
 
+use quorate_proto::ForwardBody;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
 use quorate_storage::engine::{BatchSeq, Engine, ModelEngine};
 use quorate_storage::log::RaftLog;
-use quorate_store::{Input, LogToken, RequestId, Store, Times, WorkerMessage};
+use quorate_store::{
+    ClientOutcome, ClientRequest, Input, LogToken, ReadFrom, RequestId, Shortcut, Store, Target, Times,
+    WorkerMessage,
+};
 
 use super::jobs::Jobs;
 use super::scripts::Rounds;
@@ -65,6 +69,37 @@ impl Worker {
         !self.mail.is_empty()
     }
 
+    /// Offers two requests in three to the shortcut, as a session does. The others keep the ordinary way in use.
+    fn takes_shortcut(&mut self, times: Times, request: &ClientRequest) -> bool {
+        let &ClientRequest {
+            id,
+            stream,
+            target: Target::Slot(slot),
+            session: None,
+            read_from: ReadFrom::Leader,
+            timeout_ms,
+            ..
+        } = request
+        else {
+            return false;
+        };
+        match &request.body {
+            _ if id.0.is_multiple_of(3) => false,
+            ForwardBody::Write(op) => self.store.write(times, id, stream, slot, op, timeout_ms),
+            ForwardBody::Read(query) => {
+                let Some(answer) = self.store.read(times, stream, slot, query) else {
+                    return false;
+                };
+                self.store
+                    .effects()
+                    .replies
+                    .push((id, ClientOutcome::Done(answer)));
+                true
+            }
+            ForwardBody::Manage(_) => false,
+        }
+    }
+
     pub(super) fn work(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         // K4: before the requests of clients.
         while let Some(message) = self.mail.pop_front() {
@@ -85,6 +120,7 @@ impl Worker {
                 Input::Client(request) if has_no_room(request.id) && self.store.under_way() > 0 => {
                     self.store.read_within(times, request, 0)?
                 }
+                Input::Client(request) if self.takes_shortcut(times, &request) => {}
                 input => self.store.handle(times, input)?,
             }
         }

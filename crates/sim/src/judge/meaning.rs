@@ -116,6 +116,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::Noop
         | Op::Prepare(_)
         | Op::Finish(_) | Op::Across(_) | Op::Decide(_)
+        | Op::Sets { .. }
         | Op::Settle { .. }
         | Op::SettleAt(_)
         | Op::Control(_)

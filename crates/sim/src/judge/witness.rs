@@ -78,26 +78,31 @@ struct Found {
 impl Witness {
     /// An entry of a shard with keys was applied for the first time.
     pub(crate) fn applied(&mut self, at_ns: u64, shard: ShardId, entry: &Entry) {
-        let command = match &entry.payload {
-            Payload::ConfChange(_) => None,
+        let commands = match &entry.payload {
+            Payload::ConfChange(_) => vec![None],
             Payload::Normal(data) => match LogCommand::decode(data) {
                 // Ordered key spaces have a judge of their own.
                 Ok(command) if command.op.feature() == Some(proto::Feature::OrderedKeys) => return,
-                Ok(command) => Some(command),
+                Ok(command) => {
+                    let ops = command.op.unbundled().into_iter();
+                    ops.map(|op| Some(LogCommand { op, ..command })).collect()
+                }
                 // A leader's first entry is empty.
                 Err(_) => return,
             },
         };
         self.answers.take();
-        let place = (entry.index, self.writes.len());
-        self.unled.entry(shard).or_default().push_back(place);
-        self.writes.push(Write {
-            applied_ns: at_ns,
-            led_ns: None,
-            shard,
-            index: entry.index,
-            command,
-        });
+        for command in commands {
+            let place = (entry.index, self.writes.len());
+            self.unled.entry(shard).or_default().push_back(place);
+            self.writes.push(Write {
+                applied_ns: at_ns,
+                led_ns: None,
+                shard,
+                index: entry.index,
+                command,
+            });
+        }
     }
 
     /// A leader has applied this much.

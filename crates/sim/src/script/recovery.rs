@@ -92,9 +92,12 @@ impl World {
         for entry in process.store_of(ShardId(shard)).log_entries(ShardId(shard)) {
             if let Payload::Normal(data) = &entry.payload
                 && let Ok(command) = Command::decode(data)
-                && let Op::Set { key, value, .. } = command.op
             {
-                found.insert(key.to_vec(), value.to_vec());
+                for op in command.op.unbundled() {
+                    if let Op::Set { key, value, .. } = op {
+                        found.insert(key.to_vec(), value.to_vec());
+                    }
+                }
             }
         }
         found

@@ -128,6 +128,7 @@ impl Connections {
         (view.cluster_version, view.is_atomic) = (store.version(), store.is_atomic());
         let (times, mut requests) = (machine.clock.times(cluster.sim.now_us), Vec::new());
         let mut context = ClientContext {
+            shortcut: None,
             node: view,
             wall_ms: times.wall_ms,
             requests: &mut requests,

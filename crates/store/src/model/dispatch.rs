@@ -5,7 +5,7 @@ use quorate_proto::{
     Answer, BatchId, Command, CommandError, EntryMark, ForwardBody, KeySpace, Op, Outcome, Prepare, Query,
     SessionTotals, Whole,
 };
-use quorate_raft::Term;
+use quorate_raft::{Index, Term};
 use quorate_shard::Txn;
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, View};
@@ -70,6 +70,7 @@ impl Model {
     }
 
     /// For calls that follow from an answer that only Redis's model gives.
+    #[inline]
     fn holder(&mut self) -> &mut Redis {
         self.keys_mut()
             .unwrap_or_else(|| unreachable!("an ordered shard keeps no requests"))
@@ -112,6 +113,12 @@ impl Model {
             Some(keys) => keys.propose(shard, op, now_ms),
             None => op,
         }
+    }
+
+    /// A SET goes into the entry at `index`, which it shares with others.
+    #[inline]
+    pub(crate) fn set_proposed(&mut self, key: &[u8], index: Index) {
+        self.holder().set_proposed(key, index);
     }
 
     /// Applies a command at the shard's time. Rows and answer depend only on the state and the entry. In the model it

@@ -199,6 +199,7 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
             Expiry::At(ms) => ms <= wall_ms.cast_signed(),
         },
         Op::Set { .. }
+        | Op::Sets { .. }
         | Op::Append { .. }
         | Op::SetRange { .. }
         | Op::Increment { .. }
@@ -223,6 +224,9 @@ pub(crate) fn is_on_keys(op: &Op) -> bool {
 pub(crate) fn add_trials(command: Command, trials: &mut Vec<Command>) {
     let of_key = |key: &Bytes| Command::new(command.stamp_ms, None, Op::Delete { key: key.clone() });
     match &command.op {
+        Op::Sets { sets, .. } => {
+            trials.extend(sets.iter().map(|set| of_key(&sets.bytes().slice_ref(set.key))))
+        }
         Op::Sweep { due } => trials.extend(due.iter().map(|(_, key)| of_key(key))),
         op @ (Op::Run(_) | Op::SetAllIfAbsent { .. }) => {
             trials.push(command.clone());

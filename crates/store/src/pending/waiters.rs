@@ -1,10 +1,11 @@
 //! Requests that wait for an outcome.
 
 use bytes::Bytes;
-use quorate_proto::{Op, Query, SessionWrite};
+use quorate_proto::{Op, Query, SessionWrite, SetsWriter};
 use quorate_storage::{ShardId, StoreId};
 
 use super::routed::{LaneKey, Routed, Ticket};
+use crate::time::Times;
 
 /// The receiver of an outcome.
 #[derive(Clone, Debug)]
@@ -13,10 +14,32 @@ pub(crate) enum Waiter {
     Client(Ticket),
     /// A client of this node whose write has a session: it may be tried again.
     Session(Box<Routed>),
+    /// Clients of this node whose SETs share an entry.
+    Bundle(Box<Bundled>),
     /// A peer that forwarded a request.
     Peer { store: StoreId, id: u64 },
     /// Nobody waits: it is a write of the store itself.
     None,
+}
+
+/// The SETs of the entry that was taken last. While it has any, an empty payload keeps its place.
+#[derive(Default)]
+pub(crate) struct Bundle {
+    pub(crate) tickets: Vec<Ticket>,
+    pub(crate) sets: SetsWriter,
+    /// When the first one came, and how long each may take.
+    pub(crate) times: Times,
+    pub(crate) timeout_ms: u32,
+}
+
+/// The SETs of an entry that is complete.
+#[derive(Clone, Debug)]
+pub(crate) struct Bundled {
+    /// In the order of the SETs.
+    pub(crate) tickets: Vec<Ticket>,
+    /// The entry's data, from which they can be tried again.
+    pub(crate) entry: Bytes,
+    pub(crate) deadline_us: u64,
 }
 
 /// A write that was proposed and is not yet applied.

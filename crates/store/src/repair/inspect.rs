@@ -118,6 +118,10 @@ impl LoggedEntry {
     #[must_use]
     pub fn concerns(&self, key: &[u8]) -> bool {
         match &self.content {
+            Content::Command(Command {
+                op: Op::Sets { sets, .. },
+                ..
+            }) => sets.iter().any(|set| set.key == key),
             Content::Command(command) => command.op == Op::Flush || command.op.keys().any(|own| own == key),
             Content::Unreadable(_) => true,
             Content::Empty | Content::ConfChange(_) => false,

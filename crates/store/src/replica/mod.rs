@@ -3,6 +3,7 @@
 //! | file | duty |
 //! | --- | --- |
 //! | `writes` | takes and proposes writes, until their outcome is known |
+//! | `bundle` | gathers plain SETs into one entry |
 //! | `reads` | lets reads wait for a quorum's confirmation, or for an index to be applied (rules R) |
 //! | `persist` | hands the core's work to the log, and tracks what log GC may remove |
 //! | `backlog` | committed entries that wait |
@@ -23,6 +24,7 @@
 pub(crate) mod apply;
 pub(crate) mod backlog;
 pub(crate) mod beside;
+mod bundle;
 pub(crate) mod changing;
 pub(crate) mod consensus;
 pub(crate) mod dividing;
@@ -55,7 +57,7 @@ use crate::host::Host;
 use crate::model::Model;
 use crate::outage::Outage;
 use crate::pending::search::Search;
-use crate::pending::waiters::{NewWrite, PendingRead, PendingWrite, Waiter};
+use crate::pending::waiters::{Bundle, NewWrite, PendingRead, PendingWrite, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::backlog::Backlog;
@@ -72,6 +74,7 @@ struct Writes {
     /// The commands of this turn, which the core does not have yet.
     payloads: Vec<Bytes>,
     new: Vec<NewWrite>,
+    bundle: Bundle,
     /// Proposed writes by index and term. An index alone is not enough: a replica that lost the end of its log and
     /// leads again may propose at an index at which an older write still waits.
     pending: BTreeMap<(Index, Term), PendingWrite>,

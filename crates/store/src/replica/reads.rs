@@ -31,11 +31,8 @@ impl Replica {
         let after = if in_order {
             // The earlier requests: writes up to this index, and reads that wait for no more than that.
             self.last_taken()
-        } else if self.shares_reads_in == self.applied.term {
-            // R5: a follower with a faster disk may have applied all that is committed, and shown it.
-            self.raft.commit()
         } else {
-            Index(0)
+            self.shown_by_followers()
         };
         let by = if leased {
             &mut host.counters.reads_by_lease
@@ -55,6 +52,32 @@ impl Replica {
             }
         }
         None
+    }
+
+    /// R5: a follower with a faster disk may have applied all that is committed, and shown it.
+    #[inline]
+    fn shown_by_followers(&self) -> Index {
+        if self.shares_reads_in == self.applied.term {
+            self.raft.commit()
+        } else {
+            Index(0)
+        }
+    }
+
+    /// Whether a leader may answer from its applied state now. The only member of a shard has nobody to ask for a lease.
+    #[inline]
+    pub(crate) fn reads_at_once<E: Engine>(&self, host: &Host<E>, times: Times) -> bool {
+        let is_confirmed = match self.descriptor.membership.members[..] {
+            [_] => self.applied.term == self.raft.term(),
+            _ => self.holds_lease(host.options.lease_us(), times.mono_us),
+        };
+        is_confirmed && host.options.leases && self.shown_by_followers() <= self.applied.index
+    }
+
+    #[inline]
+    pub(crate) fn count_leased_read<E: Engine>(&mut self, host: &mut Host<E>) {
+        host.counters.reads_by_lease += 1;
+        self.load.serve(1);
     }
 
     /// Answers a follower's question, which is confirmed like any read (R4).

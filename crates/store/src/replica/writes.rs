@@ -69,6 +69,7 @@ impl Replica {
         session: Option<SessionWrite>,
         write: NewWrite,
     ) {
+        self.end_bundle();
         let stamp_ms = self.next_stamp_ms(times);
         self.writes.stamp_ms = stamp_ms;
         let mut command = Command::new(stamp_ms, session, Op::Noop);
@@ -90,6 +91,7 @@ impl Replica {
     }
 
     /// The index that the last write taken so far has, or will have.
+    #[inline]
     pub(crate) fn last_taken(&self) -> Index {
         Index(self.raft.last_index().0 + self.writes.payloads.len() as u64)
     }
@@ -102,6 +104,7 @@ impl Replica {
     /// Gives up the spare room of the writes and reads that wait.
     pub(crate) fn free_buffers(&mut self) {
         self.writes.new.shrink_to_fit();
+        self.writes.bundle.sets.free_buffer();
         self.model.free_buffers();
     }
 
@@ -120,6 +123,7 @@ impl Replica {
         if self.writes.payloads.is_empty() {
             return Ok(());
         }
+        self.end_bundle();
         let payloads = std::mem::take(&mut self.writes.payloads);
         let mut writes = std::mem::take(&mut self.writes.new);
         match self.raft.propose_batch(payloads) {
@@ -203,6 +207,7 @@ impl Replica {
 
     /// Sends back the writes that were taken and not proposed, because the replica is removed.
     pub(crate) fn return_new_writes<E: Engine>(&mut self, host: &mut Host<E>) {
+        self.end_bundle();
         self.writes.payloads.clear();
         for write in std::mem::take(&mut self.writes.new) {
             self.refused(host, write, &ProposeError::NotLeader { leader: None });

@@ -5,7 +5,7 @@
 //! tried again whatever happened to the attempt, because it runs at most once (O2). But once the outcome of one attempt
 //! is unknown, the client must not be told that the write was not applied.
 
-use quorate_proto::{Answer, Outcome, SessionRefusal, UnknownReason};
+use quorate_proto::{Answer, Command, ForwardBody, Outcome, SessionRefusal, UnknownReason};
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 
@@ -15,7 +15,7 @@ use crate::host::Host;
 use crate::host::errands::RequestEvent;
 use crate::model;
 use crate::pending::routed::Routed;
-use crate::pending::waiters::Waiter;
+use crate::pending::waiters::{Bundled, Waiter};
 use crate::shards::Shards;
 
 impl Requests {
@@ -24,6 +24,7 @@ impl Requests {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
             (Waiter::Session(routed), outcome) => return self.attempt_ended(host, *routed, own, outcome),
+            (Waiter::Bundle(bundle), outcome) => return self.bundle_ended(host, &bundle, &outcome),
             (Waiter::Peer { .. } | Waiter::None, _) => return, // the host has answered
             (Waiter::Client(ticket), Outcome::Done(answer)) => {
                 return self.finish(host, &ticket, ClientOutcome::Done(answer));
@@ -44,6 +45,24 @@ impl Requests {
             }
         };
         self.finish(host, &ticket, ClientOutcome::NotApplied(refusal));
+    }
+
+    /// The SETs of an entry have one outcome. If they certainly did not run, each is tried again by itself.
+    fn bundle_ended<E: Engine>(&mut self, host: &mut Host<E>, bundle: &Bundled, outcome: &Outcome) {
+        let tickets = bundle.tickets.iter();
+        match outcome {
+            Outcome::Done(Answer::Ok) => {
+                tickets.for_each(|ticket| self.finish(host, ticket, ClientOutcome::Done(Answer::Ok)))
+            }
+            Outcome::Superseded | Outcome::NotLeader { .. } | Outcome::StaleEpoch { .. } => {
+                let command = Command::decode(&bundle.entry).expect("this store has encoded it");
+                for (ticket, op) in tickets.zip(command.op.unbundled()) {
+                    let routed = Routed::again(*ticket, ForwardBody::Write(op), bundle.deadline_us);
+                    self.attempt_ended_here(host, routed, outcome.clone());
+                }
+            }
+            _ => tickets.for_each(|ticket| self.ended(host, Waiter::Client(*ticket), outcome.clone())),
+        }
     }
 
     /// An attempt that was under way at this store has ended.

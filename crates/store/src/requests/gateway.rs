@@ -23,7 +23,7 @@ use super::spread;
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 use crate::host::Host;
 use crate::model;
-use crate::pending::routed::{Room, Routed, Ticket};
+use crate::pending::routed::{LaneKey, Room, Routed, Ticket};
 use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
 use crate::shards::router::Place;
@@ -187,6 +187,35 @@ impl Requests {
             }
             verdict => self.dispatch(host, shards, times, place, to, (routed, verdict)),
         }
+    }
+
+    /// Whether requests of a lane are under way or wait.
+    #[inline]
+    pub(crate) fn has_lane(&self, lane: LaneKey) -> bool {
+        self.lanes.has(lane)
+    }
+
+    /// Takes a write that a leader here takes next, unless it would have to wait.
+    #[inline]
+    pub(crate) fn write_here<E: Engine>(
+        &mut self,
+        host: &Host<E>,
+        id: RequestId,
+        lane: LaneKey,
+    ) -> Option<Ticket> {
+        let ticket = Ticket {
+            id,
+            lane,
+            order: self.last_order + 1,
+            write: true,
+            settles: false,
+        };
+        if self.under_way >= host.options.requests_max || !self.lanes.try_write(&ticket, host.id()) {
+            return None;
+        }
+        self.under_way += 1;
+        self.last_order = ticket.order;
+        Some(ticket)
     }
 
     /// The store that should get a request: the leader if it is known, and otherwise a store that may know it.
@@ -412,6 +441,7 @@ impl Requests {
     }
 
     /// Ends a request that a leader had taken.
+    #[inline]
     pub(crate) fn finish<E: Engine>(&mut self, host: &mut Host<E>, ticket: &Ticket, outcome: ClientOutcome) {
         let effect = matches!(outcome, ClientOutcome::Done(_) | ClientOutcome::Unknown(_));
         self.lanes.ended(ticket, effect);

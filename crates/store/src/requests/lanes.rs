@@ -19,6 +19,7 @@
 //! 6. A read whose answer is too long for its client comes back, and is **deferred**: it keeps its place, but waits until
 //!    the driver resumes it (`deferring`).
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};
 
 use quorate_proto::ForwardBody;
@@ -150,6 +151,22 @@ impl Lanes {
         }
     }
 
+    /// Records that a new write is sent to `to`, if it may be. Returns whether it is.
+    #[inline]
+    pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId) -> bool {
+        let lane = self.lanes.entry(ticket.lane).or_insert_with(Lane::new);
+        let goes = lane.waiting.is_empty() && matches!(lane.judge(ticket, Some(to)), Verdict::Go { .. });
+        if goes {
+            (lane.writes, lane.at, lane.newest) = (lane.writes + 1, to, ticket.order);
+        }
+        goes
+    }
+
+    #[inline]
+    pub(crate) fn has(&self, key: LaneKey) -> bool {
+        self.lanes.contains_key(&key)
+    }
+
     pub(crate) fn free_buffers(&mut self) {
         self.lanes.shrink_to_fit();
         self.ready.shrink_to_fit();
@@ -221,10 +238,11 @@ impl Lanes {
 
     /// Records that a request under way has ended. `effect`: it has taken effect, or may take effect.
     pub(crate) fn ended(&mut self, ticket: &Ticket, effect: bool) {
-        let Some(lane) = self.lanes.get_mut(&ticket.lane) else {
+        let Entry::Occupied(mut found) = self.lanes.entry(ticket.lane) else {
             debug_assert!(false, "request {} ends without a lane", ticket.id.0);
             return;
         };
+        let lane = found.get_mut();
         *(if ticket.write {
             &mut lane.writes
         } else {
@@ -237,7 +255,7 @@ impl Lanes {
         if !lane.waiting.is_empty() {
             self.ready.push(ticket.lane);
         } else if !lane.is_busy() {
-            self.lanes.remove(&ticket.lane);
+            found.remove();
         }
     }
 

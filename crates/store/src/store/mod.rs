@@ -13,6 +13,7 @@
 //! | `peers` | handles messages of other nodes |
 //! | `workers`, `telling` | exchange messages with the other workers of the store |
 //! | `lead` | takes requests as a leader |
+//! | `shortcut` | takes the most common of them by a shorter way |
 //! | `follow`, `follower_reads` | serve reads as a follower |
 //! | `read_jobs`, `read_lines` | have long and cold reads done by jobs |
 //! | `rounds` | takes what a model has held back, and has the driver run its rounds |
@@ -47,6 +48,7 @@ mod read_jobs;
 mod read_lines;
 mod regions;
 mod rounds;
+mod shortcut;
 mod sleep;
 mod status;
 mod telling;

@@ -40,7 +40,7 @@ pub(super) fn line_of(shard: ShardId, read: &PendingRead) -> Line {
         (Waiter::Client(ticket), _) => Line::Lane(ticket.lane),
         (Waiter::Peer { store, .. }, Some(slot)) if shard != CONTROLLER => Line::Slot(*store, slot),
         (Waiter::Peer { store, .. }, _) => Line::Shard(*store, shard),
-        (Waiter::Session(_) | Waiter::None, _) => Line::None,
+        (Waiter::Session(_) | Waiter::None | Waiter::Bundle(_), _) => Line::None,
     }
 }
 

@@ -68,6 +68,14 @@ impl Trace {
         role: Role::Plain,
     };
 
+    #[inline]
+    pub(in crate::client) fn of_plain_write(slot: u16) -> Self {
+        Self {
+            slot,
+            ..Self::ANY_WRITE
+        }
+    }
+
     #[inline(always)]
     pub(super) fn of(request: &ClientRequest, crosses: bool) -> Self {
         let mut home = NO_SLOT;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use quorate_keyspace as kv;
 use quorate_keyspace::scripts::scripted;
 use quorate_proto::{Answer, Op};
-use quorate_raft::Term;
+use quorate_raft::{Index, Term};
 
 use super::Redis;
 use super::queue::Queue;
@@ -57,6 +57,13 @@ impl Redis {
             self.watches.proposed(&op, shard.last_taken().next().0);
         }
         op
+    }
+
+    #[inline]
+    pub(crate) fn set_proposed(&mut self, key: &[u8], index: Index) {
+        if !self.watches.is_empty() {
+            self.watches.doubt(key, index.0);
+        }
     }
 
     /// Sends back all that is held, because this replica no longer leads. None of it was proposed.

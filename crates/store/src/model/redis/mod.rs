@@ -3,7 +3,7 @@
 //! | file | duty |
 //! | --- | --- |
 //! | `apply`, `summary` | apply writes, and pick the rows of which the others must hear |
-//! | `reads`, `long_replies` | answer reads: at once, in parts, or for a backup |
+//! | `reads`, `key_reads`, `long_replies` | answer reads: at once, in parts, or for a backup |
 //! | `sweeps`, `expiry` | remove what has expired or was deleted (rules T) |
 //! | `conversion` | gives large keys of older versions their new forms |
 //! | `queue`, `holding` | hold requests back while scripts run (rules X) |
@@ -26,6 +26,7 @@ mod counting;
 mod expiry;
 mod holding;
 mod idle;
+mod key_reads;
 pub(super) mod listings;
 pub(super) mod long_replies;
 mod pace;

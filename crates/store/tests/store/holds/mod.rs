@@ -22,13 +22,21 @@ mod jobs;
 mod prepared;
 mod reading;
 mod scene;
+mod shortcut;
 
 type Named = (&'static str, fn(&mut scene::Scene));
 
 /// Plays one scene after the other as the seed grows. The error is the claim of the scene.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), String> {
-    let scenes = [holding::SCENES, prepared::SCENES, reading::SCENES, jobs::SCENES].concat();
+    let scenes = [
+        holding::SCENES,
+        prepared::SCENES,
+        reading::SCENES,
+        jobs::SCENES,
+        shortcut::SCENES,
+    ]
+    .concat();
     let (name, play) = scenes[seed as usize % scenes.len()];
     std::panic::catch_unwind(|| play(&mut scene::Scene::new())).map_err(|_| name.replace('_', " "))
 }

@@ -1,0 +1,87 @@
+//! Gathers the plain SETs of a turn into one entry, so that the core, the log and the followers handle one and not many.
+
+use bytes::Bytes;
+use quorate_proto::{Feature, Op, PlainSet};
+use quorate_storage::engine::Engine;
+
+use super::Replica;
+use crate::host::Host;
+use crate::pending::routed::Ticket;
+use crate::pending::waiters::{Bundled, NewWrite, Waiter};
+use crate::time::Times;
+
+/// An entry of this size is still applied on the reactor.
+const SETS_MAX: usize = 128;
+const BYTES_MAX: usize = 32 << 10;
+
+impl Replica {
+    /// Whether a SET may share an entry now. Not if a split may be in the log before it: the whole entry would be refused
+    /// for one key, and later writes of the other keys would overtake it.
+    #[inline]
+    pub(crate) fn bundles<E: Engine>(&self, host: &Host<E>, op: &Op) -> bool {
+        let term = self.raft.term();
+        let keeps_slots = self.applied.term == term && !self.is_splitting();
+        keeps_slots
+            && host.knows(Feature::LargeKeys)
+            && !host.health.may_lack_space()
+            && !self.model.holds_back(term, op)
+    }
+
+    /// Takes a SET for which [`Replica::bundles`] holds.
+    #[inline]
+    pub(crate) fn take_set<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        times: Times,
+        (ticket, timeout_ms): (Ticket, u32),
+        (slot, set): (u16, PlainSet<'_>),
+    ) {
+        let bundle = &self.writes.bundle;
+        let has_room = (1..SETS_MAX).contains(&bundle.tickets.len()) && bundle.sets.bytes() < BYTES_MAX;
+        if !has_room || (bundle.times.wall_ms, bundle.timeout_ms) != (times.wall_ms, timeout_ms) {
+            self.begin_bundle(host, times, timeout_ms);
+        }
+        self.writes.bundle.tickets.push(ticket);
+        self.writes.bundle.sets.add(slot, set, times.wall_ms);
+        let index = self.last_taken();
+        self.model.set_proposed(set.key, index);
+    }
+
+    #[inline(never)]
+    fn begin_bundle<E: Engine>(&mut self, host: &mut Host<E>, times: Times, timeout_ms: u32) {
+        self.end_bundle();
+        self.writes.stamp_ms = self.next_stamp_ms(times);
+        (self.writes.bundle.times, self.writes.bundle.timeout_ms) = (times, timeout_ms);
+        self.writes.bundle.tickets.reserve(8);
+        self.writes.payloads.push(Bytes::new());
+        self.mark_dirty(host);
+    }
+
+    /// Comes before another write is taken, and before the new writes are used.
+    pub(super) fn end_bundle(&mut self) {
+        let writes = &mut self.writes;
+        let bundle = &mut writes.bundle;
+        if bundle.tickets.is_empty() {
+            return;
+        }
+        let entry = bundle
+            .sets
+            .finish(writes.stamp_ms, writes.stamp_ms - bundle.times.wall_ms);
+        writes.payloads[writes.new.len()] = entry.clone();
+        // The entry itself is counted when it is proposed.
+        self.load.serve(bundle.tickets.len() as u64 - 1);
+        let deadline_us = bundle
+            .times
+            .mono_us
+            .saturating_add(u64::from(bundle.timeout_ms) * 1000);
+        writes.new.push(NewWrite {
+            waiter: Waiter::Bundle(Box::new(Bundled {
+                tickets: std::mem::take(&mut bundle.tickets),
+                entry,
+                deadline_us,
+            })),
+            deadline_us,
+            request: None,
+        });
+    }
+}
