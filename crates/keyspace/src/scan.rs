@@ -14,7 +14,7 @@ use super::{
     layout::Spaces,
     times::ReadTime,
     txn::Txn,
-    value::{Stored, malformed},
+    value::{Stored, is_listed, malformed},
 };
 
 /// Looks at about `limit` keys, live or not, but at least at one, or a scan could stand still. A run of keys at one position
@@ -73,16 +73,6 @@ pub(crate) fn scan_home(
         time,
         asked,
     )
-}
-
-/// Whether a key is listed and counted. A page promises nothing about keys that come and go meanwhile. So it may hide
-/// keys that have only expired by the wall clock.
-pub(crate) fn is_listed(stored: &Stored, time: ReadTime) -> bool {
-    let time = ReadTime {
-        shard_ms: time.shard_ms.max(time.wall_ms),
-        wall_ms: time.wall_ms,
-    };
-    !stored.has_ended(time) && !stored.has_no_field_left(time.wall_ms)
 }
 
 fn rows_of(view: &dyn View, home: Home, from: ScanPosition, end_slot: u16) -> Pairs<'_> {

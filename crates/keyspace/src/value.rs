@@ -269,6 +269,16 @@ pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     }
 }
 
+/// Whether a key is listed and counted. A page promises nothing about keys that come and go meanwhile. So it may hide
+/// keys that have only expired by the wall clock.
+pub(crate) fn is_listed(stored: &Stored, time: ReadTime) -> bool {
+    let time = ReadTime {
+        shard_ms: time.shard_ms.max(time.wall_ms),
+        wall_ms: time.wall_ms,
+    };
+    !stored.has_ended(time) && !stored.has_no_field_left(time.wall_ms)
+}
+
 /// Whether a value is a string without a deadline, as far as its first byte tells.
 #[inline]
 pub(crate) fn is_lasting_string(value: &[u8]) -> bool {

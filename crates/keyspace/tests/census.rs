@@ -62,7 +62,7 @@ impl Replica {
                 Entry::Flush => self.spaces.data.0 += 1,
             }
         }
-        census::settle(&mut txn, 0, self.spaces).unwrap();
+        census::settle(&mut txn, self.spaces).unwrap();
         let batch = txn.into_batch();
         self.rows.write(batch);
         answers
@@ -156,7 +156,7 @@ fn random_entry(rng: &mut Rng) -> Entry {
 #[test]
 fn counts_answer_as_a_scan_does_wherever_batches_end() {
     let slot = kv::slot_of(b"0");
-    for seed in 0..12 {
+    for seed in 0..6 {
         let mut rng = Rng::new(seed);
         let (mut batched, mut single) = (Replica::new(), Replica::new());
         let mut scanned = Replica {

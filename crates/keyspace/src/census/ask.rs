@@ -11,10 +11,9 @@ use super::question::Question;
 use super::rows::{Count, Progress, by_slot, count_row, sum, total_row};
 use crate::home::{self, Home};
 use crate::keys::Keys;
-use crate::layout::{Space, expiry_key, expiry_range, slot_of, split_expiry_key};
-use crate::scan::is_listed;
+use crate::layout::{Space, Spaces, expiry_key, expiry_range, slot_of, split_expiry_key};
 use crate::times::ReadTime;
-use crate::value::{Stored, malformed};
+use crate::value::{Stored, is_listed, malformed};
 
 /// The most entries of the expiry index that one request looks up. If sweeps are further behind, pages count the keys.
 const DUE_MAX: usize = 1 << 16;
@@ -79,6 +78,21 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
     }
     // It is below zero only where the coordinator has guessed rows, and then it is not used.
     Ok(Some(count.max(0) as u64))
+}
+
+impl Question {
+    /// The value of its row in the shard that has these slots. There is none if the keys have to be scanned.
+    pub(crate) fn answer(
+        &self,
+        view: &dyn View,
+        spaces: Spaces,
+        slots: Range<u16>,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let home = self.generation.map_or(Home::Slots(spaces.data), |generation| {
+            Home::Together(spaces.sessions, generation)
+        });
+        Ok(live(view, spaces.sessions, home, slots, self.time)?.map(|live| Self::value_of(live.keys)))
+    }
 }
 
 /// Those of these slots that have keys, if so few have any that a scan should skip the others: they may be full of

@@ -8,25 +8,24 @@ use crate::home;
 use crate::layout::{DATA, HEADER_BYTES, Space, Spaces};
 use crate::txn::Txn;
 
-/// Adds to a shard's counts what its entries have changed, which is all of the transaction from change `from` on. It is
-/// called once, behind the shard's last entry in the batch.
+/// Adds to a shard's counts what its entries have changed. It is called once, behind the last one in the transaction.
 ///
 /// # Errors
 ///
 /// The engine's, and damage found in it. The transaction is unchanged then.
-pub fn settle(txn: &mut Txn<'_>, from: usize, spaces: Spaces) -> Result<(), EngineError> {
-    for (row, count) in new_counts(txn, from, spaces)? {
+pub fn settle(txn: &mut Txn<'_>, spaces: Spaces) -> Result<(), EngineError> {
+    for (row, count) in new_counts(txn, spaces)? {
         count.save(txn, row);
     }
     Ok(())
 }
 
-fn new_counts(txn: &Txn<'_>, from: usize, spaces: Spaces) -> Result<Vec<(Bytes, Count)>, EngineError> {
+fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<(Bytes, Count)>, EngineError> {
     let (beneath, changes) = txn.as_layer();
     // A read through the transaction makes it index its changes, which plain SETs are spared.
     let mut counts = beneath;
     let mut differences = Vec::new();
-    for (row, value) in &changes[from..] {
+    for (row, value) in changes {
         if row[0] == home::COUNT {
             counts = txn;
         }

@@ -1,22 +1,19 @@
 //! The coordinator learns of shards only by fetching rows. So it asks for a count by the name of a row that no shard
 //! stores, and which the shard's leader computes.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
 
-use super::ask::live;
 use crate::home::{self, Home};
-use crate::layout::{COUNT, Spaces, prefix_of};
+use crate::layout::{COUNT, prefix_of};
 use crate::times::ReadTime;
 
 /// How many keys of a database live at a time.
 #[derive(Debug)]
 pub(crate) struct Question {
     /// That of a database from 1 on.
-    generation: Option<u64>,
-    time: ReadTime,
+    pub(super) generation: Option<u64>,
+    pub(super) time: ReadTime,
 }
 
 impl Question {
@@ -53,19 +50,6 @@ impl Question {
         [&row[..1], &slot.to_be_bytes(), &row[1 + size_of::<u16>()..]]
             .concat()
             .into()
-    }
-
-    /// The value of its row in the shard that has these slots. There is none if the keys have to be scanned.
-    pub(crate) fn answer(
-        &self,
-        view: &dyn View,
-        spaces: Spaces,
-        slots: Range<u16>,
-    ) -> Result<Option<Bytes>, EngineError> {
-        let home = self.generation.map_or(Home::Slots(spaces.data), |generation| {
-            Home::Together(spaces.sessions, generation)
-        });
-        Ok(live(view, spaces.sessions, home, slots, self.time)?.map(|live| Self::value_of(live.keys)))
     }
 
     pub(crate) fn value_of(keys: i64) -> Bytes {

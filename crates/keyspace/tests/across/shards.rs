@@ -113,7 +113,7 @@ impl Part {
         .unwrap();
         if self.keeps_counts {
             census::step(&mut txn, self.spaces, self.slots.clone(), 1).unwrap();
-            census::settle(&mut txn, 0, self.spaces).unwrap();
+            census::settle(&mut txn, self.spaces).unwrap();
         }
         let batch = txn.into_batch();
         self.engine.write(batch).unwrap();

@@ -73,7 +73,7 @@ impl Shard {
         while !self.counts_keys {
             let mut txn = Txn::new(&self.rows);
             self.counts_keys = census::step(&mut txn, SPACE.into(), 0..SLOTS, census::STEP_ROWS).unwrap();
-            census::settle(&mut txn, 0, SPACE.into()).unwrap();
+            census::settle(&mut txn, SPACE.into()).unwrap();
             let changes = txn.into_batch().changes;
             self.rows.all.extend(changes);
         }
@@ -225,7 +225,7 @@ impl Shard {
         let mut txn = Txn::new(&self.rows);
         let answer = apply(&mut txn, SPACE, self.now_ms, &mut self.generations, op).unwrap();
         if self.counts_keys {
-            census::settle(&mut txn, 0, SPACE.into()).unwrap();
+            census::settle(&mut txn, SPACE.into()).unwrap();
         }
         let changes = txn.into_batch().changes;
         changes
