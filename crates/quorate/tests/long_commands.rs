@@ -78,11 +78,9 @@ fn jobs_apply_a_long_command_on_all_replicas_and_it_survives_a_kill() {
         cluster
             .nodes
             .iter()
-            .all(|node| metric(node, "quorate_store_apply_jobs_total") > 0.0)
+            .all(|node| metric(node, "store_apply_jobs_total") > 0.0)
     });
-    cluster.nodes.iter_mut().for_each(|node| node.kill());
-    cluster.nodes.iter_mut().for_each(|node| node.start());
-    cluster.wait_ready();
+    cluster.restart();
     let mut client = connect(&cluster, 1, 1);
     assert_eq!(ask(&mut client, "GET runs"), bulk("1"));
     assert_eq!(ask(&mut client, "SINTERCARD 2 s c"), Reply::Int(4000));
@@ -91,7 +89,7 @@ fn jobs_apply_a_long_command_on_all_replicas_and_it_survives_a_kill() {
 /// Prints a row of the table: how long the commands take, and how long clients of another shard wait meanwhile.
 fn measure(cluster: &Cluster, client: &mut Piped, command: &str, times: usize) {
     let mut others: Vec<_> = (0..3).map(|node| connect(cluster, node, 0)).collect();
-    let elections = total(cluster, "quorate_store_elections_total");
+    let elections = total(cluster, "store_elections_total");
     let mut waits = Vec::new();
     let took = std::thread::scope(|scope| {
         let long = scope.spawn(|| {
@@ -120,7 +118,7 @@ fn measure(cluster: &Cluster, client: &mut Piped, command: &str, times: usize) {
     waits.sort_unstable();
     let (p99, longest) = (waits[waits.len() * 99 / 100], waits[waits.len() - 1]);
     println!("| {times} x `{command}` | {took:.1?} | {p99:.1?} | {longest:.1?} |");
-    assert_eq!(total(cluster, "quorate_store_elections_total"), elections);
+    assert_eq!(total(cluster, "store_elections_total"), elections);
 }
 
 #[test]

@@ -20,8 +20,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "equal positions have equal digests",
         file: "crates/store/src/store/apply.rs",
-        original: "`host.engine.write_prepared(prepared, rows)?`",
-        replacement: "host.engine.write(rows)?; host.engine.write_prepared(prepared, Default::default())?",
+        original: "let rows = `std::mem::take(&mut batch.rows)`;",
+        replacement: "if of_job.is_some() { host.engine.write(std::mem::take(&mut batch.rows))?; } std::mem::take(&mut batch.rows)",
     },
     Mutant {
         area: "applying",
@@ -81,16 +81,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "what has changed is invalidated",
         file: "crates/store/src/replica/beside.rs",
         original: "is_tracked: `true`,",
-        replacement: "false",
-    },
-    Mutant {
-        area: "applying",
-        name: "long-entry-times-requests-out",
-        breaks: "A5: requests get no more time behind a long entry",
-        suite: "scenes",
-        check: "a command gets no error",
-        file: "crates/store/src/replica/beside.rs",
-        original: "`ticks > u64::from(host.options.election_ticks)`",
         replacement: "false",
     },
 ];

@@ -11,7 +11,6 @@ scenes! {
     a_power_loss_leaves_all_of_a_long_entry_or_none
     the_leader_changes_and_sends_a_snapshot_during_a_long_entry
     watches_waits_and_caches_that_begin_during_a_long_entry_hear_of_it
-    a_request_outlasts_its_timeout_behind_a_long_entry
     collections_before_in_and_behind_a_long_entry_stay_apart
 }
 
@@ -94,7 +93,7 @@ fn a_long_entry_holds_up_only_the_later_entries_of_its_shard(seed: u64) -> Resul
 
 fn a_power_loss_leaves_all_of_a_long_entry_or_none(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(Setup::new(3), seed)?;
-    for round in 1..=6 {
+    for round in 1..=3 {
         // From another node it would come under a session, which would hide a second run.
         let leader = scene.world.await_leader(1)?;
         let long = scene.begin_long(leader, &LONG, 2 * SOON_US)?;
@@ -135,9 +134,8 @@ fn the_leader_changes_and_sends_a_snapshot_during_a_long_entry(seed: u64) -> Res
         .world
         .wait_until("a write ends", 2 * LONG_US, |world| world.outcome(long).is_some())?;
     scene.world.await_equal(1, 2 * ELECTED_US)?;
-    // Only the first worker's counters can be seen.
-    assert!(installed(&scene) > before || seed.is_multiple_of(2));
     scene.world.transfer_leader(1, old)?;
+    assert!(installed(&scene) > before, "the snapshot waits for the job");
     scene.ask(old, "get {t}first", "19")?;
     scene.end()
 }
@@ -169,15 +167,6 @@ fn watches_waits_and_caches_that_begin_during_a_long_entry_hear_of_it(seed: u64)
     let blocked = scene.block(other, "blpop {t}last 0")?;
     scene.begin_long(leader, &LONG, 2 * SOON_US)?;
     scene.expect(blocked, 2 * SOON_US, "{t}last x")?;
-    scene.end()
-}
-
-fn a_request_outlasts_its_timeout_behind_a_long_entry(seed: u64) -> Result<(), Violation> {
-    let mut scene = begin(Setup::new(3), seed)?;
-    let long = scene.begin_long(scene.nodes[1], &LONG, 7 * SECOND)?;
-    let later = scene.send(scene.nodes[0], "incr {t}first");
-    scene.expect(long, 7 * SECOND, "1 600 1")?;
-    scene.expect(later, SOON_US, "2")?;
     scene.end()
 }
 

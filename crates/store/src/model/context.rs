@@ -137,16 +137,9 @@ impl<'a> Applying<'a> {
         }
     }
 
-    /// Adds to what the entry publishes.
+    /// Notes what the command publishes.
     pub(super) fn publish(&mut self, publications: Vec<Publication>) {
-        match self
-            .notes
-            .iter_mut()
-            .rfind(|note| matches!(note, Note::Published(..)))
-        {
-            Some(Note::Published(entry, all)) if entry.index == self.entry.index => all.extend(publications),
-            _ => self.notes.push(Note::Published(self.entry, publications)),
-        }
+        self.notes.push(Note::Published(self.entry, publications));
     }
 
     /// Ends the transaction's journal. Returns the keys in it, for the clients that track them; `None` stands for all.

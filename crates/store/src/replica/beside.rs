@@ -163,10 +163,9 @@ impl Replica {
         if self.backlog.is_empty() {
             return;
         }
-        let ticks = self.backlog.waits_since().map_or(0, |since| host.ticks() - since);
-        if ticks > u64::from(host.options.election_ticks) {
-            host.deadlines
-                .long_apply(ticks * host.options.tick_us, times.mono_us);
+        if let Some(since) = self.backlog.waits_since() {
+            let taken_us = (host.ticks() - since) * host.options.tick_us;
+            host.deadlines.applying(taken_us, times.mono_us);
         }
         let (applied, commit) = (self.applied.index, self.raft.commit());
         let unapplied = self

@@ -71,3 +71,29 @@ impl ApplyLine {
         self.spent_rows += STEP_ROWS + rows;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Who gets a step in a turn, if each spends its share, or so many rows if that is more.
+    fn turn(line: &mut ApplyLine, rows: u64) -> Vec<u64> {
+        let mut served = Vec::new();
+        line.begin_turn();
+        while let Some((shard, share)) = line.next(&StoreOptions::default()) {
+            line.spend(share.max(rows));
+            served.push(shard.0);
+        }
+        line.shards.extend(served.iter().copied().map(ShardId));
+        served
+    }
+
+    #[test]
+    fn busy_shards_share_a_turn_and_those_left_out_come_first_in_the_next() {
+        let mut line = ApplyLine::default();
+        line.shards.extend((1..=6).map(ShardId));
+        assert_eq!(turn(&mut line, 0), [1, 2, 3, 4, 5, 6]);
+        assert_eq!(turn(&mut line, 1024), [1, 2, 3, 4]);
+        assert_eq!(turn(&mut line, 1024), [5, 6, 1, 2]);
+    }
+}

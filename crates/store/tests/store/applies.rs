@@ -1,6 +1,6 @@
 //! Which entries the reactor applies itself, and what bounds those that wait (rules A).
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Manage, Op, Outcome, Query};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Manage, Op, Outcome, Query, UnknownReason};
 use quorate_storage::StoreId;
 use quorate_store::{ClientOutcome, Input, JobKind, ReadFrom, StoreOptions};
 
@@ -27,8 +27,8 @@ fn unapplied(cluster: &Cluster, node: usize) -> u64 {
 #[test]
 fn an_entry_is_left_to_a_job_for_its_size_or_for_what_it_writes() {
     // Version 1 writes a string whole.
-    let mut cluster = Cluster::with_versions(&[1], &StoreOptions::default());
-    cluster.wait_leader();
+    let mut cluster = Cluster::with_versions(&[1; 3], &StoreOptions::default());
+    let leader = cluster.wait_leader();
     let far = ForwardBody::Write(Op::SetRange {
         key: "far".into(),
         offset: 2 << 20,
@@ -38,13 +38,13 @@ fn an_entry_is_left_to_a_job_for_its_size_or_for_what_it_writes() {
         .into_iter()
         .enumerate()
     {
-        cluster.ask(0, 0, body);
+        cluster.ask(leader, 0, body);
         cluster.run();
         assert!(matches!(
-            cluster.nodes[0].replies.pop(),
+            cluster.nodes[leader].replies.pop(),
             Some(ClientOutcome::Done(_))
         ));
-        assert_eq!(cluster.nodes[0].store.counters().apply_jobs, jobs as u64);
+        assert_eq!(cluster.nodes[leader].store.counters().apply_jobs, jobs as u64);
     }
 }
 
@@ -179,6 +179,20 @@ fn the_job_of_a_removed_replica_writes_nothing() {
     }
     cluster.run();
     assert_eq!(cluster.nodes[gone].data_pairs(), 0);
+}
+
+#[test]
+fn a_long_entry_gets_25_seconds_more_than_its_timeout_and_no_more() {
+    let (mut cluster, leader, gateway) = begin();
+    for (seconds, outcome) in [(29, OK), (31, ClientOutcome::Unknown(UnknownReason::Timeout))] {
+        cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = true);
+        cluster.ask(gateway, 0, put("k", &"v".repeat(70_000)));
+        cluster.tick(20 * seconds);
+        cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = false);
+        cluster.run();
+        assert_eq!(cluster.nodes[gateway].replies.pop(), Some(outcome));
+        assert_eq!(cluster.leader(), Some(leader));
+    }
 }
 
 #[test]
