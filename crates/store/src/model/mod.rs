@@ -49,7 +49,6 @@ pub(crate) use notes::Note;
 pub(crate) use post::Post;
 /// Redis's commands, for the crates above the store.
 pub use quorate_keyspace as kv;
-pub(crate) use quorate_keyspace::slot_of_query;
 pub(crate) use reading::{Found, Reading};
 pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
@@ -59,7 +58,7 @@ pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{
     add_trials, address_of_body, address_of_op, address_of_query, feature_of, fingerprint, frees_space,
     has_too_long_key, is_never_recorded, is_on_keys, is_step_of_batch, may_be_limited, needs_quorum,
-    needs_session, prepare_retry, question_about, slot_of_answer,
+    needs_session, prepare_retry, question_about, slot_of_answer, slot_of_query,
 };
 pub use rounds::{Round, Rounded};
 pub(crate) use rounds::{RoundEnd, RoundOf};

@@ -67,6 +67,11 @@ pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
     })
 }
 
+/// The slot by which a read is routed, if it has one.
+pub(crate) fn slot_of_query(query: &Query) -> Option<u16> {
+    kv::slot_of_query(query)
+}
+
 /// The address of a request; `None` for one on the whole shard.
 #[inline]
 pub(crate) fn address_of_body(body: &ForwardBody) -> Option<Address> {
