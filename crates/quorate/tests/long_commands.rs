@@ -86,6 +86,29 @@ fn jobs_apply_a_long_command_on_all_replicas_and_it_survives_a_kill() {
     assert_eq!(ask(&mut client, "SINTERCARD 2 s c"), Reply::Int(4000));
 }
 
+#[test]
+fn long_reads_are_jobs_and_keep_their_place_in_a_pipeline_on_every_node() {
+    const COUNT: usize = 5000;
+    let cluster = Cluster::start(3, &["--request-timeout-ms=50000"]);
+    fill(&mut Piped::to(&cluster), "RPUSH l", COUNT, |n| format!("{n:020}"));
+    let all: Vec<_> = (0..COUNT).map(|n| bulk(&format!("{n:020}"))).collect();
+    for node in 0..3 {
+        let (mut sender, _) = connect(&cluster, node, 1).into_socket();
+        sender
+            .write_all(b"LRANGE l 0 -1\r\nLLEN l\r\nRPOP l\r\n")
+            .unwrap();
+        let mut client = Client::over(sender, &cluster.nodes[node].addr(), PATIENCE);
+        let left = COUNT - node;
+        assert!(client.receive().unwrap() == Reply::Array(all[..left].to_vec()));
+        assert_eq!(client.receive().unwrap(), Reply::Int(left as i64));
+        assert_eq!(client.receive().unwrap(), all[left - 1]);
+        assert!(matches!(ask(&mut client, "QUORATE DIGEST 1"), Reply::Array(parts) if parts.len() == 3));
+    }
+    until("the jobs are counted", || {
+        total(&cluster, "store_medium_jobs_total") >= 3.0
+    });
+}
+
 /// Prints a row of the table: how long the commands take, and how long clients of another shard wait meanwhile.
 fn measure(cluster: &Cluster, client: &mut Piped, command: &str, times: usize) {
     let mut others: Vec<_> = (0..3).map(|node| connect(cluster, node, 0)).collect();
@@ -146,6 +169,9 @@ fn other_shards_are_served_during_commands_on_a_million_elements() {
         ("XTRIM x MAXLEN 1000", 1),
         ("XGROUP DELCONSUMER x g a", 1),
         ("ZREVRANK z m500000", 50),
+        ("ZRANGE z 0 -1 WITHSCORES", 1),
+        ("SMEMBERS s", 1),
+        ("LRANGE l 0 999", 1000),
         ("ZUNIONSTORE u 1 z", 1),
         ("ZREMRANGEBYSCORE z 0 500000", 1),
         ("LREM l 1 m500000", 1),

@@ -8,6 +8,8 @@ use quorate_keyspace::{
 };
 use quorate_proto::{Answer, Op, Query, Run, RunIn, Token};
 use quorate_request::SLOTS;
+use quorate_shard::Budgeted;
+use quorate_storage::engine::{EngineError, View};
 
 use super::engine::{Cost, Rows};
 
@@ -25,6 +27,8 @@ pub(crate) struct Shard {
     counts_keys: bool,
     /// Set by [`Shard::try_out`].
     pub(super) has_written: bool,
+    /// Whether each command is also run within small budgets.
+    pub(super) tries_budgets: bool,
 }
 
 impl Default for Shard {
@@ -53,6 +57,7 @@ impl Shard {
             seed: 0,
             counts_keys: false,
             has_written: false,
+            tries_budgets: false,
         }
     }
 
@@ -188,11 +193,34 @@ impl Shard {
             .count()
     }
 
+    /// Wherever a budget ends, the work must say so. If it took that for the end of a range, its result would be wrong.
+    fn swallows_no_postponement<T: PartialEq>(
+        &self,
+        what: &dyn std::fmt::Debug,
+        work: impl Fn(&dyn View) -> Result<T, EngineError>,
+    ) {
+        if !self.tries_budgets {
+            return;
+        }
+        let cost = self.full_cost();
+        for rows in (0..12).chain([16, 23, 40]) {
+            let view = Budgeted::new(&self.rows, rows);
+            match work(&view) {
+                Err(error) => assert!(error.is_postponed(), "{what:?} within {rows} rows: {error}"),
+                Ok(_) if !view.is_spent() => break,
+                // It may have read ahead.
+                Ok(result) => assert!(result == work(&self.rows).unwrap(), "{what:?} within {rows} rows"),
+            }
+        }
+        self.rows.touched.set(cost);
+    }
+
     pub(super) fn read(&self, asked: &Query) -> Answer {
         let time = ReadTime {
             shard_ms: self.now_ms,
             wall_ms: self.now_ms,
         };
+        self.swallows_no_postponement(asked, |view| query(view, SPACE, time, asked));
         if let Some(part) = part(&self.rows, SPACE.into(), time, asked, None).unwrap() {
             assert_eq!(part.next, None);
             return Answer::Reply(part.tokens);
@@ -206,6 +234,11 @@ impl Shard {
     /// Counts what an entry would cost, and changes nothing.
     pub(super) fn try_out(&mut self, op: &Op) -> Answer {
         let generations = self.generations.clone();
+        self.swallows_no_postponement(op, |view| {
+            let mut txn = Txn::new(view);
+            let answer = apply(&mut txn, SPACE, self.now_ms, &mut generations.clone(), op)?;
+            Ok((answer, txn.into_batch().changes))
+        });
         let (answer, changes) = self.changes_of(op);
         self.generations = generations;
         self.has_written |= !changes.is_empty();

@@ -183,6 +183,7 @@ fn check(subject: &Subject) -> Vec<String> {
             shard.run(&filled_in(subject.end, elements));
             shard.upgrade();
         }
+        shards[1].tries_budgets = !is_converted;
         for case in cases.iter().filter(|case| case.runs_in(database)) {
             let forms = if is_converted { "converted" } else { "new" };
             let what = format!(
