@@ -315,7 +315,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "clients see a linearizable history",
         file: "crates/keyspace/src/apply/strings.rs",
-        original: "if `old.payload != expected` {",
+        original: "if `old.string_len() != expected.len() || self.whole(key, &old)? != expected` {",
         replacement: "false",
     },
     Mutant {

@@ -20,7 +20,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/keyspace/src/watches.rs",
-        original: "self.forget(&key, |watch| `watch.database == 0`);",
+        original: "self.written(&key, value.as_ref(), |watch| `watch.database == 0`);",
         replacement: "watch.database == 0 && watch.fingerprint != ABSENT",
     },
     Mutant {

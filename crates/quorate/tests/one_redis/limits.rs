@@ -49,7 +49,7 @@ fn a_transaction_that_writes_too_much_changes_nothing() {
     let cluster = Cluster::alone_with(PATIENT);
     expect(
         &mut open(&cluster, 0),
-        "MULTI; INCR a; SETRANGE b 34000000 x; SETRANGE c 34000000 x; EXEC; EXISTS a b c",
+        "MULTI; INCR a; SETRANGE b 34000000 x; BITOP OR b b; COPY b c; EXEC; EXISTS a b c",
         "+OK; -ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing; :0",
     );
 }

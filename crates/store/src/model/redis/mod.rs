@@ -119,6 +119,11 @@ impl Redis {
         self.generations = Generations::new(of.sessions);
     }
 
+    /// Whether a leader has not yet seen that its shard has only new forms.
+    pub(super) fn is_converting(&self) -> bool {
+        !self.conversion.has_ended
+    }
+
     pub(super) fn last_published(&self) -> EntryMark {
         self.last_published
     }

@@ -31,7 +31,9 @@ impl Redis {
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
-        let mut sweeps = self.conversions(searcher, shard, tick)?;
+        let mut sweeps = self
+            .conversion
+            .next(&mut self.generations, &self.holds, searcher, shard, tick)?;
         let goes_on = self.expiry.has_backlog || self.expiry.search.is_under_way();
         if (tick.number.is_multiple_of(SWEEP_TICKS) || goes_on) && !self.expiry.is_sweeping {
             sweeps.extend(self.sweep_keys(searcher, shard, tick.steady_ms)?);

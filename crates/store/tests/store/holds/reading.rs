@@ -84,11 +84,13 @@ fn a_range_says_how_far_it_was_read(scene: &mut Scene) {
 }
 
 fn an_answer_is_bounded_and_never_empty(scene: &mut Scene) {
-    let grow = Op::SetRange {
-        key: "a".into(),
-        offset: Held::BYTES_MAX as u64,
-        value: "x".into(),
-    };
+    // One row, as older releases write a long string.
+    let grow = Op::Ran(Box::new(quorate_proto::Ran {
+        slot: kv::slot_of(b"a"),
+        changes: vec![(row("a"), Some(vec![0; Held::BYTES_MAX + 1].into()))],
+        publications: Vec::new(),
+        reply: Reply::of(|reply| reply.ok()),
+    }));
     scene.ask([ForwardBody::Write(grow)]);
     for keys in [["a", "b"], ["b", "a"]] {
         let held = scene.held(Hold {
