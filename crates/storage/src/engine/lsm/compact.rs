@@ -253,9 +253,8 @@ impl<'a> Compactor<'a> {
             return Ok(Step::Nothing);
         }
         let (bytes, table_bytes) = (Census::of(&self.levels()).bytes, shared.options.table_bytes);
-        let step = if (1..=REWRITTEN_TABLES_MAX * table_bytes).contains(&bytes)
-            && shared.room.has_for_merge(bytes)
-        {
+        // The store may be busy, so nothing long is done at once.
+        let step = if (1..=2 * MERGED_MAX).contains(&bytes) && shared.room.has_for_merge(bytes) {
             let step = shared.tree.merge_all(table_bytes)?;
             shared.publish(None)?;
             step

@@ -53,6 +53,7 @@ use crate::engine::{Bounds, EngineError};
 const TABLES: &str = "tables";
 /// Bytes between two looks at the disk.
 const LOOKED_AFTER_BYTES: usize = 256 << 10;
+const SMALL_CACHE_BYTES: u64 = 1 << 30;
 
 /// A version of the tables. Their files stay as long as this does; whoever drops the last reference deletes those that
 /// newer versions do not have.
@@ -471,6 +472,11 @@ impl Tree {
         {
             // The first two levels are small, and are rewritten all the time.
             config.data_block_compression_policy = CompressionPolicy::new([None, None, Lz4]);
+            // A compressed table may have a hundred times the keys, and each block of its index has to fit into the cache.
+            let is_small = self.cache.figures().cache_capacity_bytes < SMALL_CACHE_BYTES;
+            let has_parts = PinningPolicy::new([false, false, is_small, true]);
+            config.index_block_partitioning_policy = has_parts.clone();
+            config.filter_block_partitioning_policy = has_parts;
         }
     }
 
