@@ -4,10 +4,10 @@ use quorate_proto::ReplyWriter;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::string::value;
-use super::{Args, Done, Failure, Function, commands};
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::key_events::Class;
 use crate::keys::Keys;
-use crate::value::Kind;
+use crate::value::{Kind, Stored};
 
 commands! {
     for Function { group: "string", acl: "string" }
@@ -42,6 +42,11 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
+    const EQUAL: Self = Self {
+        is_of_digest: false,
+        wants_equal: true,
+    };
+
     pub(super) fn parse(word: &[u8]) -> Option<Self> {
         let all = [
             ("ifeq", false, true),
@@ -56,6 +61,23 @@ impl Comparison {
             is_of_digest,
             wants_equal,
         })
+    }
+
+    /// Whether it holds of a key's string. One byte more than is given tells that a longer string differs.
+    pub(super) fn holds_of(
+        self,
+        keys: &Keys<'_, '_>,
+        key: &[u8],
+        stored: Option<&Stored>,
+        given: &[u8],
+    ) -> Result<bool, Stop> {
+        let end = if self.is_of_digest {
+            usize::MAX
+        } else {
+            given.len() + 1
+        };
+        let value = stored.map(|stored| keys.part(key, stored, 0..end)).transpose()?;
+        Ok(self.holds(value.as_deref(), given)?)
     }
 
     /// A key that is not there equals nothing.
@@ -93,7 +115,7 @@ fn delete_if(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
         Some(stored) if stored.kind == Kind::String => {
             let invalid = Failure::new("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
             let comparison = Comparison::parse(args.get(2)?).ok_or(invalid)?;
-            comparison.holds(Some(&keys.whole(key, &stored)?), args.get(3)?)?
+            comparison.holds_of(keys, key, Some(&stored), args.get(3)?)?
         }
         Some(_) => {
             return Err(Failure::new("ERR Key should be of string type if conditions are specified").into());
@@ -104,7 +126,8 @@ fn delete_if(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
 
 fn delete_if_equal(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
-    let holds = value(keys, key)?.as_ref() == Some(args.get(2)?);
+    let stored = keys.string(key)?;
+    let holds = Comparison::EQUAL.holds_of(keys, key, stored.as_ref(), args.get(2)?)?;
     delete(keys, key, holds, reply)
 }
 

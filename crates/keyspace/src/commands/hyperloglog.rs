@@ -50,7 +50,8 @@ fn open(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<(Stored, Sketch)>,
     let Some(stored) = keys.string(key)? else {
         return Ok(None);
     };
-    let sketch = Sketch::parse(&keys.whole(key, &stored)?)?;
+    // No sketch is that long, so the rest of a longer string does not change the error.
+    let sketch = Sketch::parse(&keys.part(key, &stored, 0..2 * sparse::BYTES_MAX)?)?;
     Ok(Some((stored, sketch)))
 }
 

@@ -293,9 +293,11 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let options = SetOptions::parse(args)?;
     let request = options.request(args, keys.now_ms())?;
     if let Some((comparison, at)) = options.comparison {
-        let old = value(keys, args.get(1)?)?;
-        if !comparison.holds(old.as_deref(), args.get(at)?)? {
-            reply.bulk_or_nil(old.as_deref().filter(|_| options.get));
+        let key = args.get(1)?;
+        let old = keys.string(key)?;
+        if !comparison.holds_of(keys, key, old.as_ref(), args.get(at)?)? {
+            let old = old.filter(|_| options.get).map(|old| keys.whole(key, &old));
+            reply.bulk_or_nil(old.transpose()?.as_deref());
             return Ok(());
         }
     }
