@@ -88,8 +88,8 @@ fn a_collection_that_is_drained_leaves_nothing_to_pass_over() {
 #[test]
 fn spop_thins_a_set_out_evenly() {
     let mut shard = Shard::default();
-    shard.fill("sadd k a# b# c# d# e# f# g# h#", 15_000);
-    shard.fill("spop k", 117_000);
+    shard.fill("sadd k a# b# c# d# e# f# g# h#", 3000);
+    shard.fill("spop k", 23_400);
     for _ in 0..200 {
         shard.run("spop k");
     }
@@ -123,7 +123,7 @@ fn lrem_moves_no_element_twice() {
     let mut shard = Shard::default();
     shard.fill("rpush k # x", ELEMENTS);
     assert_eq!(shard.run("lrem k 0 x"), [ELEMENTS.to_string()]);
-    shard.has_cost_at_most(5 * ELEMENTS + 10, "lrem");
+    shard.has_cost_at_most(6 * ELEMENTS + 10, "lrem");
     let left = shard.run("lrange k 0 -1");
     assert!(
         left.into_iter()

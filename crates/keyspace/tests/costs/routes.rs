@@ -36,6 +36,9 @@ impl Shard {
         if spec.is_inner {
             return self.walk(spec.name);
         }
+        if spec.name == "flushall" {
+            return tokens_of(self.try_out(&Op::FlushDatabases));
+        }
         let keys = args[1..].iter().cloned();
         let requests = match if self.database == 0 {
             spec.route

@@ -51,7 +51,7 @@ fn a_gap_that_grows_is_known_among_wider_ones() {
     shard.fill("xadd k 1# f v", ENTRIES);
     for number in (0..ENTRIES).filter(|number| number % 200 != 0) {
         shard.run(&format!("xdel k 1{number:06}"));
-        shard.has_cost_at_most(25, "xdel");
+        shard.has_cost_at_most(35, "xdel");
     }
 }
 

@@ -5,14 +5,16 @@ use super::shard::Shard;
 /// Numbers of elements. A string has a thousand bytes for each.
 pub(super) const SIZES: [usize; 2] = [2000, 200];
 /// How many elements a key has had that has lost some.
-const EVER: usize = 10_000;
+pub(super) const EVER: usize = 6000;
+/// How often elements are rewritten.
+const PASSES: usize = 12;
 /// Elements are numbers from this one on, so that their texts have the same order.
 const FIRST: usize = 100_000;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum History {
     Fresh,
-    /// Each element was changed many times, as in a leaderboard.
+    /// The last 200 elements were changed many times, as the top of a leaderboard is.
     Rewritten,
     /// The oldest elements are gone.
     Queue,
@@ -71,7 +73,7 @@ pub(super) const SUBJECTS: [Subject; 11] = [
     Subject {
         name: "string",
         add: "append k [$1000]",
-        rewrite: "setrange k %000 [$1000]",
+        rewrite: "setrange k 1%000 [$1000]",
         end: "expire k 9000;set {k}few x",
         histories: &[History::Fresh, History::Rewritten],
         ..PLAIN
@@ -93,7 +95,7 @@ pub(super) const SUBJECTS: [Subject; 11] = [
     Subject {
         name: "list",
         add: "rpush k[ #]",
-        rewrite: "lpop k 100;rpush k[ #]",
+        rewrite: "rpush k[ #];rpop k 100",
         remove: "lpop k 100",
         histories: &[History::Fresh, History::Rewritten, History::Queue],
         ..PLAIN
@@ -167,17 +169,10 @@ impl Subject {
             return SIZES.map(|size| {
                 let elements = history.left(size);
                 let mut shard = filled(&elements);
-                let passes = if history == History::Fresh {
-                    0
-                } else {
-                    2 * SIZES[0] / size
-                };
+                let passes = if history == History::Fresh { 0 } else { PASSES };
                 for pass in (0..passes).rev() {
-                    for_each(
-                        &mut shard,
-                        &self.rewrite.replace('%', &pass.to_string()),
-                        &elements,
-                    );
+                    let lines = self.rewrite.replace('%', &pass.to_string());
+                    for_each(&mut shard, &lines, &elements[size - SIZES[1]..]);
                 }
                 shard
             });

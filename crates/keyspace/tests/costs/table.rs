@@ -12,7 +12,7 @@ use quorate_testing::RedisServer;
 
 use super::engine::Cost;
 use super::shard::Shard;
-use super::subjects::{History, SIZES, SUBJECTS, Subject};
+use super::subjects::{EVER, History, SIZES, SUBJECTS, Subject};
 use crate::redis::{line, peer::Redis};
 
 /// What ten times the elements may cost: a factor, and so much more. One more level of a tree fits into that.
@@ -87,6 +87,16 @@ impl Case {
     /// In database 0 these are no work of a shard's keys: the store drops a space, or the coordinator copies.
     fn runs_in(&self, database: u8) -> bool {
         database > 0 || !["flushdb", "flushall", "swapdb", "move"].contains(&self.spec().name)
+    }
+
+    /// What a history may cost it. Listings of keys fall short of Redis, as docs/commands.md says: only the engine's compaction
+    /// takes deleted keys out of their way. They must not cost more than if these were still there.
+    fn wear(&self, history: History, size: usize) -> (usize, Cost) {
+        let has_lost_some = !matches!(history, History::Fresh | History::Rewritten);
+        match self.spec().name {
+            "keys" | "randomkey" | "scan" if has_lost_some => (EVER / size, WORN.1),
+            _ => WORN,
+        }
     }
 
     /// Its cost, or why it has not done its work.
@@ -168,7 +178,8 @@ fn settings(subject: &Subject) -> Vec<(History, u8, bool)> {
     all
 }
 
-fn check(subject: &Subject) -> Vec<String> {
+fn check(name: &str) {
+    let subject = SUBJECTS.iter().find(|subject| subject.name == name).unwrap();
     let mut cases = cases();
     cases.retain(|case| case.subjects.contains(&subject.name));
     let (mut fresh, mut faults) = (BTreeMap::new(), Vec::new());
@@ -198,28 +209,29 @@ fn check(subject: &Subject) -> Vec<String> {
                 if history == History::Fresh {
                     within(large, small, case.growth)?;
                 }
-                within(large, base[0], WORN).and(within(small, base[1], WORN))
+                within(large, base[0], case.wear(history, SIZES[0]))?;
+                within(small, base[1], case.wear(history, SIZES[1]))
             };
             faults.extend(judge().err().map(|fault| format!("{what}: {fault}")));
         }
     }
-    faults
-}
-
-#[test]
-fn no_command_costs_more_than_redis_documents() {
-    let faults = std::thread::scope(|scope| {
-        let checks = SUBJECTS.map(|subject| scope.spawn(move || check(&subject)));
-        checks
-            .map(|check| {
-                check
-                    .join()
-                    .unwrap_or_else(|_| vec!["a subject has panicked".into()])
-            })
-            .concat()
-    });
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
 }
+
+macro_rules! a_test_for_each {
+    ($($subject:ident)+) => {
+        const _: () = assert!([$(stringify!($subject)),+].len() == SUBJECTS.len());
+
+        mod commands_cost_what_redis_documents {
+            $(#[test]
+            fn $subject() {
+                super::check(stringify!($subject));
+            })+
+        }
+    };
+}
+
+a_test_for_each!(string counter keys list set hash timed zset lex geo stream);
 
 #[test]
 fn every_command_on_keys_has_a_case() {
