@@ -33,7 +33,7 @@ impl Shard {
     /// The reply to a command. What it writes is counted and dropped.
     pub(super) fn probe(&mut self, args: Vec<Bytes>) -> Vec<Token> {
         let spec = commands::find(&args[0]).unwrap();
-        if spec.is_inner {
+        if matches!(spec.name, "dbsize" | "keys" | "randomkey" | "scan") {
             return self.walk(spec.name);
         }
         if spec.name == "flushall" {

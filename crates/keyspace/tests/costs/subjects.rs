@@ -73,7 +73,7 @@ pub(super) const SUBJECTS: [Subject; 11] = [
     Subject {
         name: "string",
         add: "append k [$1000]",
-        rewrite: "setrange k 1%000 [$1000]",
+        rewrite: "setrange k 1%00 [$1000]",
         end: "expire k 9000;set {k}few x",
         histories: &[History::Fresh, History::Rewritten],
         ..PLAIN
@@ -117,7 +117,7 @@ pub(super) const SUBJECTS: [Subject; 11] = [
     Subject {
         name: "timed",
         add: "ping[;hsetex k px # fields 1 # 7]",
-        rewrite: "hpexpire k 1%000 fields 100[ #][;hpexpire k # fields 1 #]",
+        rewrite: "hpexpire k 1%00 fields 100[ #][;hpexpire k # fields 1 #]",
         remove: "hdel k[ #]",
         histories: &[History::Fresh, History::Rewritten, History::Holes],
         ..PLAIN

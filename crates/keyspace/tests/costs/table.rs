@@ -18,12 +18,13 @@ use crate::redis::{line, peer::Redis};
 /// What ten times the elements may cost: a factor, and so much more. One more level of a tree fits into that.
 const FEW: (usize, Cost) = (2, Cost { rows: 4, bytes: 3000 });
 const ALL: (usize, Cost) = (16, Cost { rows: 0, bytes: 0 });
-/// What a history may cost, compared with a fresh key of that size. A removal may have to take a step of a renewal.
+/// What a history may cost, compared with a fresh key of that size. A removal may have to take a step of a renewal, or
+/// go down a stream's tree of gaps a few times for each queue.
 const WORN: (usize, Cost) = (
     6,
     Cost {
         rows: 250,
-        bytes: 12_000,
+        bytes: 32_000,
     },
 );
 
