@@ -68,7 +68,8 @@ impl Replica {
     #[inline]
     pub(crate) fn reads_at_once<E: Engine>(&self, host: &Host<E>, times: Times) -> bool {
         let is_confirmed = match self.descriptor.membership.members[..] {
-            [_] => self.applied.term == self.raft.term(),
+            // The ordinary way wakes it, so that its load is reported.
+            [_] => self.applied.term == self.raft.term() && !self.is_asleep(),
             _ => self.holds_lease(host.options.lease_us(), times.mono_us),
         };
         is_confirmed && host.options.leases && self.shown_by_followers() <= self.applied.index

@@ -84,6 +84,7 @@ impl Replica {
             self.descriptor.shard
         );
         self.lease.give_up();
+        self.free_buffers();
         self.load.rest(self.raft.term());
         self.rest.mark = self.mark();
         self.rest.is_asleep = true;

@@ -438,7 +438,7 @@ impl<E: Engine> Store<E> {
         self.buffers = Buffers::new();
         self.host.free_buffers();
         self.requests.free_buffers();
-        self.shards.iter_mut().for_each(Replica::free_buffers);
+        self.shards.awake_mut().for_each(Replica::free_buffers);
     }
 
     /// Requests of this node's clients that are not answered yet.

@@ -300,7 +300,7 @@ impl<E: Engine> Store<E> {
     /// How many of the shards that it leads may still have large keys in old forms.
     #[must_use]
     pub fn unconverted_shards(&self) -> u64 {
-        let led = self.shards.iter().filter(|replica| replica.is_leader());
+        let led = self.shards.awake().filter(|replica| replica.is_leader());
         led.filter(|replica| replica.model.is_converting()).count() as u64
     }
 
