@@ -164,17 +164,17 @@ impl Stream {
         self.table.put(keys, &row_of(&group.name), row, group.is_new)
     }
 
-    pub(crate) fn remove_group(
-        &mut self,
-        keys: &mut Keys<'_, '_>,
-        mut group: Group,
-    ) -> Result<(), EngineError> {
-        let consumers: Vec<_> = self.consumers(keys, &group).collect::<Result<_, _>>()?;
-        for mut consumer in consumers {
-            consumer.pending.remove_first(&mut self.table, keys, u64::MAX)?;
+    pub(crate) fn remove_group(&mut self, keys: &mut Keys<'_, '_>, group: Group) -> Result<(), EngineError> {
+        let (pending, mut consumers) = (group.pending.ids(&self.table, keys)?, Vec::new());
+        for consumer in self.consumers(keys, &group) {
+            let consumer = consumer?;
+            consumers.push((consumer.pending.ids(&self.table, keys)?, consumer));
+        }
+        for (ids, consumer) in consumers {
+            consumer.pending.discard(&mut self.table, keys, &ids)?;
             self.table.delete(keys, &group.row_of(&consumer.name))?;
         }
-        group.pending.remove_first(&mut self.table, keys, u64::MAX)?;
+        group.pending.discard(&mut self.table, keys, &pending)?;
         self.table.delete(keys, &row_of(&group.name))?;
         self.group_count -= 1;
         Ok(())
@@ -226,14 +226,11 @@ impl Stream {
         &mut self,
         keys: &mut Keys<'_, '_>,
         group: &mut Group,
-        mut consumer: Consumer,
+        consumer: Consumer,
     ) -> Result<(), EngineError> {
-        let rows = consumer
-            .pending
-            .range(&self.table, keys, Id::ZERO..=Id::MAX, Order::Ascending);
-        let ids: Vec<Id> = rows.map(|row| row.map(|(id, _)| id)).collect::<Result<_, _>>()?;
+        let ids = consumer.pending.ids(&self.table, keys)?;
         group.pending.remove_all(&mut self.table, keys, &ids)?;
-        consumer.pending.remove_first(&mut self.table, keys, u64::MAX)?;
+        consumer.pending.discard(&mut self.table, keys, &ids)?;
         self.table.delete(keys, &group.row_of(&consumer.name))?;
         group.consumer_count -= 1;
         Ok(())

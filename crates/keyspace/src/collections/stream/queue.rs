@@ -235,10 +235,36 @@ impl Queue {
             self.forget(table, keys, id, bytes)?;
         }
         self.first = first;
-        self.gaps.retain(|gap| gap.0.id >= first.id);
+        self.forget_gaps_before(table, keys, first.id)
+    }
+
+    /// The ids of all rows.
+    pub(super) fn ids(&self, table: &Table, keys: &Keys<'_, '_>) -> Result<Vec<Id>, EngineError> {
+        let rows = self.rows(table, keys, Id::ZERO..=Id::MAX, Order::Ascending);
+        rows.map(|row| row.map(|(mark, _)| mark.id)).collect()
+    }
+
+    /// Removes all rows, whose [ids](Self::ids) were read before: a scan behind many changes makes the transaction sort them.
+    pub(super) fn discard(
+        mut self,
+        table: &mut Table,
+        keys: &mut Keys<'_, '_>,
+        ids: &[Id],
+    ) -> Result<(), EngineError> {
+        self.forget_gaps_before(table, keys, Id::MAX)?;
+        ids.iter().try_for_each(|id| table.delete(keys, &self.name(*id)))
+    }
+
+    fn forget_gaps_before(
+        &mut self,
+        table: &mut Table,
+        keys: &mut Keys<'_, '_>,
+        id: Id,
+    ) -> Result<(), EngineError> {
+        self.gaps.retain(|gap| gap.0.id >= id);
         table.change_index(keys, |index, rows, keys| {
             let start = index.gaps.rank(rows, keys, &self.prefix)?;
-            let end = index.gaps.rank(rows, keys, &behind(&self.prefix, first.id))?;
+            let end = index.gaps.rank(rows, keys, &behind(&self.prefix, id))?;
             index.gaps.remove_range(rows, keys, start..end)
         })
     }
