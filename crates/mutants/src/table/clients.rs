@@ -195,7 +195,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "clients see a linearizable history",
         file: "crates/keyspace/src/query.rs",
         original: "return Ok(`Read::ExpiredByWall { database: 0, key }`);",
-        replacement: "Read::Answer(answer(None))",
+        replacement: "Read::Answer(answer(None)?)",
     },
     Mutant {
         area: "time",
