@@ -54,6 +54,8 @@ pub(super) struct Layers {
     active: Arc<Memtable>,
     /// Oldest first.
     sealed: Vec<Arc<Memtable>>,
+    /// The large prepared batches in those: the changes that were written before each, and its bytes.
+    pub(super) prepared: Vec<(u64, usize)>,
     /// The tables have these already. The newest ones stay for reads of single keys. Oldest first.
     recent: VecDeque<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
@@ -99,9 +101,16 @@ impl Layers {
         self.memtables().map(|memtable| memtable.bytes()).sum()
     }
 
+    /// What shows that the disk does not keep up. A single huge batch does not, and must neither stop other shards nor
+    /// make its flush take the disk from them.
+    fn backlog_bytes(&self) -> usize {
+        let largest = self.prepared.iter().map(|(_, bytes)| *bytes).max();
+        self.unflushed_bytes().saturating_sub(largest.unwrap_or(0))
+    }
+
     /// How long a write of so many bytes waits, so that flushes and merges catch up before writes must stop.
     pub(super) fn delay(&self, bytes: usize, memtable_bytes: usize) -> Duration {
-        let memtables = (self.unflushed_bytes() / memtable_bytes).saturating_sub(SLOWED_FROM_MEMTABLES);
+        let memtables = (self.backlog_bytes() / memtable_bytes).saturating_sub(SLOWED_FROM_MEMTABLES);
         let runs = self.tables.levels[0].runs.saturating_sub(SLOWED_FROM_RUNS);
         Duration::from_nanos(((memtables + runs) * bytes * DELAY_NS) as u64).min(DELAY_MAX)
     }
@@ -149,6 +158,7 @@ impl Layers {
 
     fn have_flushed(&mut self, flush: &Flush, recent_bytes: usize) {
         self.flushed = flush.up_to;
+        self.prepared.retain(|(before, _)| *before >= flush.up_to.changes);
         let flushed = self.sealed.drain(..flush.memtables.len());
         if !self.dropping.is_empty() {
             // Keys that are dropped in the tables must not show here.
@@ -207,6 +217,7 @@ impl Shared {
         let layers = Layers {
             active: options.new_memtable(),
             sealed: Vec::new(),
+            prepared: Vec::new(),
             recent: VecDeque::new(),
             tables: Arc::new(tree.tables(None)?),
             outdated: Vec::new(),
@@ -271,7 +282,7 @@ impl Shared {
 
     /// Whether memory takes no more. A failed engine holds nobody back: the next write reports the failure.
     fn is_full(&self, layers: &Layers) -> bool {
-        layers.failure.is_none() && layers.unflushed_bytes() >= HELD_BACK_FROM * self.options.memtable_bytes
+        layers.failure.is_none() && layers.backlog_bytes() >= HELD_BACK_FROM * self.options.memtable_bytes
     }
 
     /// The layers for a change of so many bytes. If writes wait, then until there is memory for it.
@@ -283,7 +294,7 @@ impl Shared {
         let mut layers = self.layers();
         let delay = layers.delay(bytes, self.options.memtable_bytes);
         let runs = layers.tables.levels[0].runs;
-        let memtables = layers.unflushed_bytes() / self.options.memtable_bytes;
+        let memtables = layers.backlog_bytes() / self.options.memtable_bytes;
         self.tree.merges.written(runs, !delay.is_zero());
         self.tree.flushes.written(memtables, !delay.is_zero());
         if !delay.is_zero() && !self.options.do_writes_wait {

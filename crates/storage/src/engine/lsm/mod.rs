@@ -75,7 +75,8 @@ const FLUSH_NICE: i32 = 5;
 pub struct LsmOptions {
     /// Blocks of tables kept in memory: filters and indexes, up to three quarters of it, and the data that is read.
     pub cache_bytes: u64,
-    /// Changes that are gathered in memory before they become a table. Writes stop at 32 times as many.
+    /// Changes that are gathered in memory before they become a table. Writes stop at 32 times as many, besides the
+    /// largest prepared batch.
     pub memtable_bytes: usize,
     /// Whether writes sleep while the disk is behind. If not, the writer heeds [`Engine::is_congested`].
     pub do_writes_wait: bool,
@@ -354,6 +355,8 @@ impl Engine for LsmEngine {
         rest.checked_bytes()?;
         memtable.write(rest.rows());
         let mut layers = self.shared.layers_to_change("write", memtable.bytes())?;
+        let before = layers.written.changes;
+        layers.prepared.push((before, memtable.bytes()));
         layers.note_memtable(&memtable);
         layers.go_on_with(memtable);
         self.shared.show(&mut layers);

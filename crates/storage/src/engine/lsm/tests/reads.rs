@@ -312,3 +312,20 @@ fn a_writer_that_must_not_wait_is_told_of_congestion() {
     engine.durability().make_durable().unwrap();
     assert!(!engine.is_congested());
 }
+
+#[test]
+fn one_huge_batch_is_no_congestion_and_two_are() {
+    let scratch = Scratch::new("huge");
+    let options = LsmOptions {
+        do_writes_wait: false,
+        memtable_bytes: 16 << 10,
+        ..options()
+    };
+    let mut engine = LsmEngine::from(Threads::none(&scratch.0, options).unwrap());
+    for is_congested in [false, true] {
+        let changes = vec![(key(0), Some(vec![0; 2 << 20].into()))];
+        let huge = PreparedBatch::new(WriteBatch { changes }).unwrap();
+        engine.write_prepared(huge, WriteBatch::default()).unwrap();
+        assert_eq!(engine.is_congested(), is_congested);
+    }
+}
