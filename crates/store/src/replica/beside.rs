@@ -166,6 +166,11 @@ impl Replica {
         if let Some(since) = self.backlog.waits_since() {
             let taken_us = (host.ticks() - since) * host.options.tick_us;
             host.deadlines.applying(taken_us, times.mono_us);
+            // A flush gives writes a new memtable. In the one that the job reads they would wait for its locks, which it
+            // keeps while it has no core.
+            if host.ticks() == since + 2 {
+                host.durability.request();
+            }
         }
         let (applied, commit) = (self.applied.index, self.raft.commit());
         let unapplied = self
