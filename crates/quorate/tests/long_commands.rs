@@ -1,15 +1,12 @@
-//! Commands on large keys hold up no other shard, and cause no election.
+//! Commands on large keys run in jobs. `scripts/bench-sizes` measures what other clients notice of them.
 
 use std::io::Write as _;
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::client::{Client, Reply};
 
 use crate::support::{Cluster, ask, bulk, metric, ok, until};
-
-/// Database 1 lies in the shard of slot 0, and this key of database 0 in another one.
-const ELSEWHERE: &str = "{t}other";
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -107,77 +104,4 @@ fn long_reads_are_jobs_and_keep_their_place_in_a_pipeline_on_every_node() {
     until("the jobs are counted", || {
         total(&cluster, "store_medium_jobs_total") >= 3.0
     });
-}
-
-/// Prints a row of the table: how long the commands take, and how long clients of another shard wait meanwhile.
-fn measure(cluster: &Cluster, client: &mut Piped, command: &str, times: usize) {
-    let mut others: Vec<_> = (0..3).map(|node| connect(cluster, node, 0)).collect();
-    let elections = total(cluster, "store_elections_total");
-    let mut waits = Vec::new();
-    let took = std::thread::scope(|scope| {
-        let long = scope.spawn(|| {
-            let begun = Instant::now();
-            pipeline(client, &vec![command.to_owned(); times]);
-            let took = begun.elapsed();
-            // Followers end later.
-            std::thread::sleep(took / 4 + Duration::from_millis(100));
-            took
-        });
-        while !long.is_finished() {
-            for other in &mut others {
-                for (command, reply) in [
-                    (format!("SET {ELSEWHERE} v"), ok()),
-                    (format!("GET {ELSEWHERE}"), bulk("v")),
-                ] {
-                    let begun = Instant::now();
-                    assert_eq!(ask(other, &command), reply);
-                    waits.push(begun.elapsed());
-                }
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        long.join().unwrap()
-    });
-    waits.sort_unstable();
-    let (p99, longest) = (waits[waits.len() * 99 / 100], waits[waits.len() - 1]);
-    println!("| {times} x `{command}` | {took:.1?} | {p99:.1?} | {longest:.1?} |");
-    assert_eq!(total(cluster, "store_elections_total"), elections);
-}
-
-#[test]
-#[ignore = "a measurement of minutes, for a release build on a quiet machine"]
-fn other_shards_are_served_during_commands_on_a_million_elements() {
-    const COUNT: usize = 1_000_000;
-    let cluster = Cluster::start(3, &[]);
-    let client = &mut Piped::to(&cluster);
-    fill(client, "ZADD z", COUNT, |n| format!("{n} m{n}"));
-    fill(client, "SADD s", COUNT, |n| format!("m{n}"));
-    fill(client, "RPUSH l", COUNT, |n| format!("m{n}"));
-    pipeline(
-        client,
-        &[
-            "SETBIT b 96000000 1".into(),
-            "XGROUP CREATE x g 0 MKSTREAM".into(),
-        ],
-    );
-    pipeline(client, &vec!["XADD x * f v".into(); COUNT]);
-    for _ in 0..COUNT / 10_000 {
-        pipeline(client, &["XREADGROUP GROUP g a COUNT 10000 STREAMS x >".into()]);
-    }
-    println!("| command | takes | others' p99 | their longest wait |");
-    for (command, times) in [
-        ("XTRIM x MAXLEN 1000", 1),
-        ("XGROUP DELCONSUMER x g a", 1),
-        ("ZREVRANK z m500000", 50),
-        ("ZRANGE z 0 -1 WITHSCORES", 1),
-        ("SMEMBERS s", 1),
-        ("LRANGE l 0 999", 1000),
-        ("ZUNIONSTORE u 1 z", 1),
-        ("ZREMRANGEBYSCORE z 0 500000", 1),
-        ("LREM l 1 m500000", 1),
-        ("COPY s c", 1),
-        ("GETBIT b 5", 100),
-    ] {
-        measure(&cluster, client, command, times);
-    }
 }
