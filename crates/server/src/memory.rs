@@ -50,7 +50,9 @@ pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
     const MEMTABLES_MAX: u64 = 32;
     let share = usable_bytes / 4;
     let mut options = LsmOptions::caching(cache_bytes.min(share));
-    options.memtable_bytes = (share / MEMTABLES_MAX).clamp(1 << 20, options.memtable_bytes as u64) as usize;
+    // In a larger one more writes replace each other, and are never sorted, flushed or merged.
+    let wanted = (cache_bytes / 64).clamp(options.memtable_bytes as u64, 64 << 20);
+    options.memtable_bytes = (share / MEMTABLES_MAX).clamp(1 << 20, wanted) as usize;
     options
 }
 
@@ -106,6 +108,12 @@ mod tests {
             [64, 256, 512, 2048, 65_536].map(mib),
             [(16, 1), (64, 2), (104, 4), (104, 16), (104, 16)]
         );
+    }
+
+    #[test]
+    fn memtables_grow_with_a_large_cache() {
+        let mib = |cache_gib: u64| for_engine(1 << 40, cache_gib << 30).memtable_bytes >> 20;
+        assert_eq!([1, 2, 4, 100].map(mib), [16, 32, 64, 64]);
     }
 
     #[test]
