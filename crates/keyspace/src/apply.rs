@@ -9,6 +9,7 @@ use quorate_proto::{Answer, CommandError, Expiry, Op, Run, RunIn, SetCondition, 
 use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 
+use crate::census::Index;
 use crate::collections::{Generations, sweep_buried};
 use crate::commands::{self, Stop};
 use crate::databases;
@@ -193,7 +194,11 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             value,
             expiry,
         } => shard.compare_and_set(key, expected, value, *expiry),
-        Op::Sweep { due } => shard.sweep(due),
+        Op::Sweep { due } => {
+            let now_ms = shard.now_ms();
+            Index::of(shard.home).note_sweep(shard.txn, shard.generations.space(), now_ms)?;
+            shard.sweep(due)
+        }
         Op::Run(run) => run_all(shard, run),
         Op::RunIn(run_in) => {
             shard.enter(run_in.database)?;

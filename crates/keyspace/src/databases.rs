@@ -10,6 +10,7 @@ use quorate_proto::{Op, Whole, Wholes};
 pub use quorate_request::DATABASES;
 use quorate_storage::engine::{EngineError, Pair, View};
 
+use crate::census::Index;
 use crate::collections::{Generations, ROWS_SWEPT, generations_of, remove_marked};
 use crate::field_expiry::FIELDS_SWEPT;
 use crate::frontier::Frontier;
@@ -213,6 +214,8 @@ pub fn first_database_deadline(deadlines: &Frontier) -> Option<u64> {
 /// bounded number of them; returns how many.
 pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> Result<usize, EngineError> {
     let space = keys.generations.space();
+    let now_ms = keys.now_ms();
+    Index::Together(space).note_sweep(keys.txn, space, now_ms)?;
     let (mut start, end) = home::due_range(space, until_ms.min(keys.now_ms()));
     start.extend_from_slice(from);
     let due = keys.txn.range(&start, &end, Order::Ascending).take(ROWS_SWEPT);

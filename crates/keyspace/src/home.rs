@@ -9,7 +9,7 @@ use quorate_proto::ScanPosition;
 use quorate_request::SLOTS;
 
 use crate::layout::{
-    DATABASES_SLOT, HEADER_BYTES, Space, buried_key, data_key, data_range, data_start, element_key,
+    self, DATABASES_SLOT, HEADER_BYTES, Space, buried_key, data_key, data_range, data_start, element_key,
     element_prefix_len, expiry_key, prefix_of, range_of, scan_position, split_data_key,
 };
 
@@ -21,7 +21,7 @@ pub(crate) const KEY: u8 = b'D';
 pub(crate) const ELEMENT: u8 = b'E';
 /// First byte of the mark of a generation whose rows are to be removed.
 pub(crate) const BURIED: u8 = b'G';
-/// First byte of the count of a database's keys, and of the row that says which keys of a shard are counted.
+/// First byte of the counts of their keys, and of the rows that say how far a shard is counted and swept.
 pub(crate) const COUNT: u8 = b'H';
 /// First byte of an entry of their expiry index.
 pub(crate) const EXPIRY: u8 = b'X';
@@ -211,7 +211,12 @@ pub(crate) fn is_body(kind: u8, body: &[u8]) -> bool {
         }),
         ELEMENT => body.len() >= NUMBER_BYTES,
         BURIED => body.len() == NUMBER_BYTES,
-        COUNT => body.is_empty() || body.len() == NUMBER_BYTES,
+        COUNT => {
+            matches!(body, [] | [2])
+                || body
+                    .get(NUMBER_BYTES..)
+                    .is_some_and(|rest| layout::is_body(layout::COUNT, rest))
+        }
         EXPIRY => body.len() >= 2 * NUMBER_BYTES,
         _ => false,
     }

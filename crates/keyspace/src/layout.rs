@@ -349,7 +349,7 @@ pub(super) fn split_expiry_key(encoded: &Bytes) -> Option<(u64, Bytes)> {
 pub(super) fn is_body(kind: u8, body: &[u8]) -> bool {
     match kind {
         DATA => split_position(body).is_some_and(|(position, key)| position == scan_position(key)),
-        COUNT => matches!(body, [_, _] | [_, _, 0]),
+        COUNT => matches!(body, [_, _] | [_, _, 0..=2]),
         CONTROL => !body.is_empty(),
         EXPIRY => body.len() >= DEADLINE_BYTES,
         SESSION | ANSWER => is_session_body(kind, body),

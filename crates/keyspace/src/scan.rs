@@ -36,7 +36,7 @@ pub(super) fn scan(
     }
     let counts_all =
         asked.count_only && asked.from.hash == 0 && asked.kind.is_none() && asked.pattern.is_none();
-    if counts_all && let Some(live) = census::live(view, spaces.sessions, home, slots.clone(), time)? {
+    if counts_all && let Some(live) = census::live(view, spaces.sessions, home, slots, time)? {
         let page = Page {
             keys: Vec::new(),
             count: live.keys as u64,
@@ -44,19 +44,10 @@ pub(super) fn scan(
         };
         return Ok(page.into_answer(None));
     }
-    let Some(occupied) = census::occupied_slots(view, spaces.sessions, home, slots)? else {
-        return scan_home(view, home, time, asked);
-    };
-    let rows = occupied.flat_map(|slot| match slot {
-        Ok(slot) => rows_of(
-            view,
-            home,
-            asked.from.max(ScanPosition { slot, hash: 0 }),
-            slot + 1,
-        ),
-        Err(error) => Box::new(iter::once(Err(error))),
-    });
-    page_of(view, Box::new(rows), home, time, asked)
+    match census::sparse_rows(view, spaces.sessions, home, asked.from, asked.end_slot)? {
+        Some(rows) => page_of(view, rows, home, time, asked),
+        None => scan_home(view, home, time, asked),
+    }
 }
 
 /// The same in the database that lies there.

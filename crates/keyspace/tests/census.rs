@@ -141,7 +141,8 @@ fn random_entry(rng: &mut Rng) -> Entry {
             due_from: Some(Bytes::new()),
             buried: vec![u64::MAX - 1, 1],
         }),
-        20..50 => set(key, SetExpiry::Clear),
+        20..28 => Entry::Write(kv::removal_of(0, key.into())),
+        28..50 => set(key, SetExpiry::Clear),
         50..60 => set(key, SetExpiry::Set(Expiry::In(ms as i64 - 20))),
         60..80 => command(1, "dbsize"),
         80..110 => command(database, &format!("hset {key} f v")),
@@ -245,7 +246,13 @@ fn a_split_divides_the_counts_however_far_the_first_count_is() {
             let own = keys
                 .clone()
                 .filter(|key| slots.contains(&kv::slot_of(key.as_bytes())));
-            assert_eq!(replica.quick_count(0, &slots), own.count() as u64);
+            let own = own.count() as u64;
+            assert_eq!(replica.quick_count(0, &slots), own);
+            let listed = replica.page(&replica.rows, 0, &slots, false);
+            assert!(
+                matches!(listed, Answer::Page { count, .. } if count == own),
+                "{listed:?}"
+            );
         }
     }
 }

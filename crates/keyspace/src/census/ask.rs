@@ -1,17 +1,21 @@
 //! Answers from the counts. Where there is none, the caller scans the keys, with the same result.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_proto::ScanPosition;
 use quorate_request::SLOTS;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::{EngineError, Pair, Pairs, View};
 
+use super::buckets::{self, Page};
 use super::question::Question;
-use super::rows::{Count, Progress, by_slot, count_row, sum, total_row};
+use super::rows::{Count, Progress, row_of, sum, total_row};
+use super::swept::Index;
 use crate::home::{self, Home};
 use crate::keys::Keys;
-use crate::layout::{Space, Spaces, expiry_key, expiry_range, slot_of, split_expiry_key};
+use crate::layout::{Space, Spaces, slot_of, split_expiry_key};
 use crate::times::ReadTime;
 use crate::value::{Stored, is_listed, malformed};
 
@@ -19,8 +23,8 @@ use crate::value::{Stored, is_listed, malformed};
 const DUE_MAX: usize = 1 << 16;
 /// Passing so many changes of a transaction takes about as long as reading a row.
 const CHANGES_PER_ROW: u64 = 32;
-/// A shard is sparse if it has so many slots for each key.
-const SPARSE_SLOTS: usize = 8;
+/// A database is sparse if it has so many buckets for each key.
+const SPARSE_BUCKETS: usize = 8;
 
 /// The keys that have not expired. `slots` matter only in database 0, and `sessions` is the space of the shard's sessions.
 pub(crate) fn live(
@@ -36,7 +40,7 @@ pub(crate) fn live(
     without_expired(
         stored,
         view,
-        (home, slots),
+        (sessions, home, slots),
         time,
         DUE_MAX.min(stored.keys as usize),
     )
@@ -59,11 +63,12 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
         }
         settled = beneath;
     }
+    let sessions = keys.generations.space();
     let count = if keys.spans_shards {
         Question::ask(settled, home, time)?
-    } else if let Some(stored) = stored(&*keys.txn, keys.generations.space(), home, &(0..SLOTS))? {
+    } else if let Some(stored) = stored(&*keys.txn, sessions, home, &(0..SLOTS))? {
         // Without a bound, which one replica might reach and another not.
-        without_expired(stored, settled, (home, 0..SLOTS), time, usize::MAX)?.map(|live| live.keys)
+        without_expired(stored, settled, (sessions, home, 0..SLOTS), time, usize::MAX)?.map(|live| live.keys)
     } else {
         None
     };
@@ -95,28 +100,52 @@ impl Question {
     }
 }
 
-/// Those of these slots that have keys, if so few have any that a scan should skip the others: they may be full of
-/// removed rows.
-pub(crate) fn occupied_slots(
+/// The rows of the keys from a position up to a slot, if there are so few that a scan should skip the buckets without any.
+pub(crate) fn sparse_rows(
     view: &dyn View,
     sessions: Space,
     home: Home,
-    slots: Range<u16>,
-) -> Result<Option<impl Iterator<Item = Result<u16, EngineError>>>, EngineError> {
-    let Progress::Complete(own) = Progress::load(view, sessions)? else {
+    from: ScanPosition,
+    end_slot: u16,
+) -> Result<Option<Pairs<'_>>, EngineError> {
+    let Some(own) = counted_buckets(view, sessions, home)? else {
         return Ok(None);
     };
-    let counts = match (total(view, home, &own)?.keys as usize, home) {
-        (0, _) => None,
-        (keys, Home::Slots(space)) if keys <= own.len() / SPARSE_SLOTS => Some(by_slot(view, space, slots)),
-        _ => return Ok(None),
+    match Count::load(view, &total_row(home, &own))?.keys as usize {
+        0 => return Ok(Some(Box::new(iter::empty()))),
+        keys if keys > own.len() / SPARSE_BUCKETS => return Ok(None),
+        _ => {}
+    }
+    let of_bucket = move |bucket| {
+        or_failure(Count::load(view, &row_of(home, bucket, &[])).map(|count| {
+            let [start, end] = [bucket, bucket + 1]
+                .map(|at| home.scan_range(buckets::start_of(home, at).max(from), SLOTS).0);
+            view.scan(&start, &end).take(count.keys as usize)
+        }))
     };
-    Ok(Some(
-        counts
-            .into_iter()
-            .flatten()
-            .map(|found| found.map(|(slot, _)| slot)),
-    ))
+    let asked = buckets::between(home, from, end_slot);
+    let parts = buckets::by_page(asked.start.max(own.start)..asked.end.min(own.end));
+    Ok(Some(Box::new(parts.flat_map(move |part| {
+        let page = Page::load(view, home, own.start, part.start);
+        or_failure(page.map(|page| part.filter(move |bucket| page.has(*bucket)).flat_map(of_bucket)))
+    }))))
+}
+
+fn or_failure<'a>(
+    rows: Result<impl Iterator<Item = Result<Pair, EngineError>> + 'a, EngineError>,
+) -> Pairs<'a> {
+    match rows {
+        Ok(rows) => Box::new(rows),
+        Err(error) => Box::new(iter::once(Err(error))),
+    }
+}
+
+/// The shard's buckets of a database, once all keys are counted.
+fn counted_buckets(view: &dyn View, sessions: Space, home: Home) -> Result<Option<Range<u16>>, EngineError> {
+    Ok(match Progress::load(view, sessions)? {
+        Progress::Before(_) => None,
+        complete @ Progress::Complete(_) => complete.buckets(home),
+    })
 }
 
 /// The keys that have rows.
@@ -126,28 +155,20 @@ fn stored(
     home: Home,
     slots: &Range<u16>,
 ) -> Result<Option<Count>, EngineError> {
-    let Progress::Complete(own) = Progress::load(view, sessions)? else {
+    let Some(own) = counted_buckets(view, sessions, home)? else {
         return Ok(None);
     };
     match home {
         Home::Slots(space) if *slots != own => sum(view, space, slots.clone()).map(Some),
-        _ => total(view, home, &own).map(Some),
+        _ => Count::load(view, &total_row(home, &own)).map(Some),
     }
-}
-
-fn total(view: &dyn View, home: Home, own: &Range<u16>) -> Result<Count, EngineError> {
-    let row = match home {
-        Home::Slots(space) => total_row(space, own),
-        Home::Together(..) => count_row(&home.data_key(b"")),
-    };
-    Count::load(view, &row)
 }
 
 /// Takes off the keys that wait for a sweep; `None` if more than `due_max` entries of the expiry index are due.
 fn without_expired(
     mut count: Count,
     view: &dyn View,
-    (home, slots): (Home, Range<u16>),
+    (sessions, home, slots): (Space, Home, Range<u16>),
     time: ReadTime,
     due_max: usize,
 ) -> Result<Option<Count>, EngineError> {
@@ -155,14 +176,7 @@ fn without_expired(
         return Ok(Some(count));
     }
     let until_ms = time.shard_ms.max(time.wall_ms);
-    let (start, end) = match home {
-        Home::Slots(space) => (
-            expiry_range(space).0,
-            expiry_key(space, until_ms.saturating_add(1), b""),
-        ),
-        Home::Together(space, _) => home::due_range(space, until_ms),
-    };
-    for (passed, pair) in view.scan(&start, &end).enumerate() {
+    for (passed, pair) in Index::of(home).due(view, sessions, until_ms)?.enumerate() {
         let (entry, _) = pair?;
         if passed == due_max {
             return Ok(None);

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use quorate_storage::engine::{EngineError, Pair, View};
 
-use super::keep::added;
-use super::rows::{Count, Progress, sum, total_row};
-use crate::home;
+use super::buckets::{Page, by_page};
+use super::keep::add;
+use super::rows::{Count, Progress, by_slot, total_row, write};
+use crate::home::{self, Home};
 use crate::layout::{HEADER_BYTES, Spaces, own_keys};
 use crate::txn::Txn;
 
@@ -55,15 +56,24 @@ pub fn step(txn: &mut Txn<'_>, spaces: Spaces, slots: Range<u16>, rows: usize) -
         }
         found.push((row, Count::of_row(Some(&value))?));
     }
-    for (row, count) in added(txn, &found)? {
-        count.save(txn, row);
-    }
+    let mut counts = Vec::new();
+    add(txn, &Progress::Before(from), &found, &mut counts)?;
+    write(txn, counts);
     progress.save(txn, spaces.sessions);
     let Progress::Complete(slots) = progress else {
         return Ok(false);
     };
-    let row = total_row(spaces.data, &slots);
-    sum(txn, spaces.data, slots)?.save(txn, row);
+    let (home, mut total) = (Home::Slots(spaces.data), Count::ZERO);
+    for part in by_page(slots.clone()) {
+        let mut page = Page::load(txn, home, slots.start, part.start)?;
+        for found in by_slot(txn, spaces.data, part) {
+            let (slot, count) = found?;
+            page.flip(slot);
+            total += count;
+        }
+        write(txn, page.into_change());
+    }
+    total.save(txn, total_row(home, &slots));
     Ok(true)
 }
 

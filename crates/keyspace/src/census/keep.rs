@@ -1,11 +1,12 @@
 //! What batches and splits do to the counts.
 
-use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
 
-use super::rows::{Count, Progress, count_row, group_of, sum, total_row};
-use crate::home;
-use crate::layout::{DATA, HEADER_BYTES, Space, Spaces};
+use super::buckets::{PAGE_BUCKETS, Page, place_of};
+use super::rows::{Change, Count, Progress, row_of, sum, total_row, write};
+use super::swept::Index;
+use crate::home::{self, Home};
+use crate::layout::{COUNT, DATA, EXPIRY, HEADER_BYTES, Space, Spaces};
 use crate::txn::Txn;
 
 /// Adds to a shard's counts what its entries have changed. It is called once, behind the last one in the transaction.
@@ -14,21 +15,17 @@ use crate::txn::Txn;
 ///
 /// The engine's, and damage found in it. The transaction is unchanged then.
 pub fn settle(txn: &mut Txn<'_>, spaces: Spaces) -> Result<(), EngineError> {
-    for (row, count) in new_counts(txn, spaces)? {
-        count.save(txn, row);
-    }
+    let rows = new_counts(txn, spaces)?;
+    write(txn, rows);
     Ok(())
 }
 
-fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<(Bytes, Count)>, EngineError> {
+fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError> {
     let (beneath, changes) = txn.as_layer();
     // A read through the transaction makes it index its changes, which plain SETs are spared.
     let mut counts = beneath;
-    let mut differences = Vec::new();
+    let (mut differences, mut may_move_marks) = (Vec::new(), false);
     for (row, value) in changes {
-        if row[0] == home::COUNT {
-            counts = txn;
-        }
         // Keys in another space were flushed by a later entry.
         if row[0] == DATA && row[1..HEADER_BYTES] == spaces.data.0.to_be_bytes() || row[0] == home::KEY {
             let difference = Count::of_row(value.as_ref())? - Count::of_row(beneath.get(row)?.as_ref())?;
@@ -36,46 +33,80 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<(Bytes, Count)>, Engi
             if difference != Count::ZERO || !differences.is_empty() {
                 differences.push((&row[..], difference));
             }
+        } else if matches!(row[0], COUNT | EXPIRY | home::COUNT | home::EXPIRY) {
+            may_move_marks = true;
+            if row[0] == home::COUNT {
+                counts = txn;
+            }
         }
     }
-    if differences.is_empty() {
-        return Ok(Vec::new());
+    let mut rows = Vec::new();
+    if differences.is_empty() && !may_move_marks {
+        return Ok(rows);
     }
     let progress = Progress::load(counts, spaces.sessions)?;
+    if may_move_marks && let Progress::Complete(slots) = &progress {
+        for index in [Index::Slots(spaces.data), Index::Together(spaces.sessions)] {
+            rows.extend(index.settle(txn, slots)?);
+        }
+    }
     // The last change of a key wins.
     differences.reverse();
     differences.sort_by_key(|(row, _)| *row);
     differences.dedup_by_key(|(row, _)| *row);
     differences.retain(|(row, difference)| *difference != Count::ZERO && progress.covers(row));
-
-    let mut rows = added(counts, &differences)?;
-    let mut total = Count::ZERO;
-    for (_, difference) in differences.iter().filter(|(row, _)| row[0] == DATA) {
-        total += *difference;
-    }
-    if let Progress::Complete(slots) = progress
-        && total != Count::ZERO
-    {
-        let row = total_row(spaces.data, &slots);
-        total += Count::load(counts, &row)?;
-        rows.push((row, total));
-    }
+    add(counts, &progress, &differences, &mut rows)?;
     Ok(rows)
 }
 
-/// The counts of slots and databases, with the differences of these keys, whose rows ascend.
-pub(super) fn added(
+/// Appends to `rows` what the differences of these keys, whose rows ascend, make of counts, pages and totals.
+pub(super) fn add(
     view: &dyn View,
+    progress: &Progress,
     keys: &[(impl AsRef<[u8]>, Count)],
-) -> Result<Vec<(Bytes, Count)>, EngineError> {
-    let mut rows = Vec::new();
-    for group in keys.chunk_by(|(one, _), (next, _)| next.as_ref().starts_with(group_of(one.as_ref()))) {
-        let row = count_row(group[0].0.as_ref());
-        let mut count = Count::load(view, &row)?;
-        group.iter().for_each(|(_, difference)| count += *difference);
-        rows.push((row, count));
+    rows: &mut Vec<Change>,
+) -> Result<(), EngineError> {
+    let place = |(row, _): &(_, Count)| place_of(AsRef::<[u8]>::as_ref(row));
+    for keys in keys.chunk_by(|one, next| place(one).0 == place(next).0) {
+        let (home, _) = place(&keys[0]);
+        let own = progress.buckets(home);
+        for keys in keys.chunk_by(|one, next| place(one).1 / PAGE_BUCKETS == place(next).1 / PAGE_BUCKETS) {
+            let mut page: Option<Page> = None;
+            for keys in keys.chunk_by(|one, next| place(one) == place(next)) {
+                let (_, bucket) = place(&keys[0]);
+                let row = row_of(home, bucket, &[]);
+                // The search for a row that is not there goes through all tables.
+                let old = match &page {
+                    Some(page) if !page.has(bucket) => Count::ZERO,
+                    _ => Count::load(view, &row)?,
+                };
+                let new = plus(old, keys);
+                rows.push((row, new.encode()));
+                if let Some(own) = &own
+                    && (old.keys == 0) != (new.keys == 0)
+                {
+                    match &mut page {
+                        Some(page) => page.flip(bucket),
+                        None => page
+                            .insert(Page::load(view, home, own.start, bucket)?)
+                            .flip(bucket),
+                    }
+                }
+            }
+            rows.extend(page.and_then(Page::into_change));
+        }
+        if let Some(own) = own {
+            let row = total_row(home, &own);
+            let total = plus(Count::load(view, &row)?, keys);
+            rows.push((row, total.encode()));
+        }
     }
-    Ok(rows)
+    Ok(())
+}
+
+fn plus<Row>(mut count: Count, keys: &[(Row, Count)]) -> Count {
+    keys.iter().for_each(|(_, difference)| count += *difference);
+    count
 }
 
 /// Gives the slots from `border` on to a new shard, whose sessions lie in `child`. Their counts stay where they are.
@@ -89,13 +120,25 @@ pub fn split(txn: &mut Txn<'_>, parent: Spaces, child: Space, border: u16) -> Re
         progress.save(txn, child);
         return Ok(());
     };
+    let home = Home::Slots(parent.data);
     let given = sum(txn, parent.data, border..slots.end)?;
-    let kept = Count::load(txn, &total_row(parent.data, &slots))? - given;
+    let kept = Count::load(txn, &total_row(home, &slots))? - given;
+    // The mark may be at an entry of the child. The next sweep sets it anew.
+    txn.delete(Index::of(home).mark_row(&slots));
+    let mut lower = Page::load(txn, home, slots.start, border)?;
+    let mut upper = Page::load(txn, home, border, border)?;
+    for slot in border..border.next_multiple_of(PAGE_BUCKETS) {
+        if lower.has(slot) {
+            lower.flip(slot);
+            upper.flip(slot);
+        }
+    }
+    write(txn, [lower, upper].into_iter().filter_map(Page::into_change));
     for (space, slots, total) in [
         (parent.sessions, slots.start..border, kept),
         (child, border..slots.end, given),
     ] {
-        total.save(txn, total_row(parent.data, &slots));
+        total.save(txn, total_row(home, &slots));
         Progress::Complete(slots).save(txn, space);
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! How many keys a shard has: in each slot, in all of them, and in each database from 1 on (docs/adr/0027).
+//! How many keys a shard has: in each database, and in each of its buckets (docs/adr/0027).
 //!
 //! No command keeps the counts. They follow from the rows that a batch changes, whatever has changed those. So in a
 //! transaction the rows of counts describe the keys *beneath* it, until [`settle`] adds the differences. The result
@@ -7,19 +7,24 @@
 //! | file | what it has |
 //! | --- | --- |
 //! | `rows` | how counts are stored |
+//! | `buckets` | which parts of a database have keys |
+//! | `swept` | where the entries of an expiry index begin |
 //! | `keep` | what batches and splits do to them |
 //! | `first` | the first count, of the keys that a shard had before it kept any |
 //! | `ask` | answers, which leave out expired keys |
 //! | `question` | how the coordinator asks a shard |
 
 mod ask;
+mod buckets;
 mod first;
 mod keep;
 mod question;
 mod rows;
+mod swept;
 
-pub(crate) use ask::{in_transaction, live, occupied_slots};
+pub(crate) use ask::{in_transaction, live, sparse_rows};
 pub use first::{STEP_ROWS, is_complete, step};
 pub use keep::{settle, split};
 pub(crate) use question::Question;
 pub use rows::slot_counts_range;
+pub(crate) use swept::Index;

@@ -4,12 +4,25 @@ use std::ops::{AddAssign, Range, Sub};
 
 use bytes::Bytes;
 use quorate_proto::Tally;
+use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::home;
-use crate::layout::{COUNT, DATA, HEADER_BYTES, Space, prefix_of, range_of};
+use crate::home::{self, Home};
+use crate::layout::{COUNT, HEADER_BYTES, Space, prefix_of, range_of};
 use crate::txn::Txn;
 use crate::value::{Stored, is_lasting_string, malformed};
+
+/// A row and its new value.
+pub(super) type Change = (Bytes, Option<Bytes>);
+
+pub(super) fn write(txn: &mut Txn<'_>, changes: impl IntoIterator<Item = Change>) {
+    for (row, value) in changes {
+        match value {
+            Some(value) => txn.put(row, value),
+            None => txn.delete(row),
+        }
+    }
+}
 
 /// Sums over keys, or the difference of two such.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -83,17 +96,22 @@ impl Count {
     }
 
     pub(super) fn save(self, txn: &mut Txn<'_>, row: Bytes) {
+        write(txn, [(row, self.encode())]);
+    }
+
+    pub(super) fn encode(self) -> Option<Bytes> {
         debug_assert!(
             [0, self.expiring, self.indexed, self.keys].is_sorted(),
             "the counts of keys are those of a scan, so none is {self:?}"
         );
         let [keys, indexed, expiring] = [self.keys, self.indexed, self.expiring].map(i64::to_le_bytes);
         match (self.keys, self.indexed) {
-            (0, _) => txn.delete(row),
-            (_, 0) => txn.put(row, keys.to_vec()),
-            _ => txn.put(
-                row,
-                [&keys[..], &indexed, &expiring, &self.deadlines_ms.to_le_bytes()].concat(),
+            (0, _) => None,
+            (_, 0) => Some(keys.to_vec().into()),
+            _ => Some(
+                [&keys[..], &indexed, &expiring, &self.deadlines_ms.to_le_bytes()]
+                    .concat()
+                    .into(),
             ),
         }
     }
@@ -162,6 +180,15 @@ impl Progress {
         txn.put(prefix_of(home::COUNT, space), value);
     }
 
+    /// The shard's buckets of a database, if they have a total and pages.
+    pub(super) fn buckets(&self, home: Home) -> Option<Range<u16>> {
+        match (home, self) {
+            (Home::Together(..), _) => Some(0..SLOTS),
+            (Home::Slots(_), Self::Complete(slots)) => Some(slots.clone()),
+            (Home::Slots(_), Self::Before(_)) => None,
+        }
+    }
+
     pub(super) fn covers(&self, key_row: &[u8]) -> bool {
         match self {
             Self::Before(row) => Some((&key_row[0], &key_row[HEADER_BYTES..])) < row.split_first(),
@@ -170,34 +197,26 @@ impl Progress {
     }
 }
 
-/// What the rows of keys that are counted together begin with: kind, space, and slot or generation.
-pub(super) fn group_of(key_row: &[u8]) -> &[u8] {
-    let bytes = if key_row[0] == DATA {
-        size_of::<u16>()
-    } else {
-        size_of::<u64>()
+/// Without a suffix, the row that counts the keys of a bucket.
+pub(super) fn row_of(home: Home, bucket: u16, suffix: &[u8]) -> Bytes {
+    let (kind, space, generation): (_, _, &[u8]) = match home {
+        Home::Slots(space) => (COUNT, space, &[]),
+        Home::Together(space, generation) => (home::COUNT, space, &generation.to_be_bytes()),
     };
-    &key_row[..HEADER_BYTES + bytes]
+    [
+        &[kind][..],
+        &space.0.to_be_bytes(),
+        generation,
+        &bucket.to_be_bytes(),
+        suffix,
+    ]
+    .concat()
+    .into()
 }
 
-/// The row that counts a key.
-pub(super) fn count_row(key_row: &[u8]) -> Bytes {
-    let mut row = group_of(key_row).to_vec();
-    row[0] = if row[0] == DATA { COUNT } else { home::COUNT };
-    row.into()
-}
-
-fn slot_row(space: Space, slot: u16) -> Vec<u8> {
-    let mut row = prefix_of(COUNT, space);
-    row.extend_from_slice(&slot.to_be_bytes());
-    row
-}
-
-/// The row with the total of the shard that has these slots. Other shards may have theirs in the same space.
-pub(super) fn total_row(space: Space, slots: &Range<u16>) -> Bytes {
-    let mut row = slot_row(space, slots.start);
-    row.push(0);
-    row.into()
+/// The row with the total of the shard that has these buckets. Other shards may have theirs in the same space.
+pub(super) fn total_row(home: Home, buckets: &Range<u16>) -> Bytes {
+    row_of(home, buckets.start, &[0])
 }
 
 /// Those of these slots that have keys, with their counts.
@@ -206,10 +225,11 @@ pub(super) fn by_slot(
     space: Space,
     slots: Range<u16>,
 ) -> impl Iterator<Item = Result<(u16, Count), EngineError>> {
-    let rows = view.scan(&slot_row(space, slots.start), &slot_row(space, slots.end));
+    let [start, end] = [slots.start, slots.end].map(|slot| row_of(Home::Slots(space), slot, &[]));
+    let rows = view.scan(&start, &end);
     rows.filter_map(|pair| match pair {
         Ok((row, value)) => {
-            // A total's row is longer.
+            // The rows of totals and pages are longer.
             let slot = u16::from_be_bytes(row[HEADER_BYTES..].try_into().ok()?);
             Some(Count::decode(&value).map(|count| (slot, count)))
         }

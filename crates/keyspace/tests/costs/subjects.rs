@@ -5,7 +5,7 @@ use super::shard::Shard;
 /// Numbers of elements. A string has a thousand bytes for each.
 pub(super) const SIZES: [usize; 2] = [2000, 200];
 /// How many elements a key has had that has lost some.
-pub(super) const EVER: usize = 6000;
+const EVER: usize = 6000;
 /// How often elements are rewritten.
 const PASSES: usize = 12;
 /// Elements are numbers from this one on, so that their texts have the same order.

@@ -1,5 +1,7 @@
 //! Removing what is gone costs the same in each batch.
 
+use quorate_proto::Token;
+
 use super::shard::Shard;
 
 #[test]
@@ -67,5 +69,31 @@ fn a_deadline_before_those_that_were_swept_is_found() {
         shard.now_ms += 5;
         assert!(shard.sweep());
         assert_eq!(shard.rows(), 0);
+    }
+}
+
+#[test]
+fn a_count_does_not_pass_over_what_was_swept() {
+    for database in [0, 1] {
+        let mut shard = Shard::in_database(database);
+        shard.upgrade();
+        shard.run("set stays v px 9000");
+        // The second time, the clock has gone back.
+        for now_ms in [1000, 10] {
+            shard.now_ms = now_ms;
+            shard.fill("set # v px 5", 3000);
+            shard.now_ms += 10;
+            loop {
+                assert_eq!(shard.probe(vec!["dbsize".into()]), [Token::Int(1)]);
+                if !shard.sweep() && !shard.sweep_keys() {
+                    break;
+                }
+            }
+            for (name, rows) in [("dbsize", 6), ("keys", 25), ("scan", 25)] {
+                shard.cost();
+                assert_eq!(shard.probe(vec![name.into()]).len(), 1);
+                shard.has_cost_at_most(rows, name);
+            }
+        }
     }
 }

@@ -12,7 +12,7 @@ use quorate_testing::RedisServer;
 
 use super::engine::Cost;
 use super::shard::Shard;
-use super::subjects::{EVER, History, SIZES, SUBJECTS, Subject};
+use super::subjects::{History, SIZES, SUBJECTS, Subject};
 use crate::redis::{line, peer::Redis};
 
 /// What ten times the elements may cost: a factor, and so much more. One more level of a tree fits into that.
@@ -88,16 +88,6 @@ impl Case {
     /// In database 0 these are no work of a shard's keys: the store drops a space, or the coordinator copies.
     fn runs_in(&self, database: u8) -> bool {
         database > 0 || !["flushdb", "flushall", "swapdb", "move"].contains(&self.spec().name)
-    }
-
-    /// What a history may cost it. Listings of keys fall short of Redis, as docs/commands.md says: only the engine's compaction
-    /// takes deleted keys out of their way. They must not cost more than if these were still there.
-    fn wear(&self, history: History, size: usize) -> (usize, Cost) {
-        let has_lost_some = !matches!(history, History::Fresh | History::Rewritten);
-        match self.spec().name {
-            "keys" | "randomkey" | "scan" if has_lost_some => (EVER / size, WORN.1),
-            _ => WORN,
-        }
     }
 
     /// Its cost, or why it has not done its work.
@@ -210,8 +200,8 @@ fn check(name: &str) {
                 if history == History::Fresh {
                     within(large, small, case.growth)?;
                 }
-                within(large, base[0], case.wear(history, SIZES[0]))?;
-                within(small, base[1], case.wear(history, SIZES[1]))
+                within(large, base[0], WORN)?;
+                within(small, base[1], WORN)
             };
             faults.extend(judge().err().map(|fault| format!("{what}: {fault}")));
         }

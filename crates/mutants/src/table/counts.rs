@@ -11,7 +11,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "the counts of keys are those of a scan",
         file: "crates/keyspace/src/census/keep.rs",
         original: "Count::of_row(`beneath.get(row)?`.as_ref())?",
-        replacement: "None::<Bytes>",
+        replacement: "None::<bytes::Bytes>",
     },
     Mutant {
         area: "counts",

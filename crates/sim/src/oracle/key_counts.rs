@@ -52,32 +52,72 @@ fn scanned(view: &dyn View, spaces: Spaces, slots: &Range<u16>) -> Result<Rows, 
     };
     let uncounted = progress.strip_prefix(&[0]);
     let mut groups: BTreeMap<Vec<u8>, Vec<Stored>> = BTreeMap::new();
+    let mut rows = Rows::new();
     for (kind, bytes, (start, end)) in [
         (b'H', 8, database_ranges::keys(spaces.sessions)),
-        (b'h', 2, kv::own_keys(&spaces)),
+        (b'h', 0, kv::own_keys(&spaces)),
     ] {
         for pair in view.scan(&start, &end) {
             let (row, value) = pair?;
             if uncounted.is_some_and(|from| [&row[..1], &row[HEADER..]].concat()[..] >= *from) {
                 break;
             }
-            let own = [&[kind], &row[1..HEADER + bytes]].concat();
-            let total = [&own[..HEADER], &slots.start.to_be_bytes(), &[0]].concat();
-            for count in (kind == b'h' && uncounted.is_none())
-                .then_some(total)
-                .into_iter()
-                .chain([own])
-            {
-                groups.entry(count).or_default().push(Stored::decode(&value)?);
+            let position = u16::from_be_bytes([row[HEADER + bytes], row[HEADER + bytes + 1]]);
+            let (bucket, first) = if kind == b'h' {
+                (position, slots.start)
+            } else {
+                (position >> 2, 0)
+            };
+            let named = |bucket: u16, suffix: &[u8]| {
+                [&[kind], &row[1..HEADER + bytes], &bucket.to_be_bytes(), suffix].concat()
+            };
+            groups
+                .entry(named(bucket, &[]))
+                .or_default()
+                .push(Stored::decode(&value)?);
+            if kind == b'H' || uncounted.is_none() {
+                groups
+                    .entry(named(first, &[0]))
+                    .or_default()
+                    .push(Stored::decode(&value)?);
+                let page = rows
+                    .entry(named(first.max(bucket / 1024 * 1024), &[1]))
+                    .or_insert_with(|| vec![0; 128]);
+                page[usize::from(bucket % 1024 / 8)] |= 1 << (bucket % 8);
             }
         }
     }
+    rows.extend(marks(view, spaces, slots)?);
     let progress = match uncounted {
         Some(_) => progress.to_vec(),
         None => [&[1][..], &slots.start.to_le_bytes(), &slots.end.to_le_bytes()].concat(),
     };
     let counts = groups.into_iter().map(|(row, keys)| (row, count_of(&keys)));
-    Ok(counts.chain([(progress_row, progress)]).collect())
+    Ok(counts.chain(rows).chain([(progress_row, progress)]).collect())
+}
+
+/// Those of the expiry indexes. The time of the last sweep is taken as it is stored.
+fn marks(view: &dyn View, spaces: Spaces, slots: &Range<u16>) -> Result<Rows, EngineError> {
+    let [_, _, (of_slots, _), _] = kv::slot_ranges(spaces.data, slots.start, slots.end);
+    let (of_databases, _) = database_ranges::counts(spaces.sessions);
+    let mut marks = Rows::new();
+    for (mut row, (start, end)) in [
+        (of_slots, kv::expiry_range(spaces.data)),
+        (of_databases, database_ranges::expiry(spaces.sessions)),
+    ] {
+        row.push(2);
+        let Some(value) = view.get(&row)? else { continue };
+        let mut mark = value.slice(..8);
+        for pair in view.scan(&[&start[..], &2_u64.to_be_bytes()].concat(), &end) {
+            let (entry, _) = pair?;
+            if entry[0] == b'X' || slots.contains(&kv::slot_of(&entry[HEADER + 8..])) {
+                mark = mark.min(entry.slice(HEADER..));
+                break;
+            }
+        }
+        marks.insert(row, [&value[..8], &mark[..]].concat());
+    }
+    Ok(marks)
 }
 
 fn count_of(keys: &[Stored]) -> Vec<u8> {

@@ -1,0 +1,96 @@
+//! Which buckets have keys. A bucket is a slot in database 0, and a range of hashes in the others.
+//!
+//! An empty bucket may be full of removed rows, and its count is one too. So there is a bit for each, in pages that are
+//! found without a scan.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_proto::ScanPosition;
+use quorate_request::SLOTS;
+use quorate_storage::engine::{EngineError, View};
+
+use super::rows::{Change, row_of};
+use crate::home::Home;
+use crate::layout::{DATA, DATABASES_SLOT, HEADER_BYTES, Space};
+use crate::value::malformed;
+
+pub(super) const PAGE_BUCKETS: u16 = 1024;
+const PAGE_BYTES: usize = PAGE_BUCKETS as usize / 8;
+/// The bits in which the hashes of a bucket differ.
+const HASH_BITS: u32 = u32::BITS - SLOTS.ilog2();
+
+/// The database and the bucket of a key's row.
+pub(super) fn place_of(row: &[u8]) -> (Home, u16) {
+    fn at<const N: usize>(row: &[u8], start: usize) -> [u8; N] {
+        *row[start..].first_chunk().expect("a key's row has its position")
+    }
+    let space = Space(u32::from_be_bytes(at(row, 1)));
+    if row[0] == DATA {
+        return (Home::Slots(space), u16::from_be_bytes(at(row, HEADER_BYTES)));
+    }
+    let home = Home::Together(space, u64::from_be_bytes(at(row, HEADER_BYTES)));
+    let hash = u32::from_be_bytes(at(row, HEADER_BYTES + size_of::<u64>()));
+    (home, (hash >> HASH_BITS) as u16)
+}
+
+/// Those that a scan from a position up to a slot goes through.
+pub(super) fn between(home: Home, from: ScanPosition, end_slot: u16) -> Range<u16> {
+    match home {
+        Home::Slots(_) => from.slot..end_slot,
+        Home::Together(..) if from.slot > DATABASES_SLOT => SLOTS..SLOTS,
+        Home::Together(..) => (from.hash >> HASH_BITS) as u16..SLOTS,
+    }
+}
+
+/// Where a bucket begins, and the one before it ends.
+pub(super) fn start_of(home: Home, bucket: u16) -> ScanPosition {
+    let (slot, hash) = match home {
+        Home::Together(..) if bucket < SLOTS => (DATABASES_SLOT, u32::from(bucket) << HASH_BITS),
+        _ => (bucket, 0),
+    };
+    ScanPosition { slot, hash }
+}
+
+/// A page of bits. Where a border goes through it, each shard has a row with its part.
+pub(super) struct Page {
+    row: Bytes,
+    bits: [u8; PAGE_BYTES],
+    is_changed: bool,
+}
+
+impl Page {
+    /// The one with a bucket's bit, of the shard whose buckets begin at `first`.
+    pub(super) fn load(view: &dyn View, home: Home, first: u16, bucket: u16) -> Result<Self, EngineError> {
+        let row = row_of(home, first.max(bucket - bucket % PAGE_BUCKETS), &[1]);
+        let bits = match view.get(&row)? {
+            Some(value) => value[..].try_into().map_err(|_| malformed("page of buckets"))?,
+            None => [0; PAGE_BYTES],
+        };
+        Ok(Self {
+            row,
+            bits,
+            is_changed: false,
+        })
+    }
+
+    pub(super) fn has(&self, bucket: u16) -> bool {
+        self.bits[usize::from(bucket / 8) % PAGE_BYTES] & (1 << (bucket % 8)) != 0
+    }
+
+    pub(super) fn flip(&mut self, bucket: u16) {
+        self.bits[usize::from(bucket / 8) % PAGE_BYTES] ^= 1 << (bucket % 8);
+        self.is_changed = true;
+    }
+
+    pub(super) fn into_change(self) -> Option<Change> {
+        let value = || (self.bits != [0; PAGE_BYTES]).then(|| self.bits.to_vec().into());
+        self.is_changed.then(|| (self.row, value()))
+    }
+}
+
+/// Cuts buckets where pages end.
+pub(super) fn by_page(Range { start, end }: Range<u16>) -> impl Iterator<Item = Range<u16>> {
+    let firsts = (start - start % PAGE_BUCKETS..end).step_by(PAGE_BUCKETS.into());
+    firsts.map(move |first| first.max(start)..end.min(first + PAGE_BUCKETS))
+}
