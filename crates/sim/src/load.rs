@@ -30,6 +30,11 @@ impl Load {
         if cluster.sim.is_healing {
             return;
         }
+        if let Asker::Client(_) = asker
+            && let Some(left_us) = cluster.sim.plan.lull_left_us(cluster.sim.now_us)
+        {
+            return ask_later(&mut cluster.sim, left_us, asker);
+        }
         if !self.workload.next(cluster.sim.now_us, asker, &cluster.nodes) {
             let after_us = cluster.sim.rng.range(1_000, 20_000);
             return ask_later(&mut cluster.sim, after_us, asker);

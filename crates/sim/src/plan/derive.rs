@@ -86,6 +86,7 @@ impl Plan {
             // Snapshots, like all reads under a lease, are only promised while clocks keep to their bound.
             store.leases &= !uses(Fault::BadClock) && !uses(Fault::PausedMachine);
         }
+        let has_lulls = profile != Profile::Calm && (1..=3).contains(&store.sleep_after_ticks);
         let is_whole = is_full && options.is_whole();
         let mut plan = Self {
             nodes,
@@ -126,7 +127,12 @@ impl Plan {
             transactions: None,
             round_us: None,
             job_us: None,
+            has_lulls,
         };
+        if has_lulls {
+            // As many operations, in less time.
+            plan.load.think_us_max = plan.load.think_us_max * 2 / 3;
+        }
         if profile == Profile::Transactions {
             plan.load_with_transactions(options, apart);
         }
@@ -263,7 +269,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         answers_bytes_max: StoreOptions::default().answers_bytes_max,
         work_rows_max: *Rng::new(seed ^ 0x10B5).pick(&[0, 2, 8, 32, 1024, 1024]),
         low_space_bytes: 64 << 10,
-        // Short enough for the gaps between requests.
+        // Short enough for the lulls.
         sleep_after_ticks: *Rng::new(seed ^ 0x51EE_9E25).pick(&[0, 2, 2, 3, 5, 12]),
         spread_leaders: rng.one_in(2),
         schedule: None,

@@ -191,6 +191,8 @@ pub struct Plan {
     pub round_us: Option<u64>,
     /// The same for jobs.
     pub job_us: Option<u64>,
+    /// Whether the clients of `load` pause together now and then, so that shards fall asleep.
+    pub has_lulls: bool,
     /// Virtual microseconds of the phase with faults.
     pub fault_us: u64,
     /// Average virtual microseconds between two faults.
@@ -212,6 +214,13 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The virtual microseconds that are left of a lull, if there is one now: the last 30 ticks of each 100.
+    pub(crate) fn lull_left_us(&self, now_us: u64) -> Option<u64> {
+        let period_us = 100 * self.store.tick_us;
+        let left_us = period_us - now_us % period_us;
+        (self.has_lulls && left_us <= 30 * self.store.tick_us).then_some(left_us)
+    }
+
     /// The settings of a node's store.
     pub(crate) fn store_of(&self, node: usize) -> StoreOptions {
         let LeaseTiming {
