@@ -204,7 +204,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "core" | "log" | "sessions" => 8000,
         "follower-scenes" => 2,
         "timing" => 3,
-        "workers" => 4,
+        "workers" => 5,
         "databases" | "zones" => 20,
         "batches" => 64,
         "holds" => 80,

@@ -123,6 +123,8 @@ fn a_script_that_is_cut_off_leaves_nothing(seed: u64) -> Result<(), Violation> {
     // As in Redis, an error undoes nothing.
     scene.ask(node, &format!("{begin} error('late')"), "ERR")?;
     scene.ask(node, "get {t}n", "3")?;
+    // Replies may overtake messages.
+    scene.world.run_for(SOON_US)?;
     assert_eq!(scene.world.delivered(node).len(), 1);
     scene.end()
 }

@@ -185,8 +185,9 @@ fn flushes_swaps_and_restores_break_the_watches_of_their_keys(seed: u64) -> Resu
 fn a_write_that_is_proposed_before_watch_and_applied_behind_it_counts(seed: u64) -> Result<(), Violation> {
     let mut scene = with_key(seed)?;
     for (line, expected) in [("set {t}n 1", "nil"), ("set {t}other 1", "OK")] {
+        // For less than an election timeout, or the leader would hand over (H2), which breaks every watch.
         for node in scene.nodes {
-            scene.world.stall_disk(node, 2 * SOON_US);
+            scene.world.stall_disk(node, SOON_US);
         }
         let write = scene.send(scene.nodes[0], line);
         scene.world.run_for(5 * MILLISECOND)?;
