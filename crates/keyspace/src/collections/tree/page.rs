@@ -54,23 +54,9 @@ impl Page {
     }
 
     fn parse(bytes: Bytes) -> Result<Self, EngineError> {
-        let (height, mut rest) = bytes.split_first().ok_or_else(damaged)?;
-        let (mut starts, mut entries) = (Vec::with_capacity(96), 0);
+        let mut starts = Vec::with_capacity(96);
         starts.push(1);
-        while let [key_bytes, value_bytes, cell @ ..] = rest {
-            let behind_key = cell.get(usize::from(*key_bytes)..).ok_or_else(damaged)?;
-            let parts = behind_key.split_at_checked(usize::from(*value_bytes));
-            let (value, behind) = parts.ok_or_else(damaged)?;
-            let below = if *height == 0 { 1 } else { Tree::decode(value)?.len };
-            if below == 0 {
-                return Err(damaged());
-            }
-            (entries, rest) = (entries + below, behind);
-            starts.push((bytes.len() - rest.len()) as u16);
-        }
-        if !rest.is_empty() {
-            return Err(damaged());
-        }
+        let entries = read_cells(&bytes, 1, &mut starts)?;
         Ok(Self {
             bytes,
             starts,
@@ -122,15 +108,47 @@ impl Page {
         self.starts[1..].partition_point(|end| usize::from(*end) <= bytes)
     }
 
-    /// This page with other cells at some places.
+    /// This page with other cells at some places. Only those are parsed.
     pub(super) fn splice(&self, places: Range<usize>, cells: &[u8]) -> Result<Self, EngineError> {
         let (start, end) = (self.start(places.start), self.start(places.end));
-        Self::parse([&self.bytes[..start], cells, &self.bytes[end..]].concat().into())
+        let bytes = [&self.bytes[..start], cells, &self.bytes[end..]].concat();
+        let new_end = start + cells.len();
+        let mut starts = Vec::with_capacity(self.starts.len() + 1);
+        starts.extend_from_slice(&self.starts[..=places.start]);
+        let mut entries = self.entries + read_cells(&bytes[..new_end], start, &mut starts)?;
+        let behind = self.starts[places.end + 1..].iter();
+        starts.extend(behind.map(|at| at - end as u16 + new_end as u16));
+        for at in places {
+            entries -= if self.is_leaf() { 1 } else { self.child(at)?.len };
+        }
+        Ok(Self {
+            bytes: bytes.into(),
+            starts,
+            entries,
+        })
     }
 
     pub(super) fn with_first_key(&self, key: &[u8]) -> Result<Self, EngineError> {
         self.splice(0..1, &cell(key, self.cell(0).1))
     }
+}
+
+/// Notes where the cells of a page end, from an offset on. Returns the entries in them or below them.
+fn read_cells(page: &[u8], from: usize, ends: &mut Vec<u16>) -> Result<u64, EngineError> {
+    let height = *page.first().ok_or_else(damaged)?;
+    let (mut rest, mut entries) = (&page[from..], 0);
+    while let [key_bytes, value_bytes, cell @ ..] = rest {
+        let behind_key = cell.get(usize::from(*key_bytes)..).ok_or_else(damaged)?;
+        let parts = behind_key.split_at_checked(usize::from(*value_bytes));
+        let (value, behind) = parts.ok_or_else(damaged)?;
+        let below = if height == 0 { 1 } else { Tree::decode(value)?.len };
+        if below == 0 {
+            return Err(damaged());
+        }
+        (entries, rest) = (entries + below, behind);
+        ends.push((page.len() - rest.len()) as u16);
+    }
+    rest.is_empty().then_some(entries).ok_or_else(damaged)
 }
 
 pub(super) fn cell(key: &[u8], value: &[u8]) -> Vec<u8> {
