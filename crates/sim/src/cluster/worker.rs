@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use quorate_proto::ForwardBody;
+use quorate_raft::Entry;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
 use quorate_storage::engine::{BatchSeq, Engine, ModelEngine};
 use quorate_storage::log::RaftLog;
@@ -133,8 +134,13 @@ impl Worker {
         for _ in 0..ROUNDS_MAX {
             self.store.advance(times)?;
             turn.sends.append(&mut self.store.effects().sends);
-            self.store
-                .apply_observed(times, |shard, entry| turn.applied.push((shard, entry.clone())))?;
+            let mut observe = |shard, entry: &Entry| turn.applied.push((shard, entry.clone()));
+            if let Err(error) = self.store.apply_observed(times, &mut observe) {
+                self.store
+                    .entries_to_apply()
+                    .for_each(|(shard, entry)| observe(shard, entry));
+                return Err(error.into());
+            }
             for read in std::mem::take(&mut self.store.effects().deferred) {
                 self.store.resume(read, u32::MAX);
             }

@@ -14,7 +14,7 @@ use crate::pending::jobs::Awaited;
 /// The core hands out a few megabytes at a time. Further entries wait in the log.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    pub(super) entries: VecDeque<Entry>,
+    pub(crate) entries: VecDeque<Entry>,
     /// A2: while there is one, nothing else changes the shard's rows.
     job: Option<Box<Running>>,
     /// Whether the store has it in its line of shards that can go on.

@@ -59,6 +59,14 @@ impl<E: Engine> Store<E> {
         self.run_queues(times)
     }
 
+    /// The committed entries that were not shown yet, for the simulator's checks. After a failed write the engine may have them.
+    pub fn entries_to_apply(&self) -> impl Iterator<Item = (ShardId, &Entry)> {
+        self.shards.iter().flat_map(|replica| {
+            let entries = replica.backlog.entries.iter();
+            entries.map(|entry| (replica.descriptor().shard, entry))
+        })
+    }
+
     /// Takes a replica's next step. Returns its work in rows.
     fn apply_step(
         &mut self,
