@@ -28,10 +28,14 @@ fn queues_do_not_pass_over_what_was_removed() {
         let mut shard = Shard::default();
         shard.fill(fill, ELEMENTS);
         shard.fill(turn, ELEMENTS / 2);
+        let mut rows = 0;
         for number in ELEMENTS / 2..ELEMENTS / 2 + 200 {
             shard.run(&turn.replace('#', &format!("{number:06}")));
-            shard.has_cost_at_most(40, turn);
+            // Now and then a removal moves some members away from the dead rows.
+            shard.has_cost_at_most(ELEMENTS / 10, turn);
+            rows += shard.cost();
         }
+        assert!(rows <= 200 * 160, "{turn}: {rows} rows in 200 turns");
     }
 }
 

@@ -59,7 +59,8 @@ fn assert_refused(token: &Token, why: &str) {
 
 #[test]
 fn a_transaction_writes_a_bounded_amount_but_one_value_any_number_of_times() {
-    let mut shard = Shard::default();
+    // With chunks these commands would write next to nothing.
+    let mut shard = Shard::of_old_forms(0);
     let replies = shard.ask(&["setbit same 8388607 1"; 300].join(";"));
     assert_eq!(replies.last(), Some(&Token::Int(1)));
     let others: Vec<_> = (0..300).map(|n| format!("setbit key{n} 8388607 1")).collect();
