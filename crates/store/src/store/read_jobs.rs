@@ -26,6 +26,9 @@ const JOBS_MAX: usize = 4096;
 /// The budget of a medium job, as a multiple of the reactor's.
 const MEDIUM_FACTOR: u64 = 128;
 
+/// A read whose job has worked for so long is late because it is large, and another attempt would only begin anew.
+const LARGE_READ_US: u64 = 2_000_000;
+
 fn leadership_of(replica: &Replica) -> Leadership {
     Leadership {
         shard: replica.descriptor().shard,
@@ -145,10 +148,11 @@ impl<E: Engine> Store<E> {
             JobKind::Medium => self.host.options.work_rows_max.saturating_mul(MEDIUM_FACTOR),
             JobKind::Long | JobKind::Apply | JobKind::Background => u64::MAX,
         };
-        State::Job(self.host.begin_job(kind, Wake::Read(place, kind), move || {
+        let job = self.host.begin_job(kind, Wake::Read(place, kind), move || {
             let found = reading.run(&Budgeted::waiting(reading.view(), rows));
             (reading, found)
-        }))
+        });
+        State::Job(job, (kind != JobKind::Short).then(|| self.host.ticks()))
     }
 
     /// The replica that has confirmed a read, unless it was deposed or split since.
@@ -173,7 +177,7 @@ impl<E: Engine> Store<E> {
         *lines.jobs.entry(kind).or_default() -= 1;
         // Otherwise the read has ended, or was served again.
         if let Some(Lined {
-            state: State::Job(job),
+            state: State::Job(job, _),
             ..
         }) = lines.reads.get(&place)
             && let Some((reading, found)) = job.take()
@@ -267,7 +271,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Ends the reads whose deadline has passed. A store that has forwarded one hears of that before it gives up by itself,
-    /// and blames the leader.
+    /// and blames the leader. A large read of a client of this worker takes as long as it needs.
     pub(super) fn end_late_read_jobs(&mut self, times: Times) {
         let (deadlines, soon_us) = (&self.host.deadlines, times.mono_us + self.host.options.tick_us);
         let is_late = |reader: &Reader| match reader {
@@ -276,11 +280,17 @@ impl<E: Engine> Store<E> {
             Reader::Follower(read) => deadlines.is_late(read.deadline_us, soon_us),
             Reader::Here(_, deadline_us) => deadlines.is_late(*deadline_us, times.mono_us),
         };
+        let is_large = |lined: &Lined| match (&lined.reader, &lined.state) {
+            (Reader::Leader(read, _), State::Job(_, Some(since))) if read.request.is_some() => {
+                (self.host.ticks() - since) * self.host.options.tick_us > LARGE_READ_US
+            }
+            _ => false,
+        };
         let late = self
             .read_lines
             .reads
             .iter()
-            .filter(|(_, lined)| is_late(&lined.reader));
+            .filter(|(_, lined)| is_late(&lined.reader) && !is_large(lined));
         for place in late.map(|(place, _)| *place).collect::<Vec<_>>() {
             if let Some(lined) = self.read_lines.reads.remove(&place) {
                 self.refuse_read(lined.reader, Refusal::Behind);

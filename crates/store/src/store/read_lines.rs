@@ -43,12 +43,10 @@ pub(super) struct Leadership {
 }
 
 pub(super) enum State {
-    Job(Awaited<(Box<Reading>, Result<Found, EngineError>)>),
+    /// With the tick in which it began, if it reads many rows.
+    Job(Awaited<(Box<Reading>, Result<Found, EngineError>)>, Option<u64>),
     /// It is served again once the index is applied, or from the tick on.
-    PutOff {
-        index: Index,
-        tick: u64,
-    },
+    PutOff { index: Index, tick: u64 },
     /// It waits only for the reads before it.
     Ready(Served),
 }

@@ -11,6 +11,7 @@ scenes! {
     a_write_during_the_job_of_a_first_look_is_a_change
     a_hold_outlasts_the_job_that_fetches_its_rows
     a_read_whose_job_hangs_ends_at_its_deadline
+    a_large_read_at_its_leader_outlasts_its_deadline
     a_deadline_that_is_written_during_a_search_is_found
     work_that_touches_no_rows_climbs_to_a_long_job
     a_watch_begins_with_the_view_of_its_job
@@ -129,6 +130,16 @@ fn a_read_whose_job_hangs_ends_at_its_deadline(scene: &mut Scene) {
         scene.end_jobs(scene.leader, jobs);
         assert_eq!(scene.outcomes_at(client), []);
     }
+}
+
+fn a_large_read_at_its_leader_outlasts_its_deadline(scene: &mut Scene) {
+    let (leader, large) = (scene.leader, "v".repeat(2 << 20));
+    assert_eq!(scene.ask([put("a", &large)]), [OK]);
+    scene.cluster.nodes[leader].holds_jobs = true;
+    scene.cluster.ask(leader, 1, get("a"));
+    assert_eq!(scene.after(110), []);
+    scene.cluster.nodes[leader].holds_jobs = false;
+    assert!(scene.ask([]) == [Answer::Bulk(large.into())]);
 }
 
 fn a_deadline_that_is_written_during_a_search_is_found(scene: &mut Scene) {
