@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use quorate_client::{Client, Error, Options, Outcome};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::generic::runtime;
 use super::net::{Net, PATIENCE};
 use crate::support::control::{ctl, done, shards};
 
-/// How long a call may take after its deadline, because the tasks of the test wait for each other on a busy machine.
+/// A call hangs if it is polled so long after its deadline and does not end. A busy machine only delays that poll.
 const GRACE: Duration = Duration::from_secs(5);
 /// The number of keys that one command reads back.
 const READ: usize = 500;
@@ -41,7 +42,8 @@ fn keys_in_flight(row: &str, keys: u64, clients: u64, deadline: Duration) {
         let (client, over) = (pool[(n % clients) as usize].clone(), over.clone());
         let append = async move {
             let (key, begun) = (format!("key {n}"), Instant::now());
-            let outcome = Outcome::from(client.append(&key, "once;").await);
+            let result = timeout(deadline + GRACE, client.append(&key, "once;")).await;
+            let outcome = Outcome::from(result.expect("no call waits beyond its deadline"));
             over.fetch_add(1, Ordering::Relaxed);
             Ended {
                 key,
@@ -74,10 +76,6 @@ fn keys_in_flight(row: &str, keys: u64, clients: u64, deadline: Duration) {
     let lasted = began.elapsed();
     assert_eq!(ended.len() as u64, keys);
     let slowest = ended.iter().map(|ended| ended.took).max().unwrap();
-    assert!(
-        slowest <= deadline + GRACE,
-        "a call with a deadline of {deadline:?} took {slowest:?}"
-    );
 
     let reader = pool[0].within(PATIENCE);
     let mut count = [0u64; 3];
