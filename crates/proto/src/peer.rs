@@ -161,6 +161,8 @@ wire! {
             /// The shard that it needs, if that does not answer.
             silent: Option<ShardId>,
         } = 73,
+        /// The leader is at work on a long command, and another response follows. The request gets so many more milliseconds.
+        Working(u32) = 127,
     }
 }
 

@@ -133,6 +133,7 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::DiskFull,
         Outcome::TooLong(u32::MAX),
         Outcome::LeavesSlot,
+        Outcome::Working(4_000),
         Outcome::Late {
             silent: Some(ShardId(3)),
         },
@@ -160,9 +161,10 @@ fn ps_10_every_kind_of_failure_survives_the_wire() {
         Outcome::TooLong(_) => 8,
         Outcome::LeavesSlot => 9,
         Outcome::Late { .. } => 10,
+        Outcome::Working(_) => 11,
     };
     let kinds: std::collections::BTreeSet<_> = outcomes.iter().map(kind).collect();
-    assert_eq!(kinds.len(), 11, "each kind of outcome");
+    assert_eq!(kinds.len(), 12, "each kind of outcome");
     let mut forms = std::collections::BTreeSet::new();
     for outcome in outcomes {
         let message = PeerMessage::Response(Response { id: 1, outcome });

@@ -1,10 +1,15 @@
 //! Hands jobs to the driver.
 
+use quorate_proto::{Feature, Outcome};
 use quorate_storage::engine::{Engine, EngineError};
 
 use super::Host;
 use crate::pending::jobs::{Awaited, Job, JobKind, Wake};
 use crate::pending::search::{Rows, Search, Searcher};
+use crate::pending::waiters::Waiter;
+
+/// The time that a request gets while a long job works for it. It is renewed when half is left.
+const PROLONGED_MS: u32 = 4_000;
 
 impl<E: Engine> Host<E> {
     /// Has `work` done on another thread.
@@ -25,6 +30,21 @@ impl<E: Engine> Host<E> {
         let (job, awaited) = Job::new(kind, wake, work);
         self.out.jobs.push(job);
         awaited
+    }
+
+    /// Moves the deadline of a request that waits for a long job, here and at the store that has forwarded it.
+    pub(crate) fn prolong(&mut self, waiter: &Waiter, deadline_us: &mut u64, now_us: u64) {
+        let more_us = 1_000 * u64::from(PROLONGED_MS);
+        if *deadline_us > now_us + more_us / 2 {
+            return;
+        }
+        if let Waiter::Peer { store, id } = *waiter {
+            if store != self.id() && !self.knows(Feature::LargeKeys) {
+                return;
+            }
+            self.answer(Waiter::Peer { store, id }, Outcome::Working(PROLONGED_MS));
+        }
+        *deadline_us = now_us + more_us;
     }
 
     /// Has a value of many parts freed on another thread.

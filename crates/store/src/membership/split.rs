@@ -115,6 +115,7 @@ pub(crate) fn begin_split<E: Engine>(host: &mut Host<E>, replica: &mut Replica) 
         result: host.begin_job(JobKind::Apply, Wake::Replica(shard), work),
         _fetches: Vec::new(),
         since_tick: host.ticks(),
+        is_long: false,
     });
     Ok(())
 }

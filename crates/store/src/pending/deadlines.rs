@@ -11,7 +11,7 @@ const DELAY_US_MAX: u64 = 25_000_000;
 const MIB_MAX: u64 = 64;
 
 /// Shorter jobs fit into the default timeout, and move no deadline.
-const LONG_APPLY_US: u64 = 2_000_000;
+pub(crate) const LONG_JOB_US: u64 = 2_000_000;
 
 /// Judges the deadlines of requests.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl Deadlines {
 
     /// A job has been applying entries for so long. If it ended now, that of the shard's leader might take as long again.
     pub(crate) fn applying(&mut self, taken_us: u64, now_us: u64) {
-        if taken_us > LONG_APPLY_US {
+        if taken_us > LONG_JOB_US {
             self.hold_up_until(now_us + taken_us.min(DELAY_US_MAX));
         }
     }

@@ -29,6 +29,8 @@ pub(crate) struct Running {
     /// Jobs that read ahead for it. Dropping them cancels those that have not begun.
     pub(crate) _fetches: Vec<Awaited<()>>,
     pub(crate) since_tick: u64,
+    /// Whether its work has no bound. Any other is slow only if the disk is.
+    pub(crate) is_long: bool,
 }
 
 /// What such a job has come to.
@@ -109,6 +111,10 @@ impl Backlog {
     /// The tick in which its job began.
     pub(super) fn waits_since(&self) -> Option<u64> {
         self.job.as_ref().map(|job| job.since_tick)
+    }
+
+    pub(super) fn has_long_job(&self) -> bool {
+        self.job.as_ref().is_some_and(|job| job.is_long)
     }
 
     /// The result of its job, if it had one. Only while it [can go on](Self::can_go_on).

@@ -18,6 +18,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
 use crate::model::{self, Applying, Model, Summary};
+use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
@@ -155,6 +156,7 @@ impl Replica {
             result,
             _fetches: fetches.collect(),
             since_tick: host.ticks(),
+            is_long: cause == Cause::Long,
         });
     }
 
@@ -166,6 +168,9 @@ impl Replica {
         if let Some(since) = self.backlog.waits_since() {
             let taken_us = (host.ticks() - since) * host.options.tick_us;
             host.deadlines.applying(taken_us, times.mono_us);
+            if taken_us > LONG_JOB_US && self.backlog.has_long_job() {
+                self.prolong_committed(host, times);
+            }
             // A flush gives writes a new memtable. In the one that the job reads they would wait for its locks, which it
             // keeps while it has no core.
             if host.ticks() == since + 2 {

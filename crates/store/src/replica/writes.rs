@@ -214,6 +214,19 @@ impl Replica {
         }
     }
 
+    /// A5: gives the writes more time that only have to be applied here.
+    pub(super) fn prolong_committed<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
+        for (_, write) in self
+            .writes
+            .pending
+            .range_mut(..(self.raft.commit().next(), Term(0)))
+        {
+            if let Some(waiter) = &write.waiter {
+                host.prolong(waiter, &mut write.deadline_us, times.mono_us);
+            }
+        }
+    }
+
     /// Answers the writes whose deadline has passed, or that have waited too long for a leader.
     pub(crate) fn end_late_writes<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
         for write in self.writes.pending.values_mut() {

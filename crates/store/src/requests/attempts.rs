@@ -91,6 +91,7 @@ impl Requests {
                 self.release_session(&routed);
                 self.lanes.never_ran(routed);
             }
+            Outcome::Working(_) => unreachable!("it ends no attempt"),
             Outcome::TooLong(bytes) => self.defer(host, routed, bytes),
             Outcome::Done(answer) if self.follows_deferred(&routed) => {
                 self.defer(host, routed, answer.bytes() as u32)

@@ -468,6 +468,15 @@ impl Requests {
         self.attempt_ended(host, forward.routed, from, response.outcome);
     }
 
+    /// The leader asks for more time. The store's own requests keep their deadlines, by which they are repeated or given up.
+    pub(crate) fn prolong(&mut self, id: u64, until_us: u64) {
+        if let Some(Forward { routed, .. }) = self.forwards.get_mut(&id)
+            && !routed.request.id.is_own()
+        {
+            routed.deadline_us = routed.deadline_us.max(until_us);
+        }
+    }
+
     /// Ends the attempts at a store whose connection broke.
     pub(crate) fn peer_down<E: Engine>(&mut self, host: &mut Host<E>, store: StoreId) {
         for forward in self.take_forwards(|forward| forward.to == store) {

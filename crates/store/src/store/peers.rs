@@ -148,7 +148,12 @@ impl<E: Engine> Store<E> {
             PeerMessage::LimitedRead { bytes_max, request } => {
                 return self.forwarded(times, from, request, Some(bytes_max));
             }
-            PeerMessage::Response(response) => self.requests.take_response(host, from, response),
+            PeerMessage::Response(response) => match response.outcome {
+                Outcome::Working(ms) => self
+                    .requests
+                    .prolong(response.id, times.mono_us + 1_000 * u64::from(ms)),
+                _ => self.requests.take_response(host, from, response),
+            },
             PeerMessage::SnapshotChunk(chunk) => self.snapshots.chunk(host, shards, times, from, chunk)?,
             PeerMessage::SnapshotAck(ack) => self.snapshots.ack(host, shards, from, ack)?,
             PeerMessage::SnapshotRequest(request) => self.snapshots.request(host, shards, from, request)?,

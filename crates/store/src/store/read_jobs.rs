@@ -15,6 +15,7 @@ use crate::api::{ClientOutcome, Refusal};
 use crate::error::StoreError;
 use crate::model::rsm::CONTROLLER;
 use crate::model::{self, Found, Reading, Served};
+use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::waiters::{Line, PendingRead, ReadPlace, Waiter};
 use crate::replica::Replica;
@@ -25,9 +26,6 @@ const JOBS_MAX: usize = 4096;
 
 /// The budget of a medium job, as a multiple of the reactor's.
 const MEDIUM_FACTOR: u64 = 128;
-
-/// A read whose job has worked for so long is late because it is large, and another attempt would only begin anew.
-const LARGE_READ_US: u64 = 2_000_000;
 
 fn leadership_of(replica: &Replica) -> Leadership {
     Leadership {
@@ -271,8 +269,17 @@ impl<E: Engine> Store<E> {
     }
 
     /// Ends the reads whose deadline has passed. A store that has forwarded one hears of that before it gives up by itself,
-    /// and blames the leader. A large read of a client of this worker takes as long as it needs.
+    /// and blames the leader.
     pub(super) fn end_late_read_jobs(&mut self, times: Times) {
+        for lined in self.read_lines.reads.values_mut() {
+            // It is late because it is large, and another attempt would only begin anew.
+            if let (Reader::Leader(read, _), State::Job(_, Some(since))) = (&mut lined.reader, &lined.state)
+                && (self.host.ticks() - since) * self.host.options.tick_us > LONG_JOB_US
+            {
+                self.host
+                    .prolong(&read.waiter, &mut read.deadline_us, times.mono_us);
+            }
+        }
         let (deadlines, soon_us) = (&self.host.deadlines, times.mono_us + self.host.options.tick_us);
         let is_late = |reader: &Reader| match reader {
             Reader::Leader(read, _) if read.request.is_none() => deadlines.is_late(read.deadline_us, soon_us),
@@ -280,17 +287,11 @@ impl<E: Engine> Store<E> {
             Reader::Follower(read) => deadlines.is_late(read.deadline_us, soon_us),
             Reader::Here(_, deadline_us) => deadlines.is_late(*deadline_us, times.mono_us),
         };
-        let is_large = |lined: &Lined| match (&lined.reader, &lined.state) {
-            (Reader::Leader(read, _), State::Job(_, Some(since))) if read.request.is_some() => {
-                (self.host.ticks() - since) * self.host.options.tick_us > LARGE_READ_US
-            }
-            _ => false,
-        };
         let late = self
             .read_lines
             .reads
             .iter()
-            .filter(|(_, lined)| is_late(&lined.reader) && !is_large(lined));
+            .filter(|(_, lined)| is_late(&lined.reader));
         for place in late.map(|(place, _)| *place).collect::<Vec<_>>() {
             if let Some(lined) = self.read_lines.reads.remove(&place) {
                 self.refuse_read(lined.reader, Refusal::Behind);

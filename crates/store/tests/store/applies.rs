@@ -182,16 +182,36 @@ fn the_job_of_a_removed_replica_writes_nothing() {
 }
 
 #[test]
-fn a_long_entry_gets_25_seconds_more_than_its_timeout_and_no_more() {
+fn a_long_entry_and_those_behind_it_are_answered_however_late() {
     let (mut cluster, leader, gateway) = begin();
-    for (seconds, outcome) in [(29, OK), (31, ClientOutcome::Unknown(UnknownReason::Timeout))] {
-        cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = true);
-        cluster.ask(gateway, 0, put("k", &"v".repeat(70_000)));
-        cluster.tick(20 * seconds);
-        cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = false);
+    for client in [leader, gateway] {
+        cluster.nodes[leader].holds_jobs = true;
+        cluster.ask(client, 0, put("k", &"v".repeat(70_000)));
+        cluster.tick(20 * 3);
+        cluster.ask(client, 1, put("behind", "v"));
+        cluster.tick(20 * 40);
+        cluster.nodes[leader].holds_jobs = false;
         cluster.run();
-        assert_eq!(cluster.nodes[gateway].replies.pop(), Some(outcome));
-        assert_eq!(cluster.leader(), Some(leader));
+        assert_eq!(cluster.nodes[client].replies, [OK, OK]);
+    }
+}
+
+#[test]
+fn a_disk_that_hangs_and_a_gateway_of_version_10_get_25_seconds_more_than_the_timeout() {
+    for (version, cold, bytes) in [(CLUSTER_VERSION_MAX, 1, 1), (10, 0, 70_000)] {
+        let mut cluster = cluster_of(version);
+        let leader = cluster.wait_leader();
+        let gateway = (leader + 1) % 3;
+        cluster.nodes.iter().for_each(|node| node.disk.set_cold(cold, 0));
+        for (seconds, outcome) in [(29, OK), (31, ClientOutcome::Unknown(UnknownReason::Timeout))] {
+            cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = true);
+            cluster.ask(gateway, 0, put("k", &"v".repeat(bytes)));
+            cluster.tick(20 * seconds);
+            cluster.nodes.iter_mut().for_each(|node| node.holds_jobs = false);
+            cluster.run();
+            assert_eq!(cluster.nodes[gateway].replies.pop(), Some(outcome));
+            assert_eq!(cluster.leader(), Some(leader));
+        }
     }
 }
 

@@ -135,11 +135,14 @@ fn a_read_whose_job_hangs_ends_at_its_deadline(scene: &mut Scene) {
 fn a_large_read_at_its_leader_outlasts_its_deadline(scene: &mut Scene) {
     let (leader, large) = (scene.leader, "v".repeat(2 << 20));
     assert_eq!(scene.ask([put("a", &large)]), [OK]);
-    scene.cluster.nodes[leader].holds_jobs = true;
-    scene.cluster.ask(leader, 1, get("a"));
-    assert_eq!(scene.after(110), []);
-    scene.cluster.nodes[leader].holds_jobs = false;
-    assert!(scene.ask([]) == [Answer::Bulk(large.into())]);
+    for client in [leader, scene.followers()[0]] {
+        scene.cluster.nodes[leader].holds_jobs = true;
+        scene.cluster.ask(client, 1, get("a"));
+        scene.cluster.tick(210);
+        assert_eq!(scene.answers_at(client), []);
+        scene.cluster.nodes[leader].holds_jobs = false;
+        assert!(scene.answers_at(client) == [Answer::Bulk(large.clone().into())]);
+    }
 }
 
 fn a_deadline_that_is_written_during_a_search_is_found(scene: &mut Scene) {
