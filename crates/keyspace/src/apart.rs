@@ -88,6 +88,12 @@ pub fn given_away(view: &dyn View, space: Space) -> Result<Wholes, EngineError> 
     Ok(Databases::load(&Txn::new(view), space)?.given_away())
 }
 
+/// The only row that [`given_away`] reads.
+#[must_use]
+pub fn row_of_given_away(space: Space) -> Vec<u8> {
+    crate::home::table_key(space)
+}
+
 /// Records that an empty database has left that shard.
 ///
 /// # Errors

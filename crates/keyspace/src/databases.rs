@@ -42,7 +42,12 @@ pub(crate) struct Databases {
 impl Databases {
     /// Those of a shard whose sessions lie in `space`.
     pub(crate) fn load(txn: &Txn<'_>, space: Space) -> Result<Self, EngineError> {
-        let generations = match txn.get(&home::table_key(space))? {
+        Self::of_row(txn.get(&home::table_key(space))?, space)
+    }
+
+    /// The same from the value of its table's row.
+    pub(crate) fn of_row(row: Option<Bytes>, space: Space) -> Result<Self, EngineError> {
+        let generations = match row {
             None => std::array::from_fn(|at| FIRST - at as u64),
             Some(row) => {
                 let (numbers, rest) = row.as_chunks::<8>();

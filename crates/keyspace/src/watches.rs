@@ -6,13 +6,16 @@
 //! The table is no replicated state. The leader puts its verdict into the entry, in place of each mark: the fingerprint
 //! that the key had, or [`BROKEN`]. Every replica compares that with the key, which also finds a deadline that has passed.
 
+mod lookups;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Op, Query, Ran, Reply, Run, Token};
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
+pub use self::lookups::{Before, Lookups};
 use crate::commands::{self, FINGERPRINT};
 use crate::databases::{DATABASES, Databases};
 use crate::home::{self, Home};
@@ -110,6 +113,10 @@ pub struct Watches {
     all_in_doubt_until: u64,
     /// A bit for each database that the batch which is being applied may have swapped.
     swapped: u16,
+    /// What was looked up for that batch.
+    before: Option<Box<Before>>,
+    /// Whether a key of a database from 1 on was watched since the table was last empty.
+    has_databases: bool,
 }
 
 impl Watches {
@@ -170,6 +177,7 @@ impl Watches {
         if fingerprint != UNREAD {
             self.learn(database, key, fingerprint);
         }
+        self.has_databases = database > 0 || self.needs_lookups();
         // A slice would keep the whole request in memory.
         let watches = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
         if let Some(watch) = watches.iter_mut().find(|watch| watch.database == database) {
@@ -316,25 +324,26 @@ impl Watches {
         }
     }
 
-    /// Forgets the keys that a batch changes. `before` does not have the batch yet; `space` is that of the shard's sessions.
+    /// Forgets the keys that a batch changes. `space` is that of the shard's sessions.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
-    pub fn applied(
-        &mut self,
-        before: &dyn View,
-        space: Space,
-        changes: &[(Bytes, Option<Bytes>)],
-    ) -> Result<(), EngineError> {
-        let replaced = self.replace_databases(before, space, changes)?;
+    /// The batch has a malformed table of databases.
+    pub fn applied(&mut self, space: Space, changes: &[(Bytes, Option<Bytes>)]) -> Result<(), EngineError> {
+        let (before, swapped) = (self.before.take(), std::mem::take(&mut self.swapped));
+        let replaced = match &before {
+            Some(before) => self.replace_databases(before, swapped, space, changes)?,
+            None => 0,
+        };
         for (row, value) in changes {
             match changed(row) {
                 Some(Changed::Key(key)) if row[0] == layout::DATA => {
                     self.written(&key, value.as_ref(), |watch| watch.database == 0);
                 }
                 Some(Changed::Key(key)) if self.keys.contains_key(&key) => {
-                    let databases = Databases::load(&Txn::new(before), space)?;
+                    let Some(Before { databases, .. }) = before.as_deref() else {
+                        continue;
+                    };
                     // Of a database that was replaced it is not known where it lay when the row was written.
                     let has_row =
                         |database| has(replaced, database) || databases.home(database).data_key(&key) == *row;
@@ -351,28 +360,21 @@ impl Watches {
     /// Forgets the keys that flushes and swaps take away or bring. Returns a bit for each of their databases.
     fn replace_databases(
         &mut self,
-        before: &dyn View,
+        before: &Before,
+        swapped: u16,
         space: Space,
         changes: &[(Bytes, Option<Bytes>)],
     ) -> Result<u16, EngineError> {
-        let swapped = std::mem::take(&mut self.swapped);
         // The batch may have the tables of other shards, too.
         let is_table = |row: &Bytes| row.first() == Some(&home::TABLE) && *row == home::table_key(space);
-        let Some((row, table)) = changes.iter().rfind(|(row, _)| is_table(row)) else {
+        let Some((_, table)) = changes.iter().rfind(|(row, _)| is_table(row)) else {
             return Ok(0);
         };
-        let mut txn = Txn::new(before);
-        let old = Databases::load(&txn, space)?;
-        txn.change(row.clone(), table.clone());
-        let new = Databases::load(&txn, space)?;
+        let (old, new) = (&before.databases, Databases::of_row(table.clone(), space)?);
         let replaced = (1..DATABASES)
             .filter(|database| has(swapped, *database) || old.home(*database) != new.home(*database))
             .fold(0, |bits, database| bits | 1 << database);
-        // What cannot be read may be there.
-        let may_come = |key: &[u8]| {
-            let mut others = (1..DATABASES).filter(|other| has(swapped, *other));
-            others.any(|other| !matches!(before.get(&old.home(other).data_key(key)), Ok(None)))
-        };
+        let may_come = |key: &[u8]| swapped != 0 && !before.absent.contains(key);
         self.forget_all(|key, watch| {
             has(replaced, watch.database) && (watch.fingerprint != ABSENT || may_come(key))
         });

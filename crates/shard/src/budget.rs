@@ -19,6 +19,7 @@ pub struct Budgeted<'a, V: ?Sized> {
     waits: bool,
     left: Cell<u64>,
     is_spent: Cell<bool>,
+    is_cold: Cell<bool>,
 }
 
 impl<'a, V: View + ?Sized> Budgeted<'a, V> {
@@ -30,6 +31,7 @@ impl<'a, V: View + ?Sized> Budgeted<'a, V> {
             waits: false,
             left: Cell::new(rows),
             is_spent: Cell::new(false),
+            is_cold: Cell::new(false),
         }
     }
 
@@ -61,13 +63,24 @@ impl<'a, V: View + ?Sized> Budgeted<'a, V> {
         self.is_spent.get()
     }
 
+    /// Whether the budget has postponed something, or the engine ever has.
+    #[inline]
+    pub fn has_postponed(&self) -> bool {
+        self.is_spent.get() | self.is_cold.get()
+    }
+
+    #[cold]
+    fn note(&self, error: &EngineError) {
+        self.is_cold.set(self.is_cold.get() || error.is_postponed());
+    }
+
     fn counted<'s>(&'s self, open: impl FnOnce() -> Pairs<'s>) -> Pairs<'s> {
         if let Err(error) = self.charge(SEEK_ROWS) {
             return Box::new(std::iter::once(Err(error)));
         }
         let mut pairs = Some(open());
         Box::new(std::iter::from_fn(move || {
-            let pair = pairs.as_mut()?.next()?;
+            let pair = pairs.as_mut()?.next()?.inspect_err(|error| self.note(error));
             let pair = pair.and_then(|pair| self.charge(rows_of(pair.0.len() + pair.1.len())).map(|()| pair));
             if pair.is_err() {
                 pairs = None;
@@ -90,8 +103,9 @@ impl<V: View + ?Sized> View for Budgeted<'_, V> {
         } else {
             self.view.try_get(key)
         };
-        if let Ok(value) = &found {
-            self.charge(rows_of(value.as_ref().map_or(0, Bytes::len)))?;
+        match &found {
+            Ok(value) => self.charge(rows_of(value.as_ref().map_or(0, Bytes::len)))?,
+            Err(error) => self.note(error),
         }
         found
     }

@@ -31,7 +31,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a long entry is left to a job",
         file: "crates/store/src/replica/execute.rs",
         original: "self.state.txn.work(); `ended?;`",
-        replacement: "if ended.is_err() { (self.applied.index, self.applied.term) = (entry.index, entry.term); self.end_unchanged((entry.index, entry.term), Outcome::Done(Answer::Ok), None); self.state.txn.allow(u64::MAX); }",
+        replacement: "if ended.is_err() { (self.applied.index, self.applied.term) = (entry.index, entry.term); self.end_unchanged((entry.index, entry.term), Outcome::Done(Answer::Ok), None); self.state.txn.allow(u64::MAX); return Ok(()); }",
     },
     Mutant {
         area: "applying",
@@ -50,7 +50,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/store/src/store/apply.rs",
-        original: "`model.forget_cached(shard.descriptor);`",
+        original: "`model.forget_cached(shard.descriptor);` model.note_summary(",
         replacement: "",
     },
     Mutant {

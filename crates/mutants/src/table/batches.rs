@@ -100,8 +100,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/store/src/model/coordinator/batch.rs",
-        original: "self.phase = Phase::Deciding(written.clone()); return `Ok(None)`;",
-        replacement: "{ self.members.iter_mut().zip(self.draft.outcomes()).for_each(|(member, outcome)| member.answer(outcome.clone(), out)); Ok(None) }",
+        original: "self.phase = Phase::Deciding(written.clone()); return `None`;",
+        replacement: "{ self.members.iter_mut().zip(self.draft.outcomes()).for_each(|(member, outcome)| member.answer(outcome.clone(), out)); None }",
     },
     Mutant {
         area: "coordinator",

@@ -140,7 +140,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "databases",
         check: "shard",
         file: "crates/store/src/snapshots/receive.rs",
-        original: "`model::wholes::given_away(&host.engine, staged.space)?`",
+        original: "`model::wholes::given_away(&staged.excerpt, staged.space)?`",
         replacement: "Default::default()",
     },
     Mutant {

@@ -31,6 +31,8 @@ pub struct FakeStore {
     engine: ModelEngine,
     routes: Vec<ShardRoute>,
     watches: Watches,
+    /// The databases that the next batch may swap.
+    swapped: u16,
     writes: u64,
 }
 
@@ -40,13 +42,19 @@ impl FakeStore {
             engine: ModelEngine::open(&ModelDisk::new()).unwrap(),
             routes,
             watches: Watches::default(),
+            swapped: 0,
             writes: 0,
         }
     }
 
     fn write(&mut self, batch: WriteBatch) {
         self.writes += 1;
-        self.watches.applied(&self.engine, SPACE, &batch.changes).unwrap();
+        if self.watches.needs_lookups() {
+            let lookups = self.watches.lookups(SPACE, self.swapped);
+            self.watches.note_before(lookups.run(&self.engine).unwrap());
+        }
+        self.swapped = 0;
+        self.watches.applied(SPACE, &batch.changes).unwrap();
         self.engine.write(batch).unwrap();
     }
 
@@ -127,6 +135,9 @@ impl FakeStore {
                 let mut op = kv::resolve(op.clone(), wall_ms);
                 self.watches.judge(&mut op);
                 if let Some(hidden) = watches::Hidden::of(&op) {
+                    if let watches::Hidden::Swapped(databases) = hidden {
+                        self.swapped = databases;
+                    }
                     self.watches.note_hidden(hidden);
                 }
                 let answer =

@@ -102,6 +102,15 @@ impl Worker {
     }
 
     pub(super) fn work(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
+        let before = self.store.engine().waiting_reads();
+        self.run_store(times, turn)?;
+        if self.store.engine().waiting_reads() > before {
+            return Err(Stop::Broken("a turn may wait for the engine's disk (J5)".into()));
+        }
+        Ok(())
+    }
+
+    fn run_store(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         // K4: before the requests of clients.
         while let Some(message) = self.mail.pop_front() {
             self.store.receive(times, message)?;

@@ -53,6 +53,7 @@ struct DiskState {
     is_congested: bool,
     /// One try in so many is postponed, and what decides which.
     cold: Option<(u64, SplitMix64)>,
+    waiting_reads: u64,
     /// Fails the write at which the countdown reaches zero.
     write_fault: Option<(u64, FailedWrite)>,
     /// Fails the "make durable" at which the countdown reaches zero.
@@ -166,10 +167,10 @@ impl ModelDisk {
         (dice.below(*one_in) == 0).then(|| dice.below(pairs_max) as usize)
     }
 
-    fn try_get(&self, view: &impl View, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+    fn try_get(&self, map: &Map, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self.next_cold() {
             Some(_) => Err(EngineError::postponed()),
-            None => view.get(key),
+            None => Ok(map.get(key).cloned()),
         }
     }
 
@@ -306,6 +307,11 @@ impl ModelEngine {
         })
     }
 
+    /// How many reads of it and of its snapshots could not have been postponed. On a node, each may wait for the disk.
+    pub fn waiting_reads(&self) -> u64 {
+        self.disk.lock().waiting_reads
+    }
+
     fn content(&self) -> MutexGuard<'_, Content> {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -374,27 +380,30 @@ fn scan<'a>(
 
 impl View for ModelEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.disk.lock().waiting_reads += 1;
         Ok(self.content().map.get(key).cloned())
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.disk.lock().waiting_reads += 1;
         self.pairs(start, end, false)
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.disk.lock().waiting_reads += 1;
         self.pairs(start, end, true)
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.disk.try_get(self, key)
+        self.disk.try_get(&self.content().map, key)
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.disk.try_scan(self.scan(start, end))
+        self.disk.try_scan(self.pairs(start, end, false))
     }
 
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.disk.try_scan(self.scan_reverse(start, end))
+        self.disk.try_scan(self.pairs(start, end, true))
     }
 }
 
@@ -471,27 +480,30 @@ pub struct ModelSnapshot {
 
 impl View for ModelSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.disk.lock().waiting_reads += 1;
         Ok(self.map.get(key).cloned())
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.disk.lock().waiting_reads += 1;
         Box::new(scan(&self.map, start, end))
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.disk.lock().waiting_reads += 1;
         Box::new(scan(&self.map, start, end).rev())
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.disk.try_get(self, key)
+        self.disk.try_get(&self.map, key)
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.disk.try_scan(self.scan(start, end))
+        self.disk.try_scan(Box::new(scan(&self.map, start, end)))
     }
 
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.disk.try_scan(self.scan_reverse(start, end))
+        self.disk.try_scan(Box::new(scan(&self.map, start, end).rev()))
     }
 }
 

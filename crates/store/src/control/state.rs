@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{Answer, ControlQuery};
-use quorate_storage::engine::{Engine, EngineError, Pair};
+use quorate_storage::engine::{EngineError, Pair, View};
 
 use super::client::ControllerClient;
 use super::collector::Collector;
@@ -48,12 +48,12 @@ impl Control {
         &mut *self.machine
     }
 
-    /// Loads the machine from the engine, if this is a replica of shard 0. It was opened, or has got a snapshot.
-    pub(crate) fn load<E: Engine>(&mut self, engine: &E, of: &Descriptor) -> Result<(), EngineError> {
+    /// Loads the machine from its rows, if this is a replica of shard 0. It was opened, or has got a snapshot.
+    pub(crate) fn load(&mut self, view: &impl View, of: &Descriptor) -> Result<(), EngineError> {
         if of.shard != CONTROLLER {
             return Ok(());
         }
-        let rows: Vec<Pair> = rows(engine, of.sessions)?;
+        let rows: Vec<Pair> = rows(view, of.sessions)?;
         self.machine.load(&rows).map_err(|reason| EngineError {
             reason: format!("the controller's rows: {reason}"),
             ..damaged("controller")

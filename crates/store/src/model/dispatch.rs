@@ -13,7 +13,7 @@ use quorate_storage::engine::{Engine, EngineError, View};
 use super::context::{Applying, Changes, Context, ShardState, Tick};
 use super::coordinator::decisions;
 use super::following::reading_as_follower;
-use super::notes::Note;
+use super::notes::{Lookups, Note};
 use super::reading::{Found, Reading};
 use super::redis::Redis;
 use super::redis::participant::holds::HoldCounts;
@@ -147,6 +147,7 @@ impl Model {
                         );
                     }
                     decisions::apply(&mut batch.txn, descriptor.sessions, decide);
+                    batch.notes.push(Note::Decided(decide.clone()));
                 }
                 Ok(Answer::Ok)
             }
@@ -177,17 +178,24 @@ impl Model {
         }
     }
 
+    /// What must still be read before a run with these notes takes effect.
+    #[inline]
+    pub(crate) fn lookups(&self, descriptor: &Descriptor, notes: &[Note]) -> Option<Lookups> {
+        match self {
+            Self::Redis(keys) => keys.lookups(descriptor, notes).map(Lookups),
+            Self::Controller(_) | Self::Ordered(_) | Self::Coordinator => None,
+        }
+    }
+
     /// As [`Model::note_changes`], for the batch of a job.
     pub(crate) fn note_summary(
         &mut self,
-        before: &impl View,
         descriptor: &Descriptor,
         summary: &mut Summary,
         has_flushed: bool,
     ) -> Result<(), EngineError> {
-        self.keys_mut().map_or(Ok(()), |keys| {
-            keys.note_summary(before, descriptor, summary, has_flushed)
-        })
+        self.keys_mut()
+            .map_or(Ok(()), |keys| keys.note_summary(descriptor, summary, has_flushed))
     }
 
     /// No applied entry behind this one has published anything.
@@ -198,12 +206,11 @@ impl Model {
     /// A batch with entries of this shard is about to be written.
     pub(crate) fn note_changes(
         &mut self,
-        before: &impl View,
         descriptor: &Descriptor,
         changes: &Changes<'_>,
     ) -> Result<(), EngineError> {
         self.keys_mut()
-            .map_or(Ok(()), |keys| keys.note_changes(before, descriptor, changes))
+            .map_or(Ok(()), |keys| keys.note_changes(descriptor, changes))
     }
 
     /// Serves a read from the applied state. The leadership is confirmed, and the shard has the read's address.
@@ -394,11 +401,11 @@ impl Model {
     /// Comes once in such a turn, before [`Model::release`].
     pub(crate) fn begin_release(
         &mut self,
-        view: &dyn View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
     ) -> Result<(), EngineError> {
         if let Some(keys) = self.keys_mut() {
-            keys.inherit_holds(view, shard)?;
+            keys.inherit_holds(searcher, shard)?;
             keys.queue_due_pops();
         }
         Ok(())

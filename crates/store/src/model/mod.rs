@@ -45,7 +45,7 @@ pub(crate) mod wholes;
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, bound_memory};
 pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
-pub(crate) use notes::Note;
+pub(crate) use notes::{Lookups, Note};
 pub(crate) use post::Post;
 /// Redis's commands, for the crates above the store.
 pub use quorate_keyspace as kv;

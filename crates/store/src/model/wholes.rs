@@ -30,6 +30,11 @@ pub(crate) fn given_away(view: &impl View, space: Space) -> Result<Wholes, Engin
     apart::given_away(view, space)
 }
 
+/// The only row that [`given_away`] reads.
+pub(crate) fn row_of_given_away(space: Space) -> Vec<u8> {
+    apart::row_of_given_away(space)
+}
+
 /// Whether a split at this address would take one out of the shard.
 pub(crate) fn lies_in(shard: &Descriptor, border: &Address) -> bool {
     shard.span.slots().contains(&DATABASES_SLOT)

@@ -123,13 +123,16 @@ impl Replica {
 }
 
 /// The tick of a replica that is being rebuilt. It replaces the tick of the core, which could only campaign.
-pub(crate) fn tick<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) {
+pub(crate) fn tick<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     if matches!(replica.stage(), Stage::Asking(_)) {
         if (host.ticks() + at as u64).is_multiple_of(ASK_TICKS) {
             ask_terms(host, replica);
         }
-        return;
+        if replica.earlier_mark.is_under_way() && replica.backlog.is_empty() {
+            mark_if_answered(host, shards, at)?;
+        }
+        return Ok(());
     }
     if replica.notice_caught_up() {
         // The mark goes only once that is durable. Otherwise a power loss could bring it back, and the replica would
@@ -139,6 +142,7 @@ pub(crate) fn tick<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize
         host.durability
             .after_batch(last, replica.descriptor().shard, next);
     }
+    Ok(())
 }
 
 fn ask_terms<E: Engine>(host: &mut Host<E>, replica: &Replica) {
@@ -201,6 +205,11 @@ pub(crate) fn term_answer<E: Engine>(
     }
     let (term, is_sound) = (answer.term, answer.is_sound);
     replica.note_voters_term(answer.from, VotersTerm { term, is_sound });
+    mark_if_answered(host, shards, at)
+}
+
+/// Writes the mark once the voters have told their terms.
+fn mark_if_answered<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &shards[at];
     let Stage::Asking(voters) = replica.stage() else {
         return Ok(());
@@ -211,13 +220,18 @@ pub(crate) fn term_answer<E: Engine>(
         return Ok(());
     }
     let shard = replica.descriptor().shard;
-    let own = load_mark(&host.engine, shard)?.max(Some(replica.raft.term()));
-    let lost_term = voters
+    let told = voters
         .values()
         .map(|voter| voter.term)
-        .max()
-        .max(own)
-        .unwrap_or_default();
+        .fold(replica.raft.term(), Term::max);
+    let replica = &mut shards[at];
+    let Some(earlier) = replica
+        .earlier_mark
+        .run(host, move |rows| load_mark(rows, shard))?
+    else {
+        return Ok(());
+    };
+    let lost_term = told.max(earlier.unwrap_or_default());
     let batch = host.write(vec![mark_record(shard, Some(lost_term))])?;
     let next = Next::StartLogOver(replica.descriptor().replica, lost_term);
     shards[at].start_over();

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quorate_member::entry_bytes;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Feature, Op, Outcome, UnknownReason,
+    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Decide, Feature, Op, Outcome, UnknownReason,
     decode_membership,
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
@@ -60,6 +60,7 @@ pub(crate) struct Batch {
     /// The old spaces of flushed data.
     pub(crate) dropped: Vec<Spaces>,
     pub(crate) outbox: Outbox,
+    pub(crate) decided: Vec<Decide>,
     pub(crate) ended: Vec<DecidedWrite>,
     /// The places of the replicas whose members have changed.
     pub(crate) new_members: Vec<usize>,
@@ -77,6 +78,7 @@ impl Batch {
             version: CLUSTER_VERSION_MIN,
             dropped: Vec::new(),
             outbox: Outbox::default(),
+            decided: Vec::new(),
             ended: Vec::new(),
             new_members: Vec::new(),
             room_bytes,
@@ -178,6 +180,10 @@ impl Replica {
             self.forgetting.is_under_way &= !matches!(note, Note::ExpiredSessions);
             if let Note::Needs(feature) = &note {
                 batch.version = batch.version.max(feature.since());
+            }
+            if let Note::Decided(decide) = note {
+                batch.decided.push(*decide);
+                continue;
             }
             let (model, shard) = self.lend();
             model.take_note(&mut batch.outbox, &shard, note);

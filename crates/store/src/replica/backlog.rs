@@ -7,6 +7,7 @@ use quorate_storage::engine::PreparedBatch;
 
 use super::dividing::Division;
 use super::execute::Executed;
+use super::fetched::Fetched;
 use crate::error::StoreError;
 use crate::model::Summary;
 use crate::pending::jobs::Awaited;
@@ -39,8 +40,8 @@ pub(crate) enum Beside {
     Split(Box<Division>),
     /// It was to wait for the disk, and has met a long entry.
     TooLong,
-    /// The entry is for the controller's machine. The rows that it needs are in memory now.
-    NeedsMachine,
+    /// The entry is for the controller's machine, and needs these rows.
+    NeedsMachine(Fetched),
 }
 
 /// A run, in a form that the reactor takes over without going through its rows.

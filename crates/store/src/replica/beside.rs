@@ -14,10 +14,11 @@ use quorate_storage::engine::{Engine, PreparedBatch, View};
 use super::Replica;
 use super::backlog::{Beside, Ran, Running};
 use super::execute::{Attempt, Limits, Run, data_of};
+use super::fetched::{Fetched, Fetching};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::spaces::FreshSpaces;
-use crate::model::{self, Applying, Model, Summary};
+use crate::model::{self, Applying, Lookups, Model, Summary};
 use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor};
@@ -73,7 +74,13 @@ impl Origin {
             Budgeted::waiting(view, 0),
             Model::of(&self.descriptor, self.applied),
         );
-        let run = self.run(&view, &mut model);
+        let fetched = Fetched::default();
+        let fetching = Fetching {
+            view: &view,
+            rows: &fetched,
+        };
+        let base: &dyn View = if model.can_be_undone() { &view } else { &fetching };
+        let run = self.run(base, &mut model);
         Ok(match run.attempt(&view, entries.iter(), self.limits, &mut 0)? {
             Attempt::Done(executed, batch) => Beside::Ran(Box::new(Ran {
                 executed,
@@ -81,7 +88,7 @@ impl Origin {
                 rows: PreparedBatch::new(batch)?,
             })),
             Attempt::TooLong => Beside::TooLong,
-            Attempt::Lacking => Beside::NeedsMachine,
+            Attempt::Lacking => Beside::NeedsMachine(fetched),
         })
     }
 
@@ -157,6 +164,27 @@ impl Replica {
             _fetches: fetches.collect(),
             since_tick: host.ticks(),
             is_long: cause == Cause::Long,
+        });
+    }
+
+    /// Has a job make the lookups without which a run cannot take effect.
+    #[cold]
+    pub(crate) fn look_up_beside<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        mut ran: Box<Ran>,
+        lookups: Lookups,
+    ) {
+        let (view, wake) = (host.engine.snapshot(), Wake::Replica(self.descriptor.shard));
+        let result = host.begin_job(JobKind::Short, wake, move || {
+            ran.executed.notes.push(lookups.run(&view)?);
+            Ok(Beside::Ran(ran))
+        });
+        self.backlog.wait_for(Running {
+            result,
+            _fetches: Vec::new(),
+            since_tick: host.ticks(),
+            is_long: false,
         });
     }
 

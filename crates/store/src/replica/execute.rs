@@ -52,7 +52,7 @@ pub(crate) struct Executed {
     /// The old spaces of flushed data.
     pub(super) dropped: Vec<Spaces>,
     pub(super) results: Vec<CommandResult>,
-    pub(super) notes: Vec<Note>,
+    pub(crate) notes: Vec<Note>,
 }
 
 /// How a command has ended.
@@ -150,8 +150,9 @@ impl Run<'_> {
             let ended = self.entry(entry, data);
             *rows += 1 + (limits.entry_rows - view.left()) + self.state.txn.work();
             ended?;
-            // Handing the rows to the engine would take as long again.
-            if self.state.txn.is_spent() {
+            // Handing the rows to the engine would take as long again. And a command that has swallowed a postponement may
+            // have done something else than on other replicas.
+            if self.state.txn.is_spent() || view.has_postponed() {
                 return Err(EngineError::postponed().into());
             }
             if *rows >= limits.run_rows {
@@ -164,6 +165,9 @@ impl Run<'_> {
         self.state.txn.allow(u64::MAX);
         let settled = self.state.settle(&self.descriptor);
         *rows += allowed - view.left();
+        if settled.is_ok() && view.has_postponed() {
+            return Err(EngineError::postponed().into());
+        }
         Ok(settled?)
     }
 

@@ -8,7 +8,7 @@
 //! | `persist` | hands the core's work to the log, and tracks what log GC may remove |
 //! | `backlog` | committed entries that wait |
 //! | `execute`, `dividing` | make the rows of entries and of splits, on any thread |
-//! | `beside` | has jobs do that (rules A) |
+//! | `beside`, `fetched` | have jobs do that (rules A) |
 //! | `apply` | lets the result take effect |
 //! | `held` | lends the model what it needs, and sends back the requests that it has held |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
@@ -29,6 +29,7 @@ pub(crate) mod changing;
 pub(crate) mod consensus;
 pub(crate) mod dividing;
 pub(crate) mod execute;
+pub(crate) mod fetched;
 mod forgetting;
 mod held;
 pub(crate) mod lease;
@@ -149,6 +150,8 @@ pub(crate) struct Replica {
     stage: Stage,
     /// Set while it catches up after its log was damaged: it does not vote (P3).
     untrusted: Option<Untrusted>,
+    /// Reads the mark of an earlier attempt to rebuild it (P3).
+    pub(crate) earlier_mark: Search<Option<Term>>,
     pub(crate) lease: Lease,
     /// The last term in which it has given a read index to a follower (R5).
     shares_reads_in: Term,
@@ -198,6 +201,7 @@ impl Replica {
             sessions,
             stage: Stage::Serving,
             untrusted: None,
+            earlier_mark: Search::default(),
             lease: Lease::default(),
             shares_reads_in: Term(0),
             addresses: BTreeMap::new(),

@@ -4,11 +4,12 @@
 //! | --- | --- |
 //! | `source` | chooses the sender: a follower that is up to date, or the leader itself |
 //! | `send`, `cutting` | send a snapshot in chunks |
-//! | `receive` | stages the chunks, and installs the snapshot (P5) |
+//! | `receive`, `excerpt` | stage the chunks, and install the snapshot (P5) |
 //! | `state` | the snapshots under way |
 //! | `log_hold` | holds the log that the receiver needs afterwards |
 
 mod cutting;
+mod excerpt;
 mod log_hold;
 mod receive;
 mod send;

@@ -15,6 +15,7 @@ use quorate_shard::{Space, sessions};
 use quorate_storage::engine::{Engine, Pair};
 use quorate_storage::{ShardId, StoreId};
 
+use super::excerpt::Excerpt;
 use super::state::{Receiving, Snapshots};
 use crate::error::StoreError;
 use crate::host::Host;
@@ -148,6 +149,7 @@ impl<E: Engine> Snapshots<E> {
             header: chunk.header.clone(),
             next_seq: 0,
             complete: false,
+            excerpt: Excerpt::default(),
             last_chunk_tick: host.ticks(),
         };
         self.receiving.insert(chunk.shard, receiving);
@@ -168,6 +170,7 @@ impl<E: Engine> Snapshots<E> {
             self.discard(host, chunk.shard);
             return Ok(None);
         };
+        receiving.excerpt.add(chunk.shard, receiving.space, &pairs);
         receiving.next_seq += 1;
         receiving.complete = chunk.last;
         let next = receiving.next_seq;
@@ -189,10 +192,10 @@ impl<E: Engine> Snapshots<E> {
         shards: &mut Shards,
         at: usize,
         work: AppendWork,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Excerpt, StoreError> {
         let shard = shards[at].descriptor().shard;
         let Some(snapshot) = &work.snapshot else {
-            return Ok(());
+            unreachable!("shard {shard}: the work has no snapshot")
         };
         let staged = self
             .receiving
@@ -203,8 +206,8 @@ impl<E: Engine> Snapshots<E> {
         };
         let replica = &mut shards[at];
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
-        let sessions = sessions::totals(&host.engine, staged.space)?;
-        let given_away = model::wholes::given_away(&host.engine, staged.space)?;
+        let sessions = sessions::totals(&staged.excerpt, staged.space)?;
+        let given_away = model::wholes::given_away(&staged.excerpt, staged.space)?;
         let skipped = replica.take_over(staged.space, staged.header, sessions, given_away);
         let records = [replica.descriptor().record(), replica.applied().record(shard)];
         let records = records.into_iter().map(|(key, value)| (key, Some(value)));
@@ -219,7 +222,7 @@ impl<E: Engine> Snapshots<E> {
         for waiter in skipped {
             host.answer(waiter, Outcome::Unknown(UnknownReason::Snapshot));
         }
-        Ok(())
+        Ok(staged.excerpt)
     }
 }
 

@@ -11,6 +11,7 @@ use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use super::cutting::Cut;
+use super::excerpt::Excerpt;
 use crate::pending::search::Search;
 
 /// A shard, and the replica that is to get a snapshot of it.
@@ -61,6 +62,7 @@ pub(super) struct Receiving {
     pub(super) header: SnapshotHeader,
     pub(super) next_seq: u32,
     pub(super) complete: bool,
+    pub(super) excerpt: Excerpt,
     pub(super) last_chunk_tick: u64,
 }
 

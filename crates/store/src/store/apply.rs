@@ -7,19 +7,21 @@ use quorate_proto::ForwardBody;
 use quorate_raft::{Entry, Payload};
 use quorate_shard::Budgeted;
 use quorate_storage::ShardId;
-use quorate_storage::engine::{Engine, PreparedBatch};
+use quorate_storage::engine::{Engine, PreparedBatch, View};
 
 use super::Store;
 use crate::error::StoreError;
 use crate::membership::split::{apply_split, begin_split};
-use crate::model::{self, Applying, Changes, garbage};
+use crate::model::{self, Applying, Changes, Lookups, garbage};
 use crate::pending::routed::Routed;
+use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
 use crate::replica::apply::{Batch, DecidedWrite, Retry};
 use crate::replica::backlog::{Beside, Ran};
 use crate::replica::beside::Cause;
 use crate::replica::dividing::Division;
-use crate::replica::execute::{Attempt, data_of};
+use crate::replica::execute::{Attempt, Executed, data_of};
+use crate::replica::fetched::Fetching;
 use crate::time::Times;
 
 impl<E: Engine> Store<E> {
@@ -77,15 +79,14 @@ impl<E: Engine> Store<E> {
     ) -> Result<u64, StoreError> {
         let (host, replica) = (&mut self.host, &mut self.shards[at]);
         let key_events = self.services.pubsub.key_events();
-        let view = match (replica.backlog.take_result()?, replica.backlog.first()) {
-            (Some(Beside::Ran(ran)), _) => return self.take_run(times, at, *ran, batch),
+        let fetched = match (replica.backlog.take_result()?, replica.backlog.first()) {
+            (Some(Beside::Ran(ran)), _) => return self.take_run(times, at, ran, batch),
             (Some(Beside::Split(division)), _) => return self.take_split(at, *division).map(|()| 0),
             (Some(Beside::TooLong), _) => {
                 replica.apply_beside(host, key_events, Cause::Long);
                 return Ok(0);
             }
-            // Another try could be postponed again, without end.
-            (Some(Beside::NeedsMachine), _) => Budgeted::waiting(&host.engine, 0),
+            (Some(Beside::NeedsMachine(rows)), _) => Some(rows),
             (None, None) => unreachable!("a replica without entries is not in line"),
             (None, Some(entry)) => match data_of(entry) {
                 // A5: the replica is put in line again with its next turn, at the latest by a tick.
@@ -96,7 +97,7 @@ impl<E: Engine> Store<E> {
                 {
                     return Ok(0);
                 }
-                Some(_) => Budgeted::new(&host.engine, 0),
+                Some(_) => None,
                 None if matches!(entry.payload, Payload::ConfChange(_)) => {
                     return replica.apply_membership_change(batch).map(|()| 0);
                 }
@@ -105,18 +106,29 @@ impl<E: Engine> Store<E> {
         };
         let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
         let limits = replica.limits(host.options.work_rows_max, share);
-        let state = Applying::new(&view, Some(self.control.machine()), key_events);
+        let view = Budgeted::new(&host.engine, 0);
+        let fetching = fetched.as_ref().map(|rows| Fetching { view: &view, rows });
+        let base = fetching.as_ref().map_or(&view as &dyn View, |fetching| fetching);
+        let state = Applying::new(base, Some(self.control.machine()), key_events);
         let (run, entries) = replica.begin_run(state, host.spaces.fresh(), is_tracked, batch);
         let mut rows = 0;
         match run.attempt(&view, entries.iter(), limits, &mut rows)? {
             Attempt::Done(mut executed, written) => {
+                if let Some(lookups) = replica.model.lookups(replica.descriptor(), &executed.notes)
+                    && !look_up(host, &lookups, &mut executed)?
+                {
+                    let (model, shard) = replica.lend();
+                    model.forget_cached(shard.descriptor);
+                    replica.apply_beside(host, key_events, Cause::Cold);
+                    return Ok(rows);
+                }
                 let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
                 if has_flushed {
                     host.spaces.flushed(replica.descriptor().shard);
                 }
                 let (model, shard) = replica.lend();
                 let changes = Changes::new(&written.changes, has_flushed);
-                model.note_changes(&host.engine, shard.descriptor, &changes)?;
+                model.note_changes(shard.descriptor, &changes)?;
                 batch.add(written, executed);
             }
             Attempt::TooLong => replica.apply_beside(host, key_events, Cause::Long),
@@ -127,13 +139,25 @@ impl<E: Engine> Store<E> {
 
     /// Lets the entries that a job has run take effect. Returns the work in rows.
     #[cold]
-    fn take_run(&mut self, times: Times, at: usize, ran: Ran, batch: &mut Batch) -> Result<u64, StoreError> {
+    fn take_run(
+        &mut self,
+        times: Times,
+        at: usize,
+        mut ran: Box<Ran>,
+        batch: &mut Batch,
+    ) -> Result<u64, StoreError> {
+        let replica = &mut self.shards[at];
+        if let Some(lookups) = replica.model.lookups(replica.descriptor(), &ran.executed.notes)
+            && !look_up(&mut self.host, &lookups, &mut ran.executed)?
+        {
+            replica.look_up_beside(&mut self.host, ran, lookups);
+            return Ok(0);
+        }
         let Ran {
             mut executed,
             rows,
             mut summary,
-        } = ran;
-        let replica = &mut self.shards[at];
+        } = *ran;
         let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
         let commands = executed.command_count() as u64;
         let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
@@ -142,7 +166,7 @@ impl<E: Engine> Store<E> {
         }
         let (model, shard) = replica.lend();
         model.forget_cached(shard.descriptor);
-        model.note_summary(&self.host.engine, shard.descriptor, &mut summary, has_flushed)?;
+        model.note_summary(shard.descriptor, &mut summary, has_flushed)?;
         self.write_batch(times, Some(rows), batch)?;
         if summary.key_count() as u64 > self.host.options.turn_rows_max() {
             self.host.discard((summary, executed));
@@ -187,6 +211,9 @@ impl<E: Engine> Store<E> {
         }
         self.services
             .written(host, times.mono_us, std::mem::take(&mut batch.outbox));
+        for decide in std::mem::take(&mut batch.decided) {
+            self.coordinator.decided(&decide);
+        }
         for ended in std::mem::take(&mut batch.ended) {
             self.end(ended);
         }
@@ -255,4 +282,14 @@ impl<E: Engine> Store<E> {
             waiter => self.host.answer(waiter, outcome),
         }
     }
+}
+
+/// Adds to a run what the lookups find. Returns false if they need a job.
+#[cold]
+fn look_up(searcher: &mut impl Searcher, lookups: &Lookups, run: &mut Executed) -> Result<bool, StoreError> {
+    let Some(before) = searcher.try_here(|rows| lookups.run(rows))? else {
+        return Ok(false);
+    };
+    run.notes.push(before);
+    Ok(true)
 }

@@ -26,12 +26,12 @@ impl<E: Engine> Store<E> {
 
     /// Takes a request that the coordinator answers from its memory, or through a batch.
     #[inline(never)]
-    pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
+    pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader) {
         // With its request, a read of a client here can be tried again like one that was forwarded.
         let waiter = request.request.map_or(request.waiter, Waiter::Session);
         if self.seat_coordinator() != Some(request.at) {
             self.host.answer(waiter, Outcome::NotLeader { leader: None });
-            return Ok(());
+            return;
         }
         let session = request
             .session
@@ -41,18 +41,14 @@ impl<E: Engine> Store<E> {
                 let time = (times.mono_us, request.deadline_us);
                 self.coordinator
                     .take(Member::new(*across, session, waiter, time, request.bytes_max));
-                return Ok(());
+                return;
             }
-            ForwardBody::Read(Query::Decision(batch)) => {
-                let space = self.shards[request.at].descriptor().sessions;
-                self.coordinator.decision((&self.host.engine, space), batch)?
-            }
+            ForwardBody::Read(Query::Decision(batch)) => self.coordinator.decision(batch),
             ForwardBody::Read(Query::KillScript) => Some(self.coordinator.kill_script(times.mono_us)),
             body => unreachable!("{body:?} is not for the coordinator"),
         };
         let answer = verdict.map_or(Answer::Nil, |verdict| Answer::Int(verdict.into()));
         self.host.answer(waiter, Outcome::Done(answer));
-        Ok(())
     }
 
     /// Lets the coordinator go on. It comes just before the turn's proposals, so a Decide is of its batch's term (C7).
@@ -98,14 +94,13 @@ impl<E: Engine> Store<E> {
                 .load(&mut self.host, replica.descriptor().sessions)?;
         }
         let host = &self.host;
-        Ok(self.coordinator.step(&Surroundings {
+        self.coordinator.step(&Surroundings {
             times,
             tick_us: host.options.tick_us,
             election_us: host.options.election_timeout_us(),
             cluster_version: host.version.in_force(),
             deadlines: &host.deadlines,
             pubsub: &self.services.pubsub,
-            state: (&host.engine, replica.descriptor().sessions),
             has_applied_all,
             is_handing_over: replica.raft.transferring_to().is_some(),
             // Slots without a known shard are asked for together.
@@ -114,7 +109,8 @@ impl<E: Engine> Store<E> {
                 let outage = shards.outage_of(shard)?;
                 Some(outage.ends_wait_of(since_us, &host.options, &host.deadlines, times.mono_us))
             },
-        })?)
+        });
+        Ok(())
     }
 
     pub(super) fn tick_coordinator(&mut self, times: Times) {

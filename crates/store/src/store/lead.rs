@@ -53,7 +53,8 @@ impl<E: Engine> Store<E> {
     /// Takes a request for a shard that this store leads.
     pub(super) fn lead(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
         if self.shards[request.at].model.coordinates(&request.body) {
-            return self.ask_coordinator(times, request);
+            self.ask_coordinator(times, request);
+            return Ok(());
         }
         let ForLeader {
             at,

@@ -18,7 +18,7 @@ impl<E: Engine> Store<E> {
             return Ok(());
         }
         let (model, shard) = self.shards[at].lend();
-        model.begin_release(&self.host.engine, &shard)?;
+        model.begin_release(&mut self.host, &shard)?;
         loop {
             let (model, shard) = self.shards[at].lend();
             let released = model.release(&shard);

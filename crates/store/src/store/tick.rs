@@ -117,8 +117,7 @@ impl<E: Engine> Store<E> {
     fn tick_core(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
         if shards[at].is_being_rebuilt() {
-            rebuild::tick(host, shards, at);
-            return Ok(());
+            return rebuild::tick(host, shards, at);
         }
         if matches!(
             shards[at].stage(),

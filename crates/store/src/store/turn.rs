@@ -90,8 +90,8 @@ impl<E: Engine> Store<E> {
         if let Some(work) = ready.append {
             if work.snapshot.is_some() {
                 let (host, shards) = (&mut self.host, &mut self.shards);
-                self.snapshots.install(host, shards, at, work)?;
-                self.control.load(&host.engine, shards[at].descriptor())?;
+                let rows = self.snapshots.install(host, shards, at, work)?;
+                self.control.load(&rows, shards[at].descriptor())?;
             } else {
                 let answers = self.shards[at].append(&mut self.host, work, writes)?;
                 self.send_responses(times, at, answers)?;

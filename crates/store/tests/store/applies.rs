@@ -1,7 +1,9 @@
 //! Which entries the reactor applies itself, and what bounds those that wait (rules A).
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Manage, Op, Outcome, Query, UnknownReason};
+use quorate_shard::Budgeted;
 use quorate_storage::StoreId;
+use quorate_storage::engine::{ModelDisk, ModelEngine, View};
 use quorate_store::{ClientOutcome, Input, JobKind, ReadFrom, StoreOptions};
 
 use super::cluster::{Cluster, SHARD, cluster_of, put};
@@ -230,4 +232,16 @@ fn flushes_are_slowed_while_the_ranges_of_earlier_ones_wait() {
     cluster.tick(10);
     assert_eq!(cluster.nodes[0].replies.pop(), Some(OK));
     assert!((0..100).all(|_| flush(&mut cluster)));
+}
+
+#[test]
+fn a_view_remembers_a_postponement_that_its_reader_has_swallowed() {
+    let disk = ModelDisk::new();
+    let engine = ModelEngine::open(&disk).unwrap();
+    for (cold, rows, is_postponed) in [(0, 100, false), (1, 100, true), (0, 0, true)] {
+        disk.set_cold(cold, 0);
+        let views = [(); 2].map(|()| Budgeted::new(&engine, rows));
+        _ = (views[0].get(b"k"), views[1].scan(b"k", b"").count());
+        assert_eq!(views.map(|view| view.has_postponed()), [is_postponed; 2]);
+    }
 }

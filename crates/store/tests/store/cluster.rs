@@ -407,9 +407,11 @@ impl Node {
     fn turn(&mut self, times: Times) -> Vec<(StoreId, PeerMessage)> {
         let mut sends = Vec::new();
         loop {
+            let waiting_reads = self.store.engine().waiting_reads();
             self.store.begin_turn();
             self.store.advance(times).unwrap();
             self.store.apply(times).unwrap();
+            assert_eq!(self.store.engine().waiting_reads(), waiting_reads, "J5");
             self.store.validate();
             let effects = self.store.effects();
             sends.append(&mut effects.sends);

@@ -5,9 +5,8 @@ use std::sync::atomic::Ordering;
 
 use quorate_keyspace::across::{Draft, Signals};
 use quorate_proto::{Answer, BatchId, Held, Outcome, Work};
-use quorate_storage::engine::EngineError;
 
-use super::decisions::{self, Decisions};
+use super::decisions::Decisions;
 use super::io::{Outbox, Surroundings};
 use super::participants::Participants;
 use super::pass::{Pass, Passed};
@@ -106,26 +105,26 @@ impl Batch {
         around: &Surroundings<'_>,
         (queue, decisions, ahead): (&mut Queue, &mut Decisions, &mut ReadAhead),
         out: &mut Outbox,
-    ) -> Result<Option<End>, EngineError> {
+    ) -> Option<End> {
         loop {
             match &self.phase {
-                Phase::Deciding(_) if !around.has_applied_all => return Ok(None),
-                Phase::Deciding(written) if decisions::is_kept(around.state, self.id)? => {
+                Phase::Deciding(_) if !around.has_applied_all => return None,
+                Phase::Deciding(written) if decisions.is_kept(self.id) => {
                     decisions.finish(self.id, written.clone(), out);
-                    return Ok(Some(End::Committed));
+                    return Some(End::Committed);
                 }
                 // The core has not taken the entry.
-                Phase::Deciding(_) => return Ok(Some(End::Refused)),
-                _ if self.failure.is_some() => return Ok(self.failure),
-                _ if self.has_lost_members() => return Ok(Some(End::Dropped)),
-                Phase::Running { .. } => return Ok(None),
-                _ if !self.participants.have_answered() => return Ok(None),
+                Phase::Deciding(_) => return Some(End::Refused),
+                _ if self.failure.is_some() => return self.failure,
+                _ if self.has_lost_members() => return Some(End::Dropped),
+                Phase::Running { .. } => return None,
+                _ if !self.participants.have_answered() => return None,
                 Phase::Holding => self.go_on(around, queue, ahead, out),
-                Phase::Voting(written) if written.is_empty() => return Ok(Some(End::Committed)),
+                Phase::Voting(written) if written.is_empty() => return Some(End::Committed),
                 Phase::Voting(written) => {
                     decisions.propose(Some((self.id, written.clone())), out);
                     self.phase = Phase::Deciding(written.clone());
-                    return Ok(None);
+                    return None;
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! The coordinator's replicated state: a row for each committed batch that a shard may not have finished.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_keyspace::{control_key, control_range};
 use quorate_proto::{BatchId, Decide};
@@ -10,7 +10,7 @@ use quorate_shard::{Space, Txn};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
 
-use super::io::{Outbox, Surroundings};
+use super::io::Outbox;
 use crate::pending::search::{Search, Searcher};
 
 fn row_of(space: Space, batch: BatchId) -> Vec<u8> {
@@ -28,10 +28,6 @@ pub(crate) fn apply(txn: &mut Txn<'_>, space: Space, decide: &Decide) {
     for batch in &decide.forgets {
         txn.delete(row_of(space, *batch));
     }
-}
-
-pub(super) fn is_kept((view, space): (&dyn View, Space), batch: BatchId) -> Result<bool, EngineError> {
-    Ok(view.get(&row_of(space, batch))?.is_some())
 }
 
 /// All of them, each with a slot of every shard that it writes.
@@ -69,6 +65,8 @@ pub(super) struct Decisions {
     /// Whether those of earlier leaders were read.
     pub(super) are_loaded: bool,
     loading: Search<BTreeMap<BatchId, Vec<u16>>>,
+    /// Those that have a row in the applied state, once they are loaded.
+    kept: BTreeSet<BatchId>,
     /// With a slot of each shard that has not answered Finish.
     unfinished: BTreeMap<BatchId, Vec<u16>>,
     /// The shards that are to get Finish again at the next tick.
@@ -90,6 +88,7 @@ impl Decisions {
             && let Some(all) = self.loading.run(searcher, move |rows| kept((rows, space)))?
         {
             self.are_loaded = true;
+            self.kept = all.keys().copied().collect();
             for (batch, slots) in all {
                 self.finish(batch, slots, out);
             }
@@ -97,14 +96,28 @@ impl Decisions {
         Ok(())
     }
 
-    /// Reads the state, which has all that was proposed.
-    pub(super) fn catch_up(&mut self, around: &Surroundings<'_>) -> Result<(), EngineError> {
-        for batch in std::mem::take(&mut self.forgetting) {
-            if is_kept(around.state, batch)? {
-                self.finished.push(batch);
-            }
+    /// Follows the rows.
+    pub(super) fn applied(&mut self, decide: &Decide) {
+        if self.are_loaded {
+            self.kept.extend(decide.commits.iter().map(|(batch, _)| batch));
+            decide
+                .forgets
+                .iter()
+                .for_each(|batch| _ = self.kept.remove(batch));
         }
-        Ok(())
+    }
+
+    pub(super) fn is_kept(&self, batch: BatchId) -> bool {
+        self.kept.contains(&batch)
+    }
+
+    /// All that was proposed is applied.
+    pub(super) fn catch_up(&mut self) {
+        self.finished.extend(
+            self.forgetting
+                .drain(..)
+                .filter(|batch| self.kept.contains(batch)),
+        );
     }
 
     pub(super) fn propose(&mut self, commits: Option<(BatchId, Vec<u16>)>, out: &mut Outbox) {

@@ -6,9 +6,7 @@ use std::ops::Range;
 use quorate_keyspace::KeyCounts;
 use quorate_proto::{BatchId, Decide, Finish, ForwardBody, Op, Outcome};
 use quorate_request::Address;
-use quorate_shard::Space;
 use quorate_storage::ShardId;
-use quorate_storage::engine::View;
 
 use super::pass::Pass;
 use crate::api::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
@@ -31,8 +29,6 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) cluster_version: u16,
     pub(crate) deadlines: &'a Deadlines,
     pub(crate) pubsub: &'a PubSub,
-    /// The applied state, and the space of the decisions in it.
-    pub(crate) state: (&'a dyn View, Space),
     /// Whether the replica has applied its whole log, which ends with an entry of its own.
     pub(crate) has_applied_all: bool,
     pub(crate) is_handing_over: bool,

@@ -20,11 +20,11 @@ pub(crate) mod pass;
 pub(crate) mod queue;
 mod read_ahead;
 
-use quorate_proto::{Answer, BatchId, Outcome, UnknownReason};
+use quorate_proto::{Answer, BatchId, Decide, Outcome, UnknownReason};
 use quorate_raft::Term;
 use quorate_shard::Space;
 use quorate_storage::ShardId;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 
 use self::batch::{Batch, End};
 use self::decisions::Decisions;
@@ -65,6 +65,11 @@ impl Coordinator {
         if self.leads.is_some_and(|(own, _)| own == shard) {
             self.is_due = true;
         }
+    }
+
+    /// The replica of its shard has applied this.
+    pub(crate) fn decided(&mut self, decide: &Decide) {
+        self.decisions.applied(decide);
     }
 
     /// Answers the transactions whose deadline has passed. The rest of a tick's work is left to the next step.
@@ -143,19 +148,15 @@ impl Coordinator {
     /// Whether a batch is committed; `None` if that cannot be said yet (C8).
     ///
     /// No quorum need confirm this leader: a later one decides no batch of this term or an earlier one.
-    pub(crate) fn decision(
-        &self,
-        state: (&dyn View, Space),
-        batch: BatchId,
-    ) -> Result<Option<bool>, EngineError> {
-        if decisions::is_kept(state, batch)? {
-            return Ok(Some(true));
+    pub(crate) fn decision(&self, batch: BatchId) -> Option<bool> {
+        if self.decisions.is_kept(batch) {
+            return Some(true);
         }
         let knows_term = self
             .leads
             .is_some_and(|(shard, term)| shard == batch.coordinator && term >= batch.term);
         let is_under_way = self.batch.as_ref().is_some_and(|own| own.id == batch);
-        Ok((knows_term && self.decisions.are_loaded && !is_under_way).then_some(false))
+        (knows_term && self.decisions.are_loaded && !is_under_way).then_some(false)
     }
 
     pub(crate) fn kill_script(&mut self, now_us: u64) -> bool {
@@ -195,9 +196,9 @@ impl Coordinator {
     }
 
     /// Goes on as far as it can.
-    pub(crate) fn step(&mut self, around: &Surroundings<'_>) -> Result<(), EngineError> {
+    pub(crate) fn step(&mut self, around: &Surroundings<'_>) {
         if around.has_applied_all {
-            self.decisions.catch_up(around)?;
+            self.decisions.catch_up();
         }
         let has_ticked = std::mem::take(&mut self.has_ticked);
         if has_ticked {
@@ -209,7 +210,7 @@ impl Coordinator {
         }
         while let Some(mut batch) = self.batch.take().or_else(|| self.begin(around)) {
             let parts = (&mut self.queue, &mut self.decisions, &mut self.ahead);
-            let Some(end) = batch.step(around, parts, &mut self.out)? else {
+            let Some(end) = batch.step(around, parts, &mut self.out) else {
                 self.batch = Some(batch);
                 break;
             };
@@ -222,7 +223,6 @@ impl Coordinator {
                 self.decisions.propose(None, &mut self.out);
             }
         }
-        Ok(())
     }
 
     fn begin(&mut self, around: &Surroundings<'_>) -> Option<Batch> {

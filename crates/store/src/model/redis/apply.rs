@@ -1,11 +1,11 @@
 //! Applies writes to the keys, and tells watches, waits and subscribers of them.
 
 use bytes::Bytes;
-use quorate_keyspace::watches::Hidden;
+use quorate_keyspace::watches::{Hidden, Lookups};
 use quorate_keyspace::{self as kv, EntryTime, Generations, Keys};
 use quorate_proto::{Answer, Op, Published, Ran};
 use quorate_raft::Role;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 
 use super::Redis;
 use super::expiry::Frontiers;
@@ -105,6 +105,7 @@ impl Redis {
             Note::SweptDatabases => self.expiry.is_sweeping_databases = false,
             Note::Answered(seed) => self.waits.applied(seed),
             Note::Hidden(hidden) if !self.watches.is_empty() => self.watches.note_hidden(hidden),
+            Note::Before(before) if !self.watches.is_empty() => self.watches.note_before(before),
             Note::Counted(term, counts) if leads && term == shard.raft.term() => outbox.led_counts += counts,
             Note::Published(entry, publications) => {
                 let published = Published {
@@ -118,14 +119,31 @@ impl Redis {
                 let after = std::mem::replace(&mut self.last_published, entry);
                 outbox.published.push((Link { after, published }, leads));
             }
-            Note::Hidden(_) | Note::Counted(..) | Note::ExpiredSessions | Note::Needs(_) => {}
+            Note::Hidden(_)
+            | Note::Before(_)
+            | Note::Decided(_)
+            | Note::Counted(..)
+            | Note::ExpiredSessions
+            | Note::Needs(_) => {}
         }
+    }
+
+    #[inline]
+    pub(crate) fn lookups(&self, descriptor: &Descriptor, notes: &[Note]) -> Option<Lookups> {
+        if !self.watches.needs_lookups() {
+            return None;
+        }
+        let swapped = notes.iter().try_fold(0, |swapped, note| match note {
+            Note::Before(_) => None,
+            Note::Hidden(Hidden::Swapped(databases)) => Some(swapped | databases),
+            _ => Some(swapped),
+        })?;
+        Some(self.watches.lookups(descriptor.sessions, swapped))
     }
 
     /// A3: this goes by the watches and waits of now, some of which may have begun while the job ran.
     pub(crate) fn note_summary(
         &mut self,
-        before: &impl View,
         descriptor: &Descriptor,
         summary: &mut Summary,
         has_flushed: bool,
@@ -135,12 +153,11 @@ impl Redis {
         }
         summary.pick(self.watches.names());
         summary.pick(self.waits.names());
-        self.note_changes(before, descriptor, &Changes::new(&summary.rows, has_flushed))
+        self.note_changes(descriptor, &Changes::new(&summary.rows, has_flushed))
     }
 
     pub(crate) fn note_changes(
         &mut self,
-        before: &impl View,
         descriptor: &Descriptor,
         changes: &Changes<'_>,
     ) -> Result<(), EngineError> {
@@ -154,7 +171,7 @@ impl Redis {
         self.expiry.frontiers.note(changes.rows);
         self.looks.note(changes);
         if !self.watches.is_empty() {
-            self.watches.applied(before, descriptor.sessions, changes.rows)?;
+            self.watches.applied(descriptor.sessions, changes.rows)?;
         }
         if !self.waits.is_empty() {
             self.waits.note(changes.rows, changes.has_flushed);

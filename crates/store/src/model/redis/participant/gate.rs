@@ -3,7 +3,7 @@
 use quorate_keyspace::batches::slot_of_row;
 use quorate_proto::{Answer, Feature, Finish, Hold, Op, Prepare, Query, Release};
 use quorate_raft::{Entry, Payload, Term};
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 
 use super::holds::{Batch, Phase, ticket_of};
 use super::parking::Parked;
@@ -13,6 +13,8 @@ use crate::model::context::ShardState;
 use crate::model::redis::Redis;
 use crate::model::verdicts::{Released, Returned};
 use crate::pending::deadlines::Deadlines;
+use crate::pending::jobs::{JobKind, Wake};
+use crate::pending::search::{Rows, Searcher};
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::time::Times;
 
@@ -179,7 +181,7 @@ impl Redis {
     /// C5: a new leader finds out what is prepared, once no entry that it has inherited can change that.
     pub(crate) fn inherit_holds(
         &mut self,
-        view: &dyn View,
+        searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
     ) -> Result<(), EngineError> {
         let mut unapplied = shard
@@ -193,15 +195,33 @@ impl Redis {
         {
             return Ok(());
         }
+        let descriptor = shard.descriptor.clone();
+        let load = move |rows: &Rows<'_>| {
+            Ok(prepared::load(rows, &descriptor)?.map(|prepare| {
+                let marked = Slots::written_by(&prepare);
+                Batch {
+                    granted: Some(marked.clone()),
+                    marked,
+                    ..Batch::new(prepare.batch, Phase::Prepared)
+                }
+            }))
+        };
+        let found = match &mut self.holds.inheriting {
+            _ if shard.descriptor.span.is_empty() => Some(None),
+            // All requests are parked meanwhile, so the row stays as it is.
+            (term, search) if *term == shard.raft.term() => search.take()?,
+            inheriting => searcher.try_here(&load)?.or_else(|| {
+                let wake = Wake::Replica(shard.descriptor.shard);
+                *inheriting = (
+                    shard.raft.term(),
+                    searcher.begin_search(JobKind::Short, wake, load),
+                );
+                None
+            }),
+        };
+        let Some(inherited) = found else { return Ok(()) };
         self.holds.known_in = shard.raft.term();
-        self.holds.batch = prepared::load(view, shard.descriptor)?.map(|prepare| {
-            let marked = Slots::written_by(&prepare);
-            Batch {
-                granted: Some(marked.clone()),
-                marked,
-                ..Batch::new(prepare.batch, Phase::Prepared)
-            }
-        });
+        self.holds.batch = inherited;
         self.unpark(shard);
         Ok(())
     }

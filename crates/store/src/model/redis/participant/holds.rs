@@ -7,6 +7,7 @@ use super::parking::{Parked, Parking};
 use super::slots::Slots;
 use crate::model::context::ShardState;
 use crate::model::verdicts::Returned;
+use crate::pending::search::Search;
 use crate::records::descriptor::Descriptor;
 
 /// A batch that has seen so many ticks has lasted for a whole one, which takes a fault or a long script.
@@ -19,6 +20,8 @@ pub(crate) struct Holds {
     pub(super) open_in: Term,
     /// The term in which the leader has found out what earlier ones have prepared (C5).
     pub(super) known_in: Term,
+    /// The job that finds it out, and the term in which that began.
+    pub(super) inheriting: (Term, Search<Option<Batch>>),
     pub(super) batch: Option<Batch>,
     /// No batch up to this one gets a hold (C3).
     pub(super) ended: Option<BatchId>,
