@@ -156,7 +156,7 @@ impl Reply {
 
     /// Appends what a client is sent.
     pub fn write(&self, version: Resp, out: &mut impl BufMut) {
-        ReplyCursor::default().write(self, version, usize::MAX, out);
+        ReplyCursor::default().write(self, version, usize::MAX, out, |_, _| false);
     }
 }
 
@@ -176,7 +176,16 @@ impl ReplyCursor {
     }
 
     /// Appends the tokens that begin in the next `bytes` of a reply. Returns whether they were the last.
-    pub fn write(&mut self, reply: &Reply, version: Resp, bytes: usize, out: &mut impl BufMut) -> bool {
+    ///
+    /// `takes` sees each token and how deep it is nested. If it returns true, this ends, and the caller appends that token.
+    pub fn write(
+        &mut self,
+        reply: &Reply,
+        version: Resp,
+        bytes: usize,
+        out: &mut impl BufMut,
+        mut takes: impl FnMut(&Token, usize) -> bool,
+    ) -> bool {
         let (is_three, open) = (version == Resp::Three, &mut self.open);
         let end = self.at.saturating_add(bytes).min(reply.0.len());
         let mut reader = Reader::starting_at(&reply.0, self.at);
@@ -184,6 +193,7 @@ impl ReplyCursor {
             let Ok(token) = Token::take(&mut reader, "reply") else {
                 return true;
             };
+            let is_taken = takes(&token, open.len());
             if let Some((left, is_pairs)) = open.last_mut() {
                 if *is_pairs && *left % 2 == 0 {
                     out.put_slice(b"*2\r\n");
@@ -198,6 +208,7 @@ impl ReplyCursor {
                 open.pop();
             }
             match token {
+                _ if is_taken => break,
                 Token::Status(text) => line(out, b'+', &text),
                 Token::Error(text) => line(out, b'-', &text),
                 Token::Int(number) => line(out, b':', number.to_string().as_bytes()),

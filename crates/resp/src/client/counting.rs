@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Token};
 use quorate_store::ClientOutcome;
 
+use super::long_reply::SLICE_BYTES;
 use super::ring::Entry;
 use super::{ClientContext, ClientSession, table};
 use crate::command_stats::{CommandCounters, Figure, count_error};
@@ -29,7 +30,30 @@ pub(super) struct Counting {
     sent: BTreeMap<u32, Vec<CommandCounters>>,
 }
 
+/// Counts the errors in a transaction's long reply while that is written. It has the commands whose replies are still to come.
+pub(super) struct Failures(std::vec::IntoIter<CommandCounters>);
+
+impl Failures {
+    pub(super) fn note(&mut self, token: &Token, depth: usize) {
+        let command = if depth == 1 { self.0.next() } else { None };
+        if let (Token::Error(text), 1..) = (token, depth) {
+            count_error(text);
+            if let Some(counters) = command {
+                counters.add(Figure::Failed, 1);
+            }
+        }
+    }
+}
+
 impl Counting {
+    /// Counts the commands of the transaction at this place, if there is one. Its reply is long.
+    pub(super) fn take_transaction(&mut self, place: u32) -> Option<Failures> {
+        let commands = self.sent.remove(&place)?;
+        self.commands += commands.len() as u64;
+        commands.iter().for_each(|counters| counters.ran(false));
+        Some(Failures(commands.into_iter()))
+    }
+
     /// A command has come, whether it runs or not.
     pub(super) fn note(&mut self, name: &'static str, wall_ms: u64) {
         self.last = Some((name, wall_ms));
@@ -155,10 +179,11 @@ impl ClientSession {
         }
     }
 
-    /// Counts the commands of a transaction, if this is the outcome of one.
+    /// Counts the commands of a transaction, if this is the outcome of one and is short.
     #[inline]
     pub(super) fn count_transaction(&mut self, place: u32, outcome: &ClientOutcome) {
         if !self.counting.sent.is_empty()
+            && !matches!(outcome, ClientOutcome::Done(Answer::Reply(reply)) if reply.as_bytes().len() > SLICE_BYTES)
             && let Some(commands) = self.counting.sent.remove(&place)
             && let ClientOutcome::Done(Answer::Reply(reply)) = outcome
         {

@@ -7,6 +7,7 @@ use quorate_store::{ClientOutcome, Target};
 use super::add_replicas::AddReplicas;
 use super::failure::{self, Text};
 use super::leaders::MOVING;
+use super::long_reply::{Piece, SLICE_BYTES, Unwritten};
 use super::looks::Looks;
 use super::once::Statuses;
 use super::reply::Shape;
@@ -290,6 +291,25 @@ impl Group {
     fn fail(&mut self, kind: PartFailure, reason: &'static str, text: Text) {
         if self.failure.as_ref().is_none_or(|(known, ..)| *known < kind) {
             self.failure = Some((kind, reason, Bytes::from(text)));
+        }
+    }
+
+    /// Takes the reply out, if it is to be written in slices.
+    pub(super) fn take_long(&mut self) -> Option<Unwritten> {
+        match &mut self.gather {
+            _ if self.failure.is_some() => None,
+            Gather::Array(answers)
+                if answers.len() > SLICE_BYTES / 8
+                    || answers.iter().map(Answer::bytes).sum::<usize>() > SLICE_BYTES =>
+            {
+                let array = Piece::Array(answers.len());
+                Some(Unwritten::of(
+                    array,
+                    std::mem::take(answers).into_iter().map(Piece::Answer),
+                ))
+            }
+            Gather::Walk(walk) => walk.take_long(),
+            _ => None,
         }
     }
 

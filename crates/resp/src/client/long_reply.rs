@@ -2,39 +2,162 @@
 //! takes little memory. It is encoded in slices, between which the driver serves other clients; so is a long reply that
 //! comes whole.
 
-use quorate_proto::{ForwardBody, Query, Reply, ReplyCursor, Resp, Rest};
+use std::iter::{Peekable, once};
+
+use bytes::Bytes;
+use quorate_proto::ordered::{Found, OrderedAnswer};
+use quorate_proto::{Answer, ForwardBody, Query, Reply, ReplyCursor, Resp, Rest, Token};
 use quorate_store::Target;
 
+use super::counting::Failures;
 use super::gather::Part;
+use super::output::Output;
 use super::pipeline::Pipeline;
+use super::reply::Shape;
 use super::ring::{Entry, Ring};
-use super::{ClientContext, ClientSession};
-use crate::wire::Protocol;
+use super::{ClientContext, ClientSession, encoded, ordered};
+use crate::wire::{Protocol, Writer};
 
 /// Bytes of tokens that are encoded at a time. Short members with scores take about a millisecond.
 pub(super) const SLICE_BYTES: usize = 32 << 10;
 
 /// A reply of which a part is still to come, or to be encoded.
-#[derive(Debug)]
 pub(super) struct LongReply {
     pub(super) protocol: Protocol,
     rest: Option<Rest>,
     /// What has come, until it is in the output.
-    unwritten: Option<(Reply, ReplyCursor)>,
+    unwritten: Option<Unwritten>,
+    has_begun: bool,
     is_asked: bool,
+}
+
+pub(super) enum Unwritten {
+    /// With what counts the errors, if it is of a transaction.
+    Tokens(Reply, ReplyCursor, Option<Failures>),
+    Pieces(Peekable<Box<dyn Iterator<Item = Piece> + Send + Sync>>),
+}
+
+/// What is written in one step.
+pub(super) enum Piece {
+    Array(usize),
+    Encoded(Bytes),
+    Answer(Answer),
+    Found(Found),
+}
+
+impl Unwritten {
+    pub(super) fn of(first: Piece, rest: impl Iterator<Item = Piece> + Send + Sync + 'static) -> Self {
+        let pieces: Box<dyn Iterator<Item = Piece> + Send + Sync> = Box::new(once(first).chain(rest));
+        Self::Pieces(pieces.peekable())
+    }
+
+    pub(super) fn into_entry(self, protocol: Protocol, rest: Option<Rest>) -> Entry {
+        Entry::Long(Box::new(LongReply {
+            protocol,
+            rest,
+            unwritten: Some(self),
+            has_begun: false,
+            is_asked: false,
+        }))
+    }
+
+    /// Writes a slice, in which large strings are not copied. Returns whether it was the last.
+    fn write(&mut self, protocol: Protocol, output: &mut Output) -> bool {
+        match self {
+            Self::Tokens(reply, cursor, failures) => {
+                let version = match protocol {
+                    Protocol::Resp2 => Resp::Two,
+                    Protocol::Resp3 => Resp::Three,
+                };
+                let mut large = None;
+                let is_last = cursor.write(reply, version, SLICE_BYTES, output.tail(), |token, depth| {
+                    if let Some(failures) = failures {
+                        failures.note(token, depth);
+                    }
+                    if let Token::Bulk(value) = token
+                        && Output::shares(value.len())
+                    {
+                        large = Some(value.clone());
+                    }
+                    large.is_some()
+                });
+                if let Some(value) = large {
+                    output.bulk(value);
+                }
+                is_last
+            }
+            Self::Pieces(pieces) => {
+                let end = output.len() + SLICE_BYTES;
+                while let Some(piece) = pieces.next_if(|_| output.len() < end) {
+                    match piece {
+                        Piece::Array(len) => Writer::new(output.tail(), protocol).array(len),
+                        Piece::Encoded(bytes) => output.tail().extend_from_slice(&bytes),
+                        Piece::Answer(answer) => Shape::Plain.put(answer, protocol, output),
+                        Piece::Found(Found::Value(value)) => {
+                            Shape::Plain.put(Answer::Bulk(value), protocol, output)
+                        }
+                        Piece::Found(found) => {
+                            ordered::found(&found, &mut Writer::new(output.tail(), protocol))
+                        }
+                    }
+                }
+                pieces.peek().is_none()
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for LongReply {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "LongReply({:?})", self.rest)
+    }
 }
 
 impl ClientSession {
     /// Takes a part of a command's reply.
     pub(super) fn take_part(&mut self, number: u32, protocol: Protocol, tokens: Reply, rest: Option<Rest>) {
         if let Some(entry) = self.ring.get_mut(number) {
-            *entry = Entry::Long(Box::new(LongReply {
-                protocol,
-                rest,
-                unwritten: Some((tokens, ReplyCursor::default())),
-                is_asked: false,
-            }));
+            *entry = Unwritten::Tokens(tokens, ReplyCursor::default(), None).into_entry(protocol, rest);
         }
+    }
+
+    /// Takes a whole answer of more than [`SLICE_BYTES`].
+    #[cold]
+    pub(super) fn take_long(&mut self, number: u32, shape: Shape, protocol: Protocol, answer: Answer) {
+        let failures = self.counting.take_transaction(number);
+        let Some(entry) = self.ring.get_mut(number) else {
+            return;
+        };
+        let at_once = |answer| Entry::Answered {
+            shape,
+            protocol,
+            answer,
+        };
+        *entry = match (answer, shape) {
+            (Answer::Reply(reply), Shape::Plain | Shape::Selecting(_)) => {
+                Unwritten::Tokens(reply, ReplyCursor::default(), failures).into_entry(protocol, None)
+            }
+            (Answer::Ordered(answer), Shape::Plain | Shape::Descending) => match *answer {
+                OrderedAnswer::Values(mut values) if values.len() == 1 => {
+                    Unwritten::of(Piece::Found(values.remove(0)), std::iter::empty())
+                        .into_entry(protocol, None)
+                }
+                OrderedAnswer::Page(page) => {
+                    let head = encoded(protocol, |writer| ordered::begin_page(&page, shape, writer));
+                    let pair = |(key, found)| {
+                        [
+                            Piece::Array(2),
+                            Piece::Answer(Answer::Bulk(key)),
+                            Piece::Found(found),
+                        ]
+                    };
+                    Unwritten::of(Piece::Encoded(head), page.pairs.into_iter().flat_map(pair))
+                        .into_entry(protocol, None)
+                }
+                answer => at_once(answer.into()),
+            },
+            (answer, _) => at_once(answer),
+        };
     }
 
     /// Whether a further slice can be written.
@@ -46,12 +169,7 @@ impl ClientSession {
 
     /// Writes the first slice of the oldest reply. Returns whether that has ended it.
     pub(super) fn begin_slices(&mut self) -> bool {
-        let is_new = |long: &LongReply| {
-            long.unwritten
-                .as_ref()
-                .is_some_and(|(_, cursor)| !cursor.has_begun())
-        };
-        matches!(self.ring.head(), Some(Entry::Long(long)) if is_new(long)) && self.write_slice()
+        matches!(self.ring.head(), Some(Entry::Long(long)) if !long.has_begun) && self.write_slice()
     }
 
     /// Writes a further one.
@@ -69,13 +187,13 @@ impl ClientSession {
         let Some(Entry::Long(long)) = self.ring.head_mut() else {
             return false;
         };
-        let version = match long.protocol {
-            Protocol::Resp2 => Resp::Two,
-            Protocol::Resp3 => Resp::Three,
-        };
-        let out = self.output.tail();
+        let (start, protocol) = (self.output.len(), long.protocol);
+        long.has_begun = true;
         long.unwritten
-            .take_if(|(reply, cursor)| is_muted || cursor.write(reply, version, SLICE_BYTES, out));
+            .take_if(|unwritten| unwritten.write(protocol, &mut self.output));
+        if is_muted {
+            self.output.truncate(start);
+        }
         long.unwritten.is_none() && long.rest.is_none()
     }
 

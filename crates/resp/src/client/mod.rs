@@ -352,11 +352,6 @@ impl ClientSession {
                     ClientOutcome::Done(Answer::Part { tokens, rest }) => {
                         self.take_part(number, protocol, tokens, rest);
                     }
-                    ClientOutcome::Done(Answer::Reply(reply))
-                        if bytes > long_reply::SLICE_BYTES && matches!(shape, Shape::Plain) =>
-                    {
-                        self.take_part(number, protocol, reply, None);
-                    }
                     outcome => self.complete_single(number, (shape, protocol, slot, write), outcome, ctx),
                 }
                 self.ring.add_bytes(number, bytes);
@@ -568,7 +563,13 @@ impl ClientSession {
                         return;
                     }
                 }
-                Entry::Group(group) => group.write(&mut Writer::new(self.output.tail(), group.protocol)),
+                Entry::Group(group) => {
+                    if let Some(unwritten) = group.take_long() {
+                        *head = unwritten.into_entry(group.protocol, None);
+                        continue;
+                    }
+                    group.write(&mut Writer::new(self.output.tail(), group.protocol));
+                }
                 Entry::Answered {
                     shape,
                     protocol,
@@ -602,7 +603,11 @@ impl ClientSession {
                     _ => {}
                 }
                 let answer = shape.resolve_time(answer, ctx.wall_ms);
-                if self.ring.is_head(number) {
+                if matches!(answer, Answer::Reply(_) | Answer::Ordered(_))
+                    && answer.bytes() > long_reply::SLICE_BYTES
+                {
+                    self.take_long(number, shape, protocol, answer);
+                } else if self.ring.is_head(number) {
                     let start = self.output.len();
                     shape.put(answer, protocol, &mut self.output);
                     self.pop_replied(start);

@@ -13,6 +13,7 @@ use quorate_store::{ClientOutcome, Refusal, RouteMode, SLOTS, Target};
 use super::failure::{self, Text};
 use super::gather::Part;
 use super::leaders::{BETWEEN_SCANS_MS, MOVING};
+use super::long_reply::{Piece, SLICE_BYTES, Unwritten};
 use super::{ClientContext, ClientSession};
 use crate::wire::{Protocol, Writer};
 
@@ -310,6 +311,19 @@ impl Walk {
             return Next::Done;
         }
         self.next(ctx)
+    }
+
+    /// Takes the reply out, if it is to be written in slices.
+    pub(super) fn take_long(&mut self) -> Option<Unwritten> {
+        match &mut self.aim {
+            Aim::Keys(total, pages) if pages.iter().map(Bytes::len).sum::<usize>() > SLICE_BYTES => {
+                Some(Unwritten::of(
+                    Piece::Array(*total),
+                    std::mem::take(pages).into_iter().map(Piece::Encoded),
+                ))
+            }
+            _ => None,
+        }
     }
 
     pub(super) fn write(&self, writer: &mut Writer<'_>) {

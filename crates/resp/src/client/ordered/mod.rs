@@ -18,7 +18,7 @@ use super::{ClientContext, ClientSession, Handled, Handler, commands};
 use crate::wire::{Args, Protocol};
 
 pub(super) use parse::body;
-pub(super) use replies::write;
+pub(super) use replies::{begin_page, found, write};
 
 commands! {
     for Handler { group: "generic" }

@@ -1,6 +1,6 @@
 //! The replies to RAW and TXN commands. What a client must act on has keys in it, and so is no error reply.
 
-use quorate_proto::ordered::{Found, LockInfo, LockKind, OrderedAnswer, OrderedError, TxnStatus};
+use quorate_proto::ordered::{Found, LockInfo, LockKind, OrderedAnswer, OrderedError, ScanPage, TxnStatus};
 
 use crate::client::reply::Shape;
 use crate::wire::Writer;
@@ -22,13 +22,7 @@ pub(in crate::client) fn write(answer: &OrderedAnswer, shape: Shape, writer: &mu
         OrderedAnswer::Refused(errors) => refusal(errors, writer),
         OrderedAnswer::Values(values) if values.len() == 1 => found(&values[0], writer),
         OrderedAnswer::Page(page) => {
-            writer.array(2);
-            match &page.rest {
-                Some(rest) if shape == Shape::Descending => writer.bulk(&rest.end),
-                Some(rest) => writer.bulk(&rest.start),
-                None => writer.null(),
-            }
-            writer.array(page.pairs.len());
+            begin_page(page, shape, writer);
             for (key, value) in &page.pairs {
                 writer.array(2);
                 writer.bulk(key);
@@ -46,6 +40,17 @@ pub(in crate::client) fn write(answer: &OrderedAnswer, shape: Shape, writer: &mu
         },
         _ => writer.error(b"ERR internal error: unexpected answer"),
     }
+}
+
+/// Writes what stands before its pairs.
+pub(in crate::client) fn begin_page(page: &ScanPage, shape: Shape, writer: &mut Writer<'_>) {
+    writer.array(2);
+    match &page.rest {
+        Some(rest) if shape == Shape::Descending => writer.bulk(&rest.end),
+        Some(rest) => writer.bulk(&rest.start),
+        None => writer.null(),
+    }
+    writer.array(page.pairs.len());
 }
 
 fn refusal(errors: &[OrderedError], writer: &mut Writer<'_>) {
@@ -79,7 +84,7 @@ fn refusal(errors: &[OrderedError], writer: &mut Writer<'_>) {
     }
 }
 
-fn found(found: &Found, writer: &mut Writer<'_>) {
+pub(in crate::client) fn found(found: &Found, writer: &mut Writer<'_>) {
     match found {
         Found::Nothing => writer.null(),
         Found::Value(value) => writer.bulk(value),
