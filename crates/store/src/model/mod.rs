@@ -66,4 +66,4 @@ pub use rows::{digest, value};
 pub(crate) use rows::{export, feature_of_pair, import_key};
 pub(crate) use services::Services;
 pub(crate) use split_search::SplitSearch;
-pub(crate) use verdicts::{Admission, Released, Returned, Served};
+pub(crate) use verdicts::{Admission, Encoded, Released, Returned, Served};

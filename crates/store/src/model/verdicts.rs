@@ -1,5 +1,6 @@
 //! What a model wants the store to do.
 
+use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Op, Outcome};
 use quorate_raft::Index;
 
@@ -67,9 +68,18 @@ pub(crate) enum Returned {
     Unparked(NewWrite),
 }
 
+/// The data of an entry, which a round has made for this time of the shard.
+#[derive(Debug)]
+pub(crate) struct Encoded {
+    pub(crate) stamp_ms: u64,
+    pub(crate) data: Bytes,
+}
+
 /// The writes that a round has decided.
 pub(crate) struct Proposals {
     pub(crate) writes: Vec<QueuedWrite>,
+    /// The entry for the last of them, if that is large.
+    pub(crate) last: Option<Encoded>,
     /// The write behind them, if its script needs the coordinator.
     pub(crate) left: Option<QueuedWrite>,
     /// The wall clock for their entries.

@@ -11,9 +11,9 @@ use crate::api::{ClientOutcome, Refusal};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::errands::RequestEvent;
-use crate::model;
+use crate::model::{self, Encoded};
 use crate::outage::Outage;
-use crate::pending::waiters::{NewWrite, PendingWrite, Waiter};
+use crate::pending::waiters::{NewWrite, PendingWrite, QueuedWrite, Waiter};
 use crate::time::Times;
 
 impl Replica {
@@ -81,6 +81,27 @@ impl Replica {
         command.op = model.propose(&shard, op, now_ms);
         self.writes.payloads.push(command.encode_to_bytes());
         self.writes.new.push(write);
+        self.mark_dirty(host);
+    }
+
+    /// The same for a large write whose entry is made already.
+    #[cold]
+    pub(crate) fn take_encoded<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        times: Times,
+        queued: QueuedWrite,
+        entry: Encoded,
+    ) {
+        if entry.stamp_ms != self.next_stamp_ms(times) {
+            return self.take_write(host, times, queued.op, queued.session, queued.write);
+        }
+        self.end_bundle();
+        self.writes.stamp_ms = entry.stamp_ms;
+        let (model, shard) = self.lend();
+        host.discard(model.propose(&shard, queued.op, times.wall_ms));
+        self.writes.payloads.push(entry.data);
+        self.writes.new.push(queued.write);
         self.mark_dirty(host);
     }
 

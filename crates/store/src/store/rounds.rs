@@ -88,7 +88,7 @@ impl<E: Engine> Store<E> {
         let replica = &mut self.shards[at];
         let (model, shard) = replica.lend();
         let counts = rounded.counts;
-        let Some(proposals) = model.round_ended(&shard, rounded)? else {
+        let Some(mut proposals) = model.round_ended(&shard, rounded)? else {
             return Ok(());
         };
         self.services.key_counts += counts;
@@ -97,8 +97,14 @@ impl<E: Engine> Store<E> {
             wall_ms: proposals.wall_ms,
             ..times
         };
+        let last = proposals
+            .last
+            .and_then(|entry| Some((proposals.writes.pop()?, entry)));
         for queued in proposals.writes {
             replica.take_write(&mut self.host, then, queued.op, queued.session, queued.write);
+        }
+        if let Some((queued, entry)) = last {
+            replica.take_encoded(&mut self.host, then, queued, entry);
         }
         replica.mark_dirty(&mut self.host);
         if let Some(left) = proposals.left {

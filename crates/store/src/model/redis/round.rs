@@ -6,16 +6,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_keyspace::scripts::{self, Runner, Setting};
 use quorate_keyspace::{self as kv, EntryTime, Generations, KeyCounts};
-use quorate_proto::{KeyEvents, Op, Ran, SessionTotals, SessionWrite};
+use quorate_proto::{Command, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
 use quorate_shard::sessions::{self, Standing};
 use quorate_shard::{Spaces, Txn};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
 
 use super::audience::Audience;
+use crate::model::verdicts::Encoded;
 
 /// A round ends behind the write with which it has changed, published and replied so many bytes.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
+
+/// Smaller effects are left to the reactor.
+const ENCODED_BYTES_MIN: usize = 64 << 10;
 
 /// Writes, and the state behind all entries before them.
 pub(crate) struct Round {
@@ -41,6 +45,8 @@ pub(crate) struct Rounded {
     pub(super) number: u64,
     /// For the first of its writes: the effects of those with scripts.
     pub(super) effects: Result<Vec<Option<Ran>>, EngineError>,
+    /// The entry for the last of them, if that is large.
+    pub(super) last: Option<Encoded>,
     /// Whether the write behind those has a script that needs the coordinator.
     pub(super) next_leaves: bool,
     pub(crate) counts: KeyCounts,
@@ -50,13 +56,36 @@ impl Round {
     /// Runs at least the first write, and others as long as there is time.
     pub(crate) fn run(self, runner: &mut dyn Runner) -> Rounded {
         let (counts, mut next_leaves) = (RefCell::default(), false);
+        let mut effects = self.effects(runner, &counts, &mut next_leaves);
+        let last = effects
+            .as_mut()
+            .ok()
+            .and_then(|effects| self.encode_last(effects));
         Rounded {
             shard: self.shard,
             number: self.number,
-            effects: self.effects(runner, &counts, &mut next_leaves),
+            effects,
+            last,
             next_leaves,
             counts: counts.take(),
         }
+    }
+
+    /// Spares the reactor the encoding of large effects. Only the last ones can be far above [`CHANGED_BYTES_MAX`].
+    fn encode_last(&self, effects: &mut [Option<Ran>]) -> Option<Encoded> {
+        let (effects, (_, session)) = effects.iter_mut().zip(&self.writes).next_back()?;
+        let stamp_ms = self.time.shard_ms;
+        let command = Command {
+            stamp_ms,
+            behind_ms: Some(stamp_ms - self.time.wall_ms?),
+            session: *session,
+            op: Op::Ran(Box::new(effects.take_if(|ran| is_large(ran))?)),
+        };
+        let data = command.encode_to_bytes();
+        if let Op::Ran(ran) = command.op {
+            *effects = Some(*ran);
+        }
+        Some(Encoded { stamp_ms, data })
     }
 
     /// Each write is applied to a transaction as its entry will be, so that the next one sees it.
@@ -127,6 +156,15 @@ impl Round {
         }
         Ok(effects)
     }
+}
+
+fn is_large(ran: &Ran) -> bool {
+    let rows = ran
+        .changes
+        .iter()
+        .map(|(row, value)| row.len() + value.as_ref().map_or(0, |value| value.len()));
+    let sent = ran.publications.iter().map(|sent| sent.bytes());
+    rows.chain(sent).sum::<usize>() + ran.reply.as_bytes().len() >= ENCODED_BYTES_MIN
 }
 
 impl std::fmt::Debug for Round {

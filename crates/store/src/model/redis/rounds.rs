@@ -132,6 +132,7 @@ impl Redis {
             wall_ms: round.began.wall_ms,
             scripts: effects.iter().flatten().count() as u64,
             writes: Vec::with_capacity(effects.len()),
+            last: rounded.last,
             left: None,
         };
         let mut writes = round.writes.into_iter();
