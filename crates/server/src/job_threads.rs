@@ -12,6 +12,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use quorate_resp::wire::RespValue;
+use quorate_storage::StoreId;
+use quorate_storage::engine::EngineError;
 use quorate_store::{Job, JobDone, JobKind, RequestId, StoreError};
 use rustix::process::{getpriority_process, setpriority_process};
 
@@ -46,6 +48,8 @@ pub(crate) enum Ended {
     Job(JobDone),
     /// The reply to a command about this node.
     Reply(RequestId, Result<RespValue, StoreError>),
+    /// The engine was made durable with this peer's binding.
+    Bound(StoreId, Result<(), EngineError>),
 }
 
 struct Inbox {
@@ -84,6 +88,13 @@ impl Jobs {
         let inbox = Arc::clone(&self.inbox);
         let task: Task = Box::new(move || inbox.put(Ended::Reply(id, reply())));
         self.threads.long.add(std::iter::once(task))
+    }
+
+    /// Has something done that waits for the disk.
+    pub(crate) fn begin_wait(&self, wait: impl FnOnce() -> Ended + Send + 'static) -> io::Result<()> {
+        let inbox = Arc::clone(&self.inbox);
+        let task: Task = Box::new(move || inbox.put(wait()));
+        self.threads.short.add(std::iter::once(task))
     }
 
     pub(crate) fn take_ended(&self) -> Vec<Ended> {

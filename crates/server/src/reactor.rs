@@ -33,7 +33,7 @@ use bytes::Bytes;
 use mio::{Events, Poll, Token};
 use quorate_resp::client::LatencyEvent;
 use quorate_storage::engine::LsmEngine;
-use quorate_store::{Input, Registration, Store, Times};
+use quorate_store::{Input, Registration, Store, StoreError, Times};
 use quorate_transport::Strands;
 
 use self::client_lists::ClientLists;
@@ -325,6 +325,12 @@ impl Reactor {
         for ended in self.jobs.take_ended() {
             match ended {
                 Ended::Job(done) => self.store.job_ended(self.times, done)?,
+                Ended::Bound(store, made) => {
+                    made.map_err(StoreError::from)?;
+                    if let Some(links) = &mut self.links {
+                        links.bound(store);
+                    }
+                }
                 Ended::Reply(id, reply) => {
                     let reply = reply?;
                     self.end_errand(id, move |writer| reply.write(writer))?;

@@ -1,18 +1,21 @@
 //! The other nodes: handles their messages, sends to them, and follows their addresses.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use mio::event::Event;
 use quorate_proto::{CLUSTER_VERSION_MIN, ClientsMessage, Outcome, PeerMessage, Response};
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
-use quorate_store::{BULK_ANSWER_BYTES_MIN, Input, StoreError};
+use quorate_store::{BULK_ANSWER_BYTES_MIN, Input};
 use quorate_tls::node::NodeTls;
-use quorate_transport::{Channel, PeerEvent, Peers};
+use quorate_transport::{Channel, PeerEvent, Peers, Strand};
 
 use super::Reactor;
 use super::settings::Comparison;
 use crate::address_book::AddressBook;
 use crate::agreement::Told;
 use crate::config::ServerConfig;
+use crate::job_threads::Ended;
 use crate::run::RunError;
 use crate::view::ViewKeeper;
 
@@ -30,6 +33,10 @@ pub(crate) struct Links {
     book: AddressBook,
     comparison: Comparison,
     events: Vec<PeerEvent>,
+    /// The events of new peers, which wait until their bindings are durable (P7). A peer that gets no answers sends little.
+    unbound: BTreeMap<StoreId, Vec<PeerEvent>>,
+    /// The strands of each [`PeerEvent::Up`] that has waited there.
+    held_strands: BTreeMap<StoreId, VecDeque<Vec<Strand>>>,
     /// Responses with large values that wait until their peer has taken earlier ones, each with the time when its
     /// request expires.
     bulk_responses: Vec<(u64, StoreId, PeerMessage)>,
@@ -46,6 +53,13 @@ impl Reactor {
         let mut events = std::mem::take(&mut links.events);
         for event in events.drain(..) {
             match event {
+                PeerEvent::Up { store, .. }
+                | PeerEvent::Down { store }
+                | PeerEvent::Message { from: store, .. }
+                    if links.unbound.contains_key(&store) =>
+                {
+                    links.hold(store, event)
+                }
                 PeerEvent::Message {
                     from,
                     message: PeerMessage::Clients(message),
@@ -80,7 +94,7 @@ impl Reactor {
                     )?;
                     if let Some(link) = self.store.link(store) {
                         self.company.hand_out(
-                            links.peers.take_strands(),
+                            links.take_strands(store),
                             link,
                             &mut self.strands,
                             self.times.mono_us,
@@ -98,12 +112,11 @@ impl Reactor {
                 }
                 PeerEvent::Bind { store, incarnation } => {
                     self.store.bind_peer(store, incarnation)?;
-                    // The binding must outlive a crash (P7). This is rare, so the reactor may wait for the disk.
-                    self.store
-                        .engine()
-                        .durability()
-                        .make_durable()
-                        .map_err(StoreError::from)?;
+                    links.unbound.entry(store).or_default();
+                    let mut durability = self.store.engine().durability();
+                    self.jobs
+                        .begin_wait(move || Ended::Bound(store, durability.make_durable()))
+                        .map_err(RunError::os("starting a thread for jobs"))?;
                 }
                 PeerEvent::Refused {
                     reason, fatal: true, ..
@@ -194,8 +207,32 @@ impl Links {
             version: CLUSTER_VERSION_MIN,
             comparison: Comparison::new(awaits_numbering),
             events: Vec::new(),
+            unbound: BTreeMap::new(),
+            held_strands: BTreeMap::new(),
             bulk_responses: Vec::new(),
         }
+    }
+
+    #[cold]
+    fn hold(&mut self, store: StoreId, event: PeerEvent) {
+        if matches!(event, PeerEvent::Up { .. }) {
+            self.held_strands
+                .entry(store)
+                .or_default()
+                .push_back(self.peers.take_strands());
+        }
+        self.unbound.entry(store).or_default().push(event);
+    }
+
+    /// A new peer's binding is durable. Its events come before all newer ones.
+    pub(super) fn bound(&mut self, store: StoreId) {
+        self.events
+            .splice(..0, self.unbound.remove(&store).unwrap_or_default());
+    }
+
+    fn take_strands(&mut self, store: StoreId) -> Vec<Strand> {
+        let held = self.held_strands.get_mut(&store).and_then(VecDeque::pop_front);
+        held.unwrap_or_else(|| self.peers.take_strands())
     }
 
     pub(super) fn peers(&self) -> &Peers {
