@@ -81,6 +81,9 @@ mod store {
     #[allow(unused_imports, reason = "its other tests are not compiled here")]
     pub(crate) mod followers;
     pub(crate) mod holds;
+    pub(crate) mod jobs;
+    pub(crate) mod scene;
+    pub(crate) mod shortcut;
 }
 #[path = "../../../sim/tests/lab/support.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
@@ -126,7 +129,14 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             cluster.heal();
         }),
         "follower-scenes" => store::followers::run(seed),
-        "holds" => store::holds::run(seed),
+        "holds" => {
+            let scenes = [
+                &store::holds::SCENES.concat()[..],
+                store::jobs::SCENES,
+                store::shortcut::SCENES,
+            ];
+            store::scene::run(&scenes.concat(), seed)
+        }
         "log" => component(&mut || {
             log_power_loss::run(seed);
         }),

@@ -33,7 +33,7 @@ mod zones;
 ///
 /// - `batches`: races of transactions over shards, `crates/sim/tests/batches`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
-/// - `holds`: a shard's part in transactions over shards, `crates/store/tests/store/holds`
+/// - `holds`: the scenes of holds, jobs and the shortcut, `crates/store/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/sim/tests/lab/databases.rs`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/sim/tests/lab/key_spaces.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/storage/tests/log_power_loss.rs`

@@ -13,14 +13,42 @@ use quorate_store::{
     ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Store, StoreOptions, Target, kv,
 };
 
-use super::super::cluster::Cluster;
-pub(super) use super::super::cluster::{SHARD, put};
+use super::cluster::Cluster;
+pub(super) use super::cluster::{SHARD, put};
 
 pub(super) const OK: Answer = Answer::Ok;
 pub(super) const NIL: Answer = Answer::Nil;
 const AT: Address = Address::from_slot(0);
 
-pub(super) struct Scene {
+/// Makes a test of each function, and lists them for the mutants.
+macro_rules! scenes {
+    ($($name:ident)*) => {
+        #[allow(dead_code, reason = "the search for mutants plays them")]
+        pub(crate) const SCENES: &[Named] = &[$((stringify!($name), $name)),*];
+
+        #[cfg(test)]
+        mod tests {
+            $(
+                #[test]
+                fn $name() {
+                    super::$name(&mut super::Scene::new());
+                }
+            )*
+        }
+    };
+}
+pub(super) use scenes;
+
+pub(crate) type Named = (&'static str, fn(&mut Scene));
+
+/// Plays one scene after the other as the seed grows. The error is the claim of the scene.
+#[allow(dead_code, reason = "the search for mutants calls it")]
+pub(crate) fn run(scenes: &[Named], seed: u64) -> Result<(), String> {
+    let (name, play) = scenes[seed as usize % scenes.len()];
+    std::panic::catch_unwind(|| play(&mut Scene::new())).map_err(|_| name.replace('_', " "))
+}
+
+pub(crate) struct Scene {
     pub(super) cluster: Cluster,
     pub(super) leader: usize,
     pub(super) timeout_ms: u32,
