@@ -17,6 +17,8 @@ scenes! {
     a_watch_begins_with_the_view_of_its_job
     nobody_overtakes_a_wait_that_a_job_tries_out
     a_collection_that_is_deleted_during_a_search_is_swept
+    a_new_leader_parks_requests_until_a_job_has_read_what_is_prepared
+    a_cold_swap_breaks_only_the_watches_of_keys_that_it_brings
 }
 
 impl Scene {
@@ -238,4 +240,32 @@ fn a_collection_that_is_deleted_during_a_search_is_swept(scene: &mut Scene) {
     assert!(elements(scene) > 0);
     scene.cluster.tick(40);
     assert_eq!(elements(scene), 0);
+}
+
+fn a_new_leader_parks_requests_until_a_job_has_read_what_is_prepared(scene: &mut Scene) {
+    scene.prepare_a(1);
+    scene.cluster.tick(3);
+    let next = scene.followers()[0];
+    let jobs = scene.while_cold(next, |scene| scene.transfer(next));
+    assert_eq!(scene.ask([get("a"), get("b")]), []);
+    scene.end_jobs(next, jobs);
+    assert_eq!(scene.ask([]), [value("2")]);
+    assert_eq!(scene.ask([commit(1)]), [OK, value("10")]);
+}
+
+fn a_cold_swap_breaks_only_the_watches_of_keys_that_it_brings(scene: &mut Scene) {
+    scene.ask([command(&["set", "there", "1"]).into_body(2, true)]);
+    scene.cluster.nodes[scene.leader].disk.set_cold(1, 0);
+    for key in ["there", "nowhere"] {
+        let marks = scene.ask([command(&[kv::commands::FINGERPRINT, key]).into_body(1, false)]);
+        // The second one hides the first from the fingerprint.
+        for _ in 0..2 {
+            scene.ask([command(&["swapdb", "1", "2"]).into_body(1, true)]);
+        }
+        let mut exec = command(&["set", key, "1"]);
+        exec.is_transaction = true;
+        exec.watched = vec![(key.into(), kv::watches::numbers(&marks[0])[0])];
+        let answers = scene.ask([exec.into_body(1, true)]);
+        assert!(matches!(&answers[..], [Answer::Reply(reply)] if reply.is_nil() == (key == "there")));
+    }
 }
