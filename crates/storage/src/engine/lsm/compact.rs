@@ -4,8 +4,8 @@
 //! are merges by what is dead as well. They begin when a range was dropped, when the store is idle or takes no writes, or
 //! when half of the data is deleted, and only if they free enough.
 //!
-//! Deletes also cost the scans that pass over them. Once that has taken about as long as merging everything would,
-//! everything is merged.
+//! Deletes also cost the scans that pass over them, where they form no [void](super::voids). Once that has taken about as
+//! long as merging everything would, everything is merged.
 //!
 //! A merge asks for room before it begins, and is given up if others need it meanwhile. Then it is tried again later.
 

@@ -18,6 +18,7 @@ use super::room::Room;
 use super::throttle::Throttle;
 use super::tree::{Tables, Tree};
 use super::view::{Current, Stack};
+use super::voids::Voids;
 use crate::disk::Shrinker;
 use crate::engine::{BatchSeq, EngineError};
 
@@ -59,6 +60,8 @@ pub(super) struct Layers {
     /// The tables have these already. The newest ones stay for reads of single keys. Oldest first.
     recent: VecDeque<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
+    /// Those of the tables.
+    voids: Arc<Voids>,
     /// What readers were shown before, and snapshots may still read. The engine's threads free it.
     outdated: Vec<Arc<Current>>,
     outdated_stacks: Vec<Arc<Stack>>,
@@ -127,7 +130,8 @@ impl Layers {
     /// Puts a memtable above all others.
     pub(super) fn go_on_with(&mut self, memtable: Arc<Memtable>) {
         let before = std::mem::replace(&mut self.active, memtable);
-        self.sealed.extend((before.len() > 0).then_some(before));
+        let is_of_use = before.len() > 0 || !read(&before.voids).is_empty();
+        self.sealed.extend(is_of_use.then_some(before));
     }
 
     fn is_flush_due(&self, memtable_bytes: usize) -> bool {
@@ -138,6 +142,7 @@ impl Layers {
         let stack = Stack {
             memtables: self.memtables().cloned().collect(),
             tables: Arc::clone(&self.tables),
+            voids: Arc::clone(&self.voids),
         };
         Arc::new(Current {
             stack: Arc::new(stack),
@@ -220,6 +225,7 @@ impl Shared {
             prepared: Vec::new(),
             recent: VecDeque::new(),
             tables: Arc::new(tree.tables(None)?),
+            voids: Arc::default(),
             outdated: Vec::new(),
             outdated_stacks: Vec::new(),
             written: Written::default(),
@@ -406,8 +412,17 @@ impl Shared {
         let mut retired = self.retired();
         let before = Arc::clone(&self.layers().tables);
         let tables = Arc::new(self.tree.tables(Some(&before))?);
+        let mut voids = Arc::clone(&self.layers().voids);
+        if let Some(flush) = &flush {
+            voids = Arc::new(
+                flush
+                    .memtables
+                    .iter()
+                    .fold(Voids::clone(&voids), Voids::after_flush),
+            );
+        }
         let mut layers = self.layers();
-        layers.tables = tables;
+        (layers.tables, layers.voids) = (tables, voids);
         retired.push(before);
         if let Some(flush) = &flush {
             layers.have_flushed(flush, self.options.recent_bytes);

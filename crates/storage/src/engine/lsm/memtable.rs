@@ -23,8 +23,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use self::arena::Place;
 pub(super) use self::cursor::MemtableCursor;
 use self::order::Order;
-use self::stripe::{Stripe, Value};
+use self::stripe::{Outcome, Stripe, Value};
 use super::locks::{Padded, locked, read, write};
+use super::voids::{Voids, behind};
 
 const STRIPES: usize = 16;
 /// Longer values are copied outside of the lock, and shared with their readers.
@@ -69,6 +70,8 @@ pub(super) struct Memtable {
     len: AtomicUsize,
     bytes: AtomicUsize,
     value_bytes_max: AtomicUsize,
+    /// Those that scans have found for which this was the newest memtable.
+    pub(super) voids: RwLock<Voids>,
 }
 
 impl Memtable {
@@ -84,6 +87,7 @@ impl Memtable {
             len: 0.into(),
             bytes: 0.into(),
             value_bytes_max: 0.into(),
+            voids: RwLock::default(),
         }
     }
 
@@ -123,19 +127,21 @@ impl Memtable {
             let hash = Hash::of(key);
             let mut stripe = write(&self.stripes[hash.stripe()].0);
             let before = stripe.bytes();
-            let added = stripe.put(hash.0 as u32, key, value, batch, &pins);
+            let outcome = stripe.put(hash.0 as u32, key, value, batch, &pins);
             bytes += stripe.bytes() - before;
             drop(stripe);
-            if let Some(place) = added {
+            if let Outcome::Added(place) = outcome {
                 let (word, bits) = self.filter_bits(hash);
                 word.store(word.load(Relaxed) | bits, Relaxed);
                 let row = Row {
                     stripe: hash.stripe(),
                     place,
                 };
-                write(&self.order.0).insert(key, row, self);
+                write(&self.order.0).insert(key, row, batch, self);
                 len += 1;
                 bytes += order::KEY_BYTES + stripe::KEY_BYTES;
+            } else if let Outcome::Revived = outcome {
+                write(&self.order.0).note_gain(key, batch, self);
             }
         }
         self.len.store(len, Relaxed);
@@ -170,6 +176,14 @@ impl Memtable {
         // Under the lock, or two more batches could take the place of this one's value.
         let batch = batch.min(self.visible.load(Acquire));
         Some(stripe.get(hash.0 as u32, key, batch)?.to_bytes())
+    }
+
+    /// A border up to which no key from `key` on was added or revived after a batch. None if that holds to the end.
+    pub(super) fn next_gain(&self, key: &[u8], since: u64, is_reverse: bool) -> Option<Vec<u8>> {
+        let row = read(&self.order.0).next_gain(key, since, is_reverse, self)?;
+        let stripe = read(&self.stripes[row.stripe].0);
+        let key = stripe.key(row.place);
+        Some(if is_reverse { behind(key) } else { key.to_vec() })
     }
 
     #[inline]

@@ -1,6 +1,7 @@
 //! Ordered reads over several memtables and runs of tables, as one.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -61,6 +62,11 @@ impl Course {
         }
     }
 
+    /// Whether it comes to `key` earlier than to the place just before `border`.
+    pub(super) fn is_short_of(&self, key: &[u8], border: &[u8]) -> bool {
+        (key < border) != self.is_reverse
+    }
+
     pub(super) fn ends_before(&self, key: &[u8]) -> bool {
         let (start, end) = self.range();
         if self.is_reverse {
@@ -118,14 +124,12 @@ impl Cursor {
     }
 }
 
-/// The newest change of each key of a course. It reads nothing ahead, and ends after an error.
+/// The newest change of each key of a course. It reads nothing ahead.
 pub(super) struct Merge {
-    /// Newest first, each with the change that it is at; none if it has to step first.
-    cursors: Vec<(Cursor, Option<Change>)>,
+    /// Newest first, each with the change that it is at, or none if it has to step first, and the number of its layer.
+    cursors: Vec<(Cursor, Option<Change>, usize)>,
     pub(super) course: Course,
-    /// Deletes that it has passed over.
-    pub(super) deletes: u64,
-    /// The same with all other rows that it has passed over.
+    /// Deletes and hidden rows that it has met.
     dead: u64,
 }
 
@@ -133,29 +137,61 @@ impl Merge {
     /// The layers come newest first.
     pub(super) fn new(cursors: impl Iterator<Item = Cursor>, course: Course) -> Self {
         Self {
-            cursors: cursors.map(|cursor| (cursor, None)).collect(),
+            cursors: cursors
+                .enumerate()
+                .map(|(layer, cursor)| (cursor, None, layer))
+                .collect(),
             course,
-            deletes: 0,
             dead: 0,
         }
     }
 
     /// The next key that has a value.
     pub(super) fn next_put(&mut self) -> Result<Option<&Cursor>, EngineError> {
-        while let Some((at, change)) = self.next_change().inspect_err(|_| self.cursors.clear())? {
+        while let Some((at, change)) = self.next_change().inspect_err(|_| self.end())? {
             if change == Change::Put {
                 return Ok(Some(&self.cursors[at].0));
             }
-            self.deletes += 1;
-            self.dead += 1;
         }
         Ok(None)
     }
 
-    /// With the cursor that is at it.
-    fn next_change(&mut self) -> Result<Option<(usize, Change)>, EngineError> {
+    pub(super) fn cursor(&self, at: usize) -> &Cursor {
+        &self.cursors[at].0
+    }
+
+    /// Must follow an error.
+    pub(super) fn end(&mut self) {
+        self.cursors.clear();
+    }
+
+    /// Has the cursors of some layers go on just before `border`, unless they are beyond that. They must have stepped.
+    pub(super) fn leap(&mut self, layers: Range<usize>, border: &[u8]) -> Result<(), EngineError> {
+        let rest = match self.course.range() {
+            (start, _) if self.course.is_reverse => (start < border).then_some((start, border)),
+            (_, end) => (!self.course.ends_before(border)).then_some((border, end)),
+        };
+        let rest = rest.map(|(start, end)| self.course.through(start, end));
+        for at in (0..self.cursors.len()).rev() {
+            let (cursor, change, layer) = &mut self.cursors[at];
+            if layers.contains(layer) && self.course.is_short_of(cursor.key(), border) {
+                match cursor {
+                    Cursor::Memtable(cursor) => cursor.reset(),
+                    Cursor::Run(cursor) => cursor.reset(),
+                }
+                *change = rest.as_ref().map_or(Ok(None), |rest| cursor.step(rest))?;
+                if change.is_none() {
+                    self.cursors.remove(at);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// With the [cursor](Self::cursor) that is at it.
+    pub(super) fn next_change(&mut self) -> Result<Option<(usize, Change)>, EngineError> {
         let (mut first, mut at) = (0, 0);
-        while let Some((cursor, change)) = self.cursors.get_mut(at) {
+        while let Some((cursor, change, _)) = self.cursors.get_mut(at) {
             if self.dead > DEAD_MAX && self.course.disk == Disk::Avoid {
                 return Err(EngineError::postponed());
             }
@@ -177,10 +213,12 @@ impl Merge {
                 }
             }
         }
-        Ok(self
+        let change = self
             .cursors
             .get_mut(first)
-            .and_then(|(_, change)| Some((first, change.take()?))))
+            .and_then(|(_, change, _)| change.take());
+        self.dead += u64::from(change == Some(Change::Delete));
+        Ok(change.map(|change| (first, change)))
     }
 }
 

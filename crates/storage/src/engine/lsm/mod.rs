@@ -14,7 +14,8 @@
 //! | modules | subject |
 //! | --- | --- |
 //! | `memtable`, `prepared` | changes in memory |
-//! | `view`, `merge`, `keys` | reads over all layers |
+//! | `view`, `scan`, `merge`, `keys` | reads over all layers |
+//! | `voids` | where scans have found only deletes |
 //! | `layers`, `throttle`, `locks` | what the threads share |
 //! | `flush`, `compact`, `dropping`, `pace` | what they do, and how fast |
 //! | `tree`, `room`, `growing` | the disk: all calls of `lsm-tree`, free space, writing early |
@@ -35,12 +36,14 @@ mod open;
 mod pace;
 mod prepared;
 mod room;
+mod scan;
 mod take_over;
 #[cfg(test)]
 mod tests;
 mod throttle;
 mod tree;
 mod view;
+mod voids;
 
 use std::path::Path;
 use std::sync::Arc;

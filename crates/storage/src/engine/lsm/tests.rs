@@ -1,6 +1,7 @@
 //! What the suite cannot see from outside: who waits for whom, and what a disk without room does.
 
 mod reads;
+mod voids;
 
 use std::collections::BTreeMap;
 use std::fs;

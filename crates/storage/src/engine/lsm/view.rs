@@ -5,19 +5,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::apart::around_own;
-use super::memtable::{Hash, Memtable, MemtableCursor, NEWEST};
-use super::merge::{Course, Cursor, Merge};
+use super::memtable::{Hash, Memtable, NEWEST};
+use super::merge::Course;
+use super::scan::Scan;
 use super::tree::{Disk, Tables};
-use crate::engine::{EngineError, Pair, Pairs, View};
-
-/// So many deletes cost a scan no more than finding its start.
-const DELETES_FREE: u64 = 64;
+use super::voids::Voids;
+use crate::engine::{EngineError, Pairs, View};
 
 /// The layers between two flushes or merges.
 pub(super) struct Stack {
     /// Newest first. Only the first one is written.
     pub(super) memtables: Vec<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
+    /// Those of the tables.
+    pub(super) voids: Arc<Voids>,
 }
 
 impl Stack {
@@ -75,8 +76,12 @@ impl LsmSnapshot {
         &self.0.stack.tables
     }
 
+    pub(super) fn voids(&self) -> &Voids {
+        &self.0.stack.voids
+    }
+
     /// Each with the batch at which it is read.
-    fn memtables(&self) -> impl Iterator<Item = (&Arc<Memtable>, u64)> {
+    pub(super) fn memtables(&self) -> impl Iterator<Item = (&Arc<Memtable>, u64)> {
         let memtables = self.0.stack.memtables.iter().enumerate();
         memtables.map(|(nth, memtable)| (memtable, if nth == 0 { self.0.batch } else { NEWEST }))
     }
@@ -129,51 +134,5 @@ impl View for LsmSnapshot {
 
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.clone().pairs(Course::down(start, end, Disk::Avoid))
-    }
-}
-
-struct Scan {
-    merge: Merge,
-    /// Dropped after the cursors, so that they never hold the last reference to a layer.
-    snapshot: LsmSnapshot,
-    pairs: u64,
-}
-
-impl Scan {
-    fn new(snapshot: LsmSnapshot, course: Course) -> Self {
-        let cursor = |(memtable, batch)| Cursor::Memtable(MemtableCursor::new(Arc::clone(memtable), batch));
-        let cursors = snapshot
-            .memtables()
-            .map(cursor)
-            .chain(snapshot.tables().cursors());
-        Self {
-            merge: Merge::new(cursors, course),
-            snapshot,
-            pairs: 0,
-        }
-    }
-}
-
-impl Iterator for Scan {
-    type Item = Result<Pair, EngineError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let disk = self.merge.course.disk;
-        self.pairs += 1;
-        Some(self.merge.next_put().transpose()?.and_then(|cursor| {
-            let (key, mut value) = (cursor.key(), cursor.value().expect("a put has a value"));
-            if let Cursor::Run(_) = cursor {
-                value = self.snapshot.tables().value(key, value, disk)?;
-            }
-            Ok((Bytes::copy_from_slice(key), value))
-        }))
-    }
-}
-
-impl Drop for Scan {
-    fn drop(&mut self) {
-        if self.merge.deletes > self.pairs + DELETES_FREE {
-            self.snapshot.tables().note_skipped(self.merge.deletes);
-        }
     }
 }

@@ -33,6 +33,11 @@ impl MemtableCursor {
         }
     }
 
+    /// Makes the next step a first one.
+    pub(in super::super) fn reset(&mut self) {
+        self.len = None;
+    }
+
     /// Goes to the first key of the course, and from then on to the next, which may be beyond it.
     pub(in super::super) fn step(&mut self, course: &Course) -> Option<Change> {
         let memtable = &*self.memtable;

@@ -7,6 +7,7 @@
 use super::arena::Place;
 use super::{Memtable, Row, STRIPES};
 use crate::engine::lsm::keys::{head, word};
+use crate::engine::lsm::voids::behind;
 
 const SLOTS: usize = 64;
 /// The last slot has the highest head, and stands for all free ones. So every search takes the same six steps.
@@ -50,17 +51,20 @@ struct Node {
     /// Positions in `entries`, by ascending key. Twice as long as needed, so that each insertion moves as many bytes.
     sorted: [u8; 2 * SLOTS],
     len: usize,
+    /// No key in or below it was added or revived after this batch.
+    gained: u64,
     /// Its neighbours in its level.
     previous: u32,
     next: u32,
 }
 
 impl Node {
-    fn new(entries: &[Entry]) -> Box<Self> {
+    fn new(entries: &[Entry], gained: u64) -> Box<Self> {
         let mut node = Box::new(Self {
             entries: [Entry::default(); SLOTS],
             sorted: [0; 2 * SLOTS],
             len: 0,
+            gained,
             previous: NONE,
             next: NONE,
         });
@@ -138,7 +142,7 @@ pub(super) struct Order {
 impl Default for Order {
     fn default() -> Self {
         Self {
-            nodes: vec![Node::new(&[])],
+            nodes: vec![Node::new(&[], 0)],
             root: 0,
             height: 0,
             last_leaf: 0,
@@ -153,9 +157,10 @@ impl Order {
     }
 
     /// Adds a key that is not there.
-    pub(super) fn insert(&mut self, key: &[u8], row: Row, keys: &Memtable) {
+    pub(super) fn insert(&mut self, key: &[u8], row: Row, batch: u64, keys: &Memtable) {
         let mut path = [Gap::default(); HEIGHT_MAX];
         let gap = self.descend(key, keys, &mut path);
+        self.stamp(&path, gap, batch);
         let entry = Entry {
             head: head(key),
             neck: word(key, 16),
@@ -164,6 +169,52 @@ impl Order {
         };
         self.add(&path[..self.height], gap, entry);
         self.len += 1;
+    }
+
+    /// A key that is there has a value again.
+    pub(super) fn note_gain(&mut self, key: &[u8], batch: u64, keys: &Memtable) {
+        let mut path = [Gap::default(); HEIGHT_MAX];
+        // The gap before a key may be in the previous leaf.
+        let gap = self.descend(&behind(key), keys, &mut path);
+        self.stamp(&path, gap, batch);
+    }
+
+    #[inline(always)]
+    fn stamp(&mut self, path: &[Gap; HEIGHT_MAX], leaf: Gap, batch: u64) {
+        self.nodes[leaf.node as usize].gained = batch;
+        for step in &path[..self.height] {
+            self.nodes[step.node as usize].gained = batch;
+        }
+    }
+
+    /// Where a scan enters the first leaf that has gained a key after a batch, from that of `key` on.
+    pub(super) fn next_gain(&self, key: &[u8], since: u64, is_reverse: bool, keys: &Memtable) -> Option<Row> {
+        let mut path = [Gap::default(); HEIGHT_MAX];
+        self.descend(key, keys, &mut path);
+        self.gain_below(self.root, &path[..self.height], since, is_reverse)
+    }
+
+    /// `path` has a step for each level of inner nodes from this one down. What a scan meets before it is left out.
+    fn gain_below(&self, number: u32, path: &[Gap], since: u64, is_reverse: bool) -> Option<Row> {
+        let node = &self.nodes[number as usize];
+        if node.gained <= since {
+            return None;
+        }
+        let edge = if is_reverse { node.len - 1 } else { 0 };
+        let Some((step, path)) = path.split_first() else {
+            return Some(node.entry(edge).row());
+        };
+        let from = if step.node == number {
+            step.at as usize - 1
+        } else {
+            edge
+        };
+        let below = |at| self.gain_below(node.entry(at).child(), path, since, is_reverse);
+        if is_reverse {
+            (0..=from).rev().find_map(below)
+        } else {
+            (from..node.len).find_map(below)
+        }
     }
 
     /// Behind the keys that are before `key`.
@@ -247,7 +298,8 @@ impl Order {
             FANOUT / 2
         };
         left.fill(&all[..middle]);
-        let mut right = Node::new(&all[middle..]);
+        let gained = left.gained;
+        let mut right = Node::new(&all[middle..], gained);
         if at >= middle {
             right.insert(at - middle, entry);
         } else {
@@ -267,7 +319,7 @@ impl Order {
             return self.add(path, *parent, first);
         }
         self.nodes
-            .push(Node::new(&[Entry::default().leading_to(gap.node), first]));
+            .push(Node::new(&[Entry::default().leading_to(gap.node), first], gained));
         self.root = new + 1;
         self.height += 1;
     }

@@ -71,6 +71,14 @@ impl Version {
     }
 }
 
+/// What a change has done to its key.
+pub(super) enum Outcome {
+    Added(Place),
+    /// It was deleted, and has a value again.
+    Revived,
+    Replaced,
+}
+
 #[derive(Default)]
 pub(super) struct Stripe {
     /// With their hashes, so that the table grows without a look at the keys.
@@ -85,7 +93,7 @@ impl Stripe {
         self.arena.bytes()
     }
 
-    /// Returns the key's place if it is new. `pins` are the batches of snapshots, in ascending order.
+    /// `pins` are the batches of snapshots, in ascending order.
     #[inline(always)]
     pub(super) fn put(
         &mut self,
@@ -94,7 +102,7 @@ impl Stripe {
         value: Value<'_>,
         batch: u64,
         pins: &[u64],
-    ) -> Option<Place> {
+    ) -> Outcome {
         let (len, value) = match value {
             Value::Deleted => (DELETED, &[][..]),
             Value::Inline(value) => (value.len() as u32, value),
@@ -110,8 +118,7 @@ impl Stripe {
             batch,
         };
         if let Some(place) = self.find(hash, key) {
-            self.add_version(place, version, value, pins);
-            return None;
+            return self.add_version(place, version, value, pins);
         }
         let (first, chunk) = self.arena.allocate(VERSION_HEADER + value.len());
         chunk.extend_from_slice(&version.header());
@@ -124,16 +131,17 @@ impl Stripe {
         chunk.extend_from_slice(key);
         self.keys
             .insert_unique(wide(hash), (hash, place), |(hash, _)| wide(*hash));
-        Some(place)
+        Outcome::Added(place)
     }
 
     /// Also takes the versions that nobody can read out of the list.
-    fn add_version(&mut self, key: Place, mut new: Version, value: &[u8], pins: &[u64]) {
+    fn add_version(&mut self, key: Place, mut new: Version, value: &[u8], pins: &[u64]) -> Outcome {
         let (mut kept, mut replaced_in) = (key, new.batch);
-        let (mut free, mut has_grown) = (None, false);
+        let (mut free, mut has_grown, mut last_len) = (None, false, None);
         let mut place = link(self.arena.at(key));
         while place != NOWHERE {
             let old = Version::read(self.arena.at(place));
+            last_len.get_or_insert(old.len);
             // Reads without a snapshot are at the batch before this one.
             let first_pin = pins.get(pins.partition_point(|pin| *pin < old.batch));
             if (old.batch..replaced_in).contains(first_pin.unwrap_or(&(new.batch - 1))) {
@@ -160,6 +168,11 @@ impl Stripe {
         let (header, rest) = self.arena.at_mut(place).split_at_mut(VERSION_HEADER);
         header.copy_from_slice(&new.header());
         rest[..value.len()].copy_from_slice(value);
+        if last_len == Some(DELETED) && new.len != DELETED {
+            Outcome::Revived
+        } else {
+            Outcome::Replaced
+        }
     }
 
     #[inline(always)]

@@ -220,20 +220,24 @@ fn tables_are_compressed_only_once_that_is_allowed() {
 fn deletes_postpone_a_scan_and_are_merged_away_when_scans_keep_meeting_them() {
     let scratch = Scratch::new("skipped");
     let mut engine = scratch.open_without_merges(options());
-    let (shared, last) = (Arc::clone(&engine.shared), DEAD_MAX + 10);
+    let (shared, last) = (Arc::clone(&engine.shared), DEAD_MAX.next_multiple_of(1000));
+    let left = last as usize / 10 + 1;
     let mut compactor = Compactor::new(&shared);
     flush(&mut engine, batch(0..=last, text));
-    engine.write(batch(0..last, |_| None)).unwrap();
-    assert_eq!(engine.scan(b"", b"").count(), 1);
+    // Too few in a row for a void.
+    engine
+        .write(batch((0..last).filter(|n| n % 10 > 0), |_| None))
+        .unwrap();
+    assert_eq!(engine.scan(b"", b"").count(), left);
     assert!(all(engine.try_scan(b"", b"")).unwrap_err().is_postponed());
     assert_eq!(compactor.purge_deletes().unwrap(), Step::Nothing);
-    assert!((0..60).all(|_| engine.scan(b"", b"").count() == 1));
+    assert!((0..60).all(|_| engine.scan(b"", b"").count() == left));
     if compactor.purge_deletes().unwrap() == Step::Nothing {
         wait_until("a flush", || engine.durable_batch() == engine.last_batch());
         assert_eq!(compactor.purge_deletes().unwrap(), Step::Done);
     }
-    assert_eq!(engine.scan(b"", b"").count(), 1);
-    assert_eq!(all(engine.try_scan(b"", b"")).unwrap().len(), 1);
+    assert_eq!(engine.scan(b"", b"").count(), left);
+    assert_eq!(all(engine.try_scan(b"", b"")).unwrap().len(), left);
 }
 
 #[test]

@@ -54,6 +54,11 @@ impl RunCursor {
         }
     }
 
+    /// Makes the next step a first one.
+    pub(in super::super) fn reset(&mut self) {
+        (self.table, self.part, self.block) = (None, None, None);
+    }
+
     /// Goes to the first key of the course, and from then on to the next, which may be beyond it.
     pub(in super::super) fn step(&mut self, course: &Course) -> Result<Option<Change>, EngineError> {
         let mut row = self

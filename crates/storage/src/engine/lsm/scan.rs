@@ -1,0 +1,150 @@
+//! A scan of a snapshot, which finds and uses [voids](super::voids).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::locks::{read, write};
+use super::memtable::MemtableCursor;
+use super::merge::{Change, Course, Cursor, Merge};
+use super::view::LsmSnapshot;
+use super::voids::{DELETES_MIN, Void, behind};
+use crate::engine::{EngineError, Pair};
+
+/// So many deletes cost a scan no more than finding its start.
+const DELETES_FREE: u64 = 64;
+/// After each so many deletes in a row it looks for a void. Most scans never do.
+const LOOKS_EVERY: u64 = DELETES_MIN / 2;
+/// A long void is noted in parts, because a flush hands down only what is known by then.
+const NOTES_EVERY: u64 = 1 << 16;
+
+pub(super) struct Scan {
+    merge: Merge,
+    /// Dropped after the cursors, so that they never hold the last reference to a layer.
+    snapshot: LsmSnapshot,
+    pairs: u64,
+    deletes: u64,
+}
+
+impl Scan {
+    pub(super) fn new(snapshot: LsmSnapshot, course: Course) -> Self {
+        let cursor = |(memtable, batch)| Cursor::Memtable(MemtableCursor::new(Arc::clone(memtable), batch));
+        let cursors = snapshot
+            .memtables()
+            .map(cursor)
+            .chain(snapshot.tables().cursors());
+        Self {
+            merge: Merge::new(cursors, course),
+            snapshot,
+            pairs: 0,
+            deletes: 0,
+        }
+    }
+
+    fn next_pair(&mut self) -> Result<Option<Pair>, EngineError> {
+        let found = match self.merge.next_change()? {
+            Some((_, Change::Delete)) => self.pass_deletes()?,
+            found => found,
+        };
+        let Some((at, _)) = found else { return Ok(None) };
+        let cursor = self.merge.cursor(at);
+        let (key, mut value) = (cursor.key(), cursor.value().expect("a put has a value"));
+        if let Cursor::Run(_) = cursor {
+            value = self.snapshot.tables().value(key, value, self.merge.course.disk)?;
+        }
+        Ok(Some((Bytes::copy_from_slice(key), value)))
+    }
+
+    /// Goes on from a delete to the next put.
+    fn pass_deletes(&mut self) -> Result<Option<(usize, Change)>, EngineError> {
+        let (mut passed, mut first, mut last) = (0, Vec::new(), Vec::new());
+        let found = loop {
+            self.deletes += 1;
+            passed += 1;
+            let at = match self.merge.next_change()? {
+                Some((at, Change::Delete)) => at,
+                found => break found,
+            };
+            if passed % LOOKS_EVERY == 0 {
+                self.merge.cursor(at).key().clone_into(&mut last);
+                if passed == LOOKS_EVERY {
+                    first.clone_from(&last);
+                } else if passed % NOTES_EVERY == 0 {
+                    self.note_void([&first, &last], NOTES_EVERY);
+                }
+                self.leap_from(&last)?;
+            }
+        };
+        if passed > DELETES_MIN {
+            let (start, end) = self.merge.course.range();
+            let put = found.map(|(at, _)| self.merge.cursor(at).key());
+            let border = match (put, self.merge.course.is_reverse) {
+                (Some(put), true) => behind(put),
+                (Some(put), false) => put.to_vec(),
+                (None, true) => start.to_vec(),
+                (None, false) if end.is_empty() => last,
+                (None, false) => end.to_vec(),
+            };
+            self.note_void([&first, &border], passed % NOTES_EVERY);
+        }
+        Ok(found)
+    }
+
+    fn note_void(&self, mut borders: [&[u8]; 2], worth: u64) {
+        borders.sort_unstable();
+        let [start, end] = borders.map(Bytes::copy_from_slice);
+        let (memtable, batch) = self.snapshot.memtables().next().expect("one takes the writes");
+        write(&memtable.voids).insert(Void {
+            start,
+            end,
+            batch,
+            worth,
+        });
+    }
+
+    /// Uses the voids that the layers have at the key that was just passed.
+    fn leap_from(&mut self, key: &[u8]) -> Result<(), EngineError> {
+        let is_reverse = self.merge.course.is_reverse;
+        let far_end = |void: &Void| {
+            if is_reverse {
+                void.start.clone()
+            } else {
+                void.end.clone()
+            }
+        };
+        let mut layer = 0;
+        for (memtable, batch) in self.snapshot.memtables() {
+            let void = read(&memtable.voids).ahead_of(key, is_reverse).cloned();
+            if let Some(void) = void.filter(|void| void.batch <= batch) {
+                let far = far_end(&void);
+                let gained = memtable.next_gain(key, void.batch, is_reverse);
+                let near = gained.filter(|gained| self.merge.course.is_short_of(gained, &far));
+                self.merge
+                    .leap(layer..layer + 1, near.as_deref().unwrap_or(&far))?;
+                self.merge.leap(layer + 1..usize::MAX, &far)?;
+            }
+            layer += 1;
+        }
+        match self.snapshot.voids().ahead_of(key, is_reverse) {
+            Some(void) => self.merge.leap(layer..usize::MAX, &far_end(void)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Iterator for Scan {
+    type Item = Result<Pair, EngineError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.pairs += 1;
+        self.next_pair().inspect_err(|_| self.merge.end()).transpose()
+    }
+}
+
+impl Drop for Scan {
+    fn drop(&mut self) {
+        if self.deletes > self.pairs + DELETES_FREE {
+            self.snapshot.tables().note_skipped(self.deletes);
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Ranges in which scans have found only deletes. Later scans leap over them, so a delete is paid for once.
+//!
+//! A void belongs to a layer, and says that this layer and those below it, read together, had no value there at some batch.
+//! No write makes that untrue, so writers never look at voids. A scan still reads the layers above, and those leaves of the
+//! layer's own memtable that have gained keys since. A flush hands the voids down to the tables, cut around the values that it
+//! brings. Merges change nothing that is read, and leave them alone.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::slice;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::locks::read;
+use super::memtable::Memtable;
+use super::merge::changes;
+
+/// Fewer deletes in a row are not worth remembering.
+pub(super) const DELETES_MIN: u64 = 32;
+/// Handing a void down takes about as long as passing so many deletes. It loses that much worth each time, so none stays
+/// for ever after its deletes were merged away.
+const UPKEEP: u64 = 4;
+/// Memory for the voids of a layer, and what each takes besides its keys.
+const BYTES_MAX: usize = 4 << 20;
+const VOID_BYTES: usize = 192;
+/// The least worthy of so many makes room for a new one.
+const CANDIDATES: usize = 8;
+
+/// `[start, end)` without a value.
+#[derive(Clone)]
+pub(super) struct Void {
+    pub(super) start: Bytes,
+    pub(super) end: Bytes,
+    /// The batch of its memtable at which it was found. It means nothing in the tables.
+    pub(super) batch: u64,
+    /// About so many deletes lie in it.
+    pub(super) worth: u64,
+}
+
+impl Void {
+    fn bytes(&self) -> usize {
+        VOID_BYTES + self.start.len() + self.end.len()
+    }
+}
+
+/// The voids of a layer. They do not overlap.
+#[derive(Clone, Default)]
+pub(super) struct Voids {
+    by_start: BTreeMap<Bytes, Void>,
+    bytes: usize,
+}
+
+impl Voids {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_start.is_empty()
+    }
+
+    /// The one through which a scan goes on from a key.
+    pub(super) fn ahead_of(&self, key: &[u8], is_reverse: bool) -> Option<&Void> {
+        let bound = if is_reverse { Excluded(key) } else { Included(key) };
+        let (_, void) = self.by_start.range::<[u8], _>((Unbounded, bound)).next_back()?;
+        (key < &void.end[..] || is_reverse && key == void.end).then_some(void)
+    }
+
+    /// It takes the place of others as far as it reaches, and its share of their worth.
+    pub(super) fn insert(&mut self, mut new: Void) {
+        // The end of a scan can be far longer than a key.
+        if new.start >= new.end || new.bytes() > BYTES_MAX / 16 {
+            return;
+        }
+        while let Some((start, old)) = self.by_start.range(..new.end.clone()).next_back()
+            && old.end > new.start
+        {
+            let mut old = self.remove(&start.clone());
+            old.worth /= 1 + u64::from(old.start < new.start) + u64::from(new.end < old.end);
+            new.worth += old.worth;
+            self.add(Void {
+                end: new.start.clone(),
+                ..old.clone()
+            });
+            self.add(Void {
+                start: new.end.clone(),
+                ..old
+            });
+        }
+        while self.bytes + new.bytes() > BYTES_MAX {
+            let behind = self.by_start.range(new.end.clone()..).chain(&self.by_start);
+            let least = behind.take(CANDIDATES).min_by_key(|(_, void)| void.worth);
+            let start = least.expect("a single void always fits").0.clone();
+            self.remove(&start);
+        }
+        self.add(new);
+    }
+
+    /// Those of the tables once they have this memtable too.
+    pub(super) fn after_flush(mut self, memtable: &Arc<Memtable>) -> Self {
+        let found = read(&memtable.voids).clone();
+        found.by_start.into_values().for_each(|void| self.insert(void));
+        let mut left = Self::default();
+        for void in self.by_start.into_values() {
+            let put = |key: &[u8], value: Option<&[u8]>| value.map(|_| Bytes::copy_from_slice(key));
+            let puts = changes(slice::from_ref(memtable), &void.start, &void.end, put).flatten();
+            // With more, the pieces are worth nothing.
+            let mut ends: Vec<_> = puts.take((void.worth / UPKEEP) as usize).collect();
+            ends.push(void.end);
+            let worth = (void.worth / ends.len() as u64).saturating_sub(UPKEEP);
+            if worth < DELETES_MIN / 2 {
+                continue;
+            }
+            let mut start = void.start;
+            for end in ends {
+                let start = std::mem::replace(&mut start, behind(&end).into());
+                left.insert(Void {
+                    start,
+                    end,
+                    batch: 0,
+                    worth,
+                });
+            }
+        }
+        left
+    }
+
+    fn add(&mut self, void: Void) {
+        if void.start < void.end {
+            self.bytes += void.bytes();
+            let replaced = self.by_start.insert(void.start.clone(), void);
+            assert!(replaced.is_none(), "voids overlap");
+        }
+    }
+
+    fn remove(&mut self, start: &[u8]) -> Void {
+        let void = self.by_start.remove(start).expect("it was just found");
+        self.bytes -= void.bytes();
+        void
+    }
+}
+
+/// The least key behind this one.
+pub(super) fn behind(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_bounded_and_the_worthiest_stay() {
+        let key = |n: u64| Bytes::from(format!("{n:01000}"));
+        let mut voids = Voids::default();
+        for n in 0..5000 {
+            let worth = if n == 7 { 1_000_000 } else { DELETES_MIN };
+            voids.insert(Void {
+                start: key(n),
+                end: key(n + 1),
+                batch: 0,
+                worth,
+            });
+        }
+        voids.insert(Void {
+            start: key(0),
+            end: vec![u8::MAX; BYTES_MAX].into(),
+            batch: 0,
+            worth: DELETES_MIN,
+        });
+        assert!(voids.by_start.values().map(Void::bytes).sum::<usize>() <= BYTES_MAX);
+        assert!(voids.ahead_of(&key(7), false).is_some());
+    }
+}
