@@ -1,14 +1,22 @@
 //! The members of a collection as commands see them: without the expired fields that a hash has not removed yet.
 
+use std::ops::Range;
+
+use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::members::Member;
-use super::{Members, SortedSet};
+use super::members::{Member, Positions, one_by_one, position};
+use super::sorted_set::Ranks;
+use super::{Members, SortedSet, flattened};
 use crate::keys::Keys;
 use crate::txn::Order;
+use crate::value::malformed;
 
 /// After so many picks of expired fields, any field that lives will do.
 const PICKS_MAX: usize = 64;
+/// Fields are found by their deadlines only if their names take at most so much memory, with so many bytes more for each.
+const NAMES_BYTES_MAX: usize = 8 << 20;
+const NAME_BYTES: usize = size_of::<(u64, Bytes)>();
 
 /// [`Members`], of which some may be hidden.
 #[derive(Clone, Copy)]
@@ -73,12 +81,82 @@ impl<'c> Live<'c> {
         if self.backlog.is_none() {
             return self.all.iter(keys);
         }
-        let shown = move |member: Member| Ok((!self.hides(keys, &member.0)?).then_some(member));
-        Box::new(
-            self.all
-                .iter(keys)
-                .filter_map(move |found| found.and_then(shown).transpose()),
-        )
+        Box::new(flattened(self.positions(keys, 0).map(one_by_one)))
+    }
+
+    /// As [`Members::positions`]. Some may be without members.
+    pub(crate) fn positions(self, keys: &'c Keys<'_, '_>, cursor: u64) -> Result<Positions<'c>, EngineError> {
+        if self.backlog.is_none() {
+            return Ok(self.all.positions(keys, cursor));
+        }
+        if let Some(positions) = self.by_deadlines(keys, cursor)? {
+            return Ok(positions);
+        }
+        Ok(Box::new(self.all.positions(keys, cursor).map(move |found| {
+            let (position, members) = found?;
+            Ok((position, self.shown(keys, members)?))
+        })))
+    }
+
+    /// The same without a look at the backlog, if most fields are in that and all others have deadlines too.
+    fn by_deadlines(self, keys: &'c Keys<'_, '_>, cursor: u64) -> Result<Option<Positions<'c>>, EngineError> {
+        let Some((order, ranks)) = self
+            .to_come(keys)?
+            .filter(|(_, ranks)| self.are_few_and_all(ranks))
+        else {
+            return Ok(None);
+        };
+        let (mut names, mut bytes) = (Vec::new(), 0);
+        for found in order.members(ranks, Order::Ascending) {
+            let (name, _) = found?;
+            bytes += NAME_BYTES + name.len();
+            if bytes > NAMES_BYTES_MAX {
+                return Ok(None);
+            }
+            names.push((position(&name), name));
+        }
+        names.retain(|(position, _)| *position >= cursor);
+        names.sort_unstable();
+        Ok(Some(Box::new(names.into_iter().map(move |(position, name)| {
+            Ok((position, vec![self.with_value(keys, name)?]))
+        }))))
+    }
+
+    /// The ranks of the deadlines behind a backlog, if those are in a tree.
+    fn to_come<'t, 'v>(
+        self,
+        keys: &'c Keys<'t, 'v>,
+    ) -> Result<Option<(Ranks<'c, 't, 'v>, Range<u64>)>, EngineError> {
+        let Some((deadlines, expired)) = self.backlog else {
+            return Ok(None);
+        };
+        let Some(order) = deadlines.ranks(keys)? else {
+            return Ok(None);
+        };
+        Ok(Some((order, order.up_to(expired)?..deadlines.len())))
+    }
+
+    /// Whether the fields with these ranks are all that live, and fewer than the others. A small hash keeps its own order.
+    fn are_few_and_all(self, ranks: &Range<u64>) -> bool {
+        self.all.rows().is_some() && ranks.end == self.all.len() && ranks.start > ranks.end / 2
+    }
+
+    fn with_value(self, keys: &Keys<'_, '_>, name: Bytes) -> Result<Member, EngineError> {
+        let value = self.all.get(keys, &name)?;
+        Ok((
+            name,
+            value.ok_or_else(|| malformed("deadline without its field"))?,
+        ))
+    }
+
+    fn shown(self, keys: &Keys<'_, '_>, all: Vec<Member>) -> Result<Vec<Member>, EngineError> {
+        let mut shown = Vec::with_capacity(all.len());
+        for member in all {
+            if !self.hides(keys, &member.0)? {
+                shown.push(member);
+            }
+        }
+        Ok(shown)
     }
 
     /// As [`Members::page`]. Hidden members count for the page's size, so it may be empty.
@@ -89,21 +167,29 @@ impl<'c> Live<'c> {
         count: usize,
     ) -> Result<(u64, Vec<Member>), EngineError> {
         let (next, all) = self.all.page(keys, cursor, count)?;
-        let mut shown = Vec::with_capacity(all.len());
-        for member in all {
-            if !self.hides(keys, &member.0)? {
-                shown.push(member);
-            }
-        }
-        Ok((next, shown))
+        Ok((next, self.shown(keys, all)?))
     }
 
     /// As [`Members::random`].
     pub(crate) fn random(self, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
-        for _ in 0..PICKS_MAX {
+        let ranks = self.to_come(keys)?.map_or(0..0, |(_, ranks)| ranks);
+        let picks = if self.are_few_and_all(&ranks) {
+            0
+        } else {
+            PICKS_MAX
+        };
+        for _ in 0..picks {
             match self.all.random(keys)? {
                 Some((member, _)) if self.hides(keys, &member)? => {}
                 picked => return Ok(picked),
+            }
+        }
+        if !ranks.is_empty() {
+            let rank = ranks.start + keys.random.below(ranks.end - ranks.start);
+            if let Some((order, _)) = self.to_come(keys)?
+                && let Some(found) = order.members(rank..rank + 1, Order::Ascending).next()
+            {
+                return self.with_value(keys, found?.0).map(Some);
             }
         }
         self.iter(keys).next().transpose()

@@ -66,7 +66,7 @@ impl Default for Members {
 }
 
 /// Positions, each with the members that are there.
-type Positions<'k> = Box<dyn Iterator<Item = Result<(u64, Vec<Member>), EngineError>> + 'k>;
+pub(super) type Positions<'k> = Box<dyn Iterator<Item = Result<(u64, Vec<Member>), EngineError>> + 'k>;
 
 impl Members {
     pub(crate) fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
@@ -444,7 +444,7 @@ fn random(all: &Members, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, Engi
     Ok(member)
 }
 
-fn one_by_one(positions: Positions<'_>) -> impl Iterator<Item = Result<Member, EngineError>> {
+pub(super) fn one_by_one(positions: Positions<'_>) -> impl Iterator<Item = Result<Member, EngineError>> {
     positions.flat_map(|found| flattened(found.map(|(_, members)| members.into_iter().map(Ok))))
 }
 
@@ -453,7 +453,7 @@ fn is_in_key(member: &[u8]) -> bool {
 }
 
 /// Where a member stands in a scan.
-fn position(member: &[u8]) -> u64 {
+pub(super) fn position(member: &[u8]) -> u64 {
     1 + SipHasher13::new_with_key(&HASH_KEY).hash(member) % (POSITIONS - 1)
 }
 

@@ -168,7 +168,7 @@ fn put_members(
     reply: &mut ReplyWriter,
 ) -> Result<Option<u64>, EngineError> {
     let mut last = from;
-    for found in hash.stored().positions(keys, from) {
+    for found in hash.live().positions(keys, from)? {
         let (position, members) = found?;
         // Members at one position are never parted, because the next part begins at a position.
         if reply.len() >= limit && position != last {
@@ -176,9 +176,6 @@ fn put_members(
         }
         last = position;
         for (member, value) in members {
-            if hash.live().hides(keys, &member)? {
-                continue;
-            }
             if column != Column::Values {
                 reply.bulk(&member);
             }

@@ -70,6 +70,34 @@ fn hlen_counts_neither_the_expired_fields_nor_the_others() {
 }
 
 #[test]
+fn fields_with_later_deadlines_are_read_without_the_expired_ones() {
+    for database in [0, 1] {
+        let mut shard = crowded(database);
+        shard.run("hsetex k pxat 9000 fields 4 a 1 b 2 c 3 d 4");
+        let mut order = shard.run("hkeys k");
+        order.retain(|field| field.len() == 1);
+        shard.now_ms = 2000;
+        assert_eq!(shard.run("hkeys k"), order);
+        shard.cost();
+        for (line, words) in [
+            ("hgetall k", 8),
+            ("hvals k", 4),
+            ("hrandfield k", 1),
+            ("hrandfield k 3", 3),
+            ("hrandfield k -9", 9),
+            ("copy k {k}2", 1),
+        ] {
+            assert_eq!(shard.run(line).len(), words, "{line}");
+            shard.has_cost_at_most(50, line);
+        }
+        assert!(matches!(shard.ask("dump k")[..], [Token::Bulk(_)]));
+        shard.has_cost_at_most(50, "dump");
+        let picked = shard.run(&["hrandfield k"; 60].join(";"));
+        assert!(order.iter().all(|field| picked.contains(field)));
+    }
+}
+
+#[test]
 fn a_hash_whose_last_field_goes_is_buried_whole() {
     for (database, before, last) in [
         (0, "ping", "ping"),
