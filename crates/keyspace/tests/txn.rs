@@ -203,3 +203,27 @@ fn a_value_that_many_commands_change_is_held_once() {
     assert_eq!(txn.get(b"key").unwrap().unwrap(), vec![99; 1000]);
     assert_eq!((txn.len(), txn.bytes()), (1, 1003));
 }
+
+#[test]
+fn a_surplus_follows_layers_and_rollbacks() {
+    use quorate_storage::engine::{Counted, View};
+
+    let counted = Counted {
+        start: b"a",
+        end: b"x",
+        counts: &|value| Ok(!value.is_empty()),
+        version: [0; 2],
+    };
+    let view = MapView::default();
+    let mut lower = Txn::new(&view);
+    ["a", "b", "x"].into_iter().for_each(|key| lower.put(key, "v"));
+    let mut txn = Txn::new(&lower);
+    txn.put("a", "");
+    assert_eq!(View::surplus(&txn, &counted).unwrap(), 1);
+    let savepoint = txn.savepoint();
+    ["a", "c", "d"].into_iter().for_each(|key| txn.put(key, "v"));
+    assert_eq!(View::surplus(&txn, &counted).unwrap(), 4);
+    txn.roll_back(savepoint);
+    txn.delete("b");
+    assert_eq!(View::surplus(&txn, &counted).unwrap(), 0);
+}

@@ -1,20 +1,28 @@
 //! Collects the changes of one turn, which later commands of the turn see.
 
+mod ordered;
+mod surplus;
+
 use std::{
     cell::{Cell, RefCell},
     cmp::Ordering,
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     hash::{BuildHasherDefault, Hasher},
     iter,
     ops::Bound,
 };
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Layer, Pairs, View, WriteBatch};
+use quorate_storage::engine::{Counted, EngineError, Layer, Pairs, View, WriteBatch};
 use siphasher::sip::SipHasher13;
 
+use self::ordered::Ordered;
+use self::surplus::Surplus;
 use crate::budget::BYTES_PER_ROW;
 use crate::meter::Meter;
+
+/// After each so many of the transaction's deletes in a row, an ascending read leaps over those that others have passed.
+const LEAPS_EVERY: usize = 16;
 
 /// A transaction: it reads from a view, and sees its own changes. One transaction has the commands that a shard applies
 /// together, and goes into one engine batch.
@@ -40,6 +48,7 @@ pub struct Txn<'a> {
     /// Behind a `RefCell` because reading extends it.
     index: RefCell<Index>,
     ordered: RefCell<Ordered>,
+    surpluses: RefCell<Vec<Surplus>>,
 }
 
 /// A moment of a transaction, to which it can be rolled back.
@@ -83,6 +92,7 @@ impl<'a> Txn<'a> {
             meter: None,
             index: RefCell::default(),
             ordered: RefCell::default(),
+            surpluses: RefCell::default(),
         }
     }
 
@@ -141,6 +151,7 @@ impl<'a> Txn<'a> {
         let mut left = (Bound::Included(start.to_vec()), Bound::Excluded(end.to_vec()));
         let mut own = self.first_changed(&left, order);
         Box::new(iter::from_fn(move || {
+            let (mut deletes, mut first) = (0, None);
             loop {
                 let (key, at) = match (stored.peek(), &own) {
                     (Some(Ok((key, _))), Some((changed, _))) => match (order, changed.cmp(key)) {
@@ -154,7 +165,11 @@ impl<'a> Txn<'a> {
                         _ => own.take()?,
                     },
                     (None, Some(_)) => own.take()?,
-                    (Some(Err(_)), _) | (_, None) => return stored.next(),
+                    (Some(Err(_)), _) | (_, None) => {
+                        // Behind an error, stored rows may be missing between its deletes.
+                        own = None;
+                        return stored.next();
+                    }
                 };
                 match order {
                     Order::Ascending => left.0 = Bound::Excluded(key.to_vec()),
@@ -167,6 +182,23 @@ impl<'a> Txn<'a> {
                 }
                 if let Some(value) = &self.changes[at].1 {
                     return Some(Ok((key, value.clone())));
+                }
+                deletes += 1;
+                if deletes % LEAPS_EVERY == 0
+                    && order == Order::Ascending
+                    && let Bound::Excluded(end) = &left.1
+                {
+                    let first = first.get_or_insert_with(|| key.clone()).clone();
+                    let reach = self.ordered.borrow_mut().note_void(first, key.clone());
+                    if reach > key {
+                        let rest: Pairs<'_> = if reach < *end {
+                            self.view.scan(&reach, end)
+                        } else {
+                            Box::new(iter::empty())
+                        };
+                        (stored, left.0) = (rest.peekable(), Bound::Included(reach.to_vec()));
+                        own = self.first_changed(&left, order);
+                    }
                 }
             }
         }))
@@ -252,6 +284,9 @@ impl<'a> Txn<'a> {
         }
         let index = self.index.get_mut();
         index.forget_from(to.0, &self.changes);
+        for surplus in self.surpluses.get_mut() {
+            surplus.forget_from(to.0, &self.changes);
+        }
         let undone = self.changes.drain(to.0..);
         self.bytes -= undone
             .map(|(key, value)| key.len() + length(value.as_ref()))
@@ -338,6 +373,13 @@ impl<'a> Txn<'a> {
         self.bytes += length(value.as_ref());
         let old = std::mem::replace(&mut self.changes[at].1, value);
         self.bytes -= length(old.as_ref());
+        let (key, value) = &self.changes[at];
+        if old.is_none() && value.is_some() {
+            self.ordered.get_mut().note_put(key);
+        }
+        for surplus in self.surpluses.get_mut() {
+            surplus.note(key);
+        }
         old
     }
 
@@ -375,6 +417,10 @@ impl View for Txn<'_> {
         Some(self.as_layer())
     }
 
+    fn surplus(&self, counted: &Counted<'_>) -> Result<i64, EngineError> {
+        surplus::of(self, counted)
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Txn::get(self, key)
     }
@@ -401,23 +447,6 @@ impl std::fmt::Debug for Txn<'_> {
         f.debug_struct("Txn")
             .field("changes", &self.changes)
             .finish_non_exhaustive()
-    }
-}
-
-/// The latest change of each key, in the order of keys.
-#[derive(Default)]
-struct Ordered {
-    latest: BTreeMap<Bytes, usize>,
-    /// The number of changes that it has.
-    known: usize,
-}
-
-impl Ordered {
-    fn catch_up(&mut self, changes: &[(Bytes, Option<Bytes>)]) {
-        for (at, (key, _)) in changes.iter().enumerate().skip(self.known) {
-            self.latest.insert(key.clone(), at);
-        }
-        self.known = changes.len();
     }
 }
 

@@ -1,13 +1,12 @@
 //! Answers from the counts. Where there is none, the caller scans the keys, with the same result.
 
-use std::collections::BTreeMap;
 use std::iter;
 use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_proto::ScanPosition;
 use quorate_request::SLOTS;
-use quorate_storage::engine::{EngineError, Pair, Pairs, View};
+use quorate_storage::engine::{Counted, EngineError, Pair, Pairs, View};
 
 use super::buckets::{self, Page};
 use super::question::Question;
@@ -21,8 +20,6 @@ use crate::value::{Stored, is_listed, malformed};
 
 /// The most entries of the expiry index that one request looks up. If sweeps are further behind, pages count the keys.
 const DUE_MAX: usize = 1 << 16;
-/// Passing so many changes of a transaction takes about as long as reading a row.
-const CHANGES_PER_ROW: u64 = 32;
 /// A database is sparse if it has so many buckets for each key.
 const SPARSE_BUCKETS: usize = 8;
 
@@ -51,16 +48,7 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
     let (home, time) = (keys.home, keys.read_time());
     let (start, end) = home.scan_range(Default::default(), SLOTS);
     let mut settled: &dyn View = &*keys.txn;
-    let mut written = BTreeMap::new();
-    while let Some((beneath, changes)) = settled.layer() {
-        keys.txn.charge(changes.len() as u64 / CHANGES_PER_ROW)?;
-        for (row, value) in changes
-            .iter()
-            .rev()
-            .filter(|(row, _)| *row >= start && *row < end)
-        {
-            written.entry(row).or_insert(value);
-        }
+    while let Some((beneath, _)) = settled.layer() {
         settled = beneath;
     }
     let sessions = keys.generations.space();
@@ -73,14 +61,12 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
         None
     };
     let Some(mut count) = count else { return Ok(None) };
-    let one_if_live = |value: Option<&Bytes>| {
-        value.map_or(Ok(0), |value| {
-            Stored::decode(value).map(|stored| i64::from(is_listed(&stored, time)))
-        })
-    };
-    for (row, value) in written {
-        count += one_if_live(value.as_ref())? - one_if_live(settled.get(row)?.as_ref())?;
-    }
+    count += keys.txn.surplus(&Counted {
+        start: &start,
+        end: &end,
+        counts: &|value| Ok(is_listed(&Stored::decode(value)?, time)),
+        version: [time.shard_ms, time.wall_ms],
+    })?;
     // It is below zero only where the coordinator has guessed rows, and then it is not used.
     Ok(Some(count.max(0) as u64))
 }

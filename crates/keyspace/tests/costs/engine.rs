@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Pair, Pairs, View};
+use quorate_storage::engine::{EngineError, LsmSnapshot, Pair, Pairs, View};
 
 /// What was read, passed over or written.
 #[derive(Clone, Copy, Default, Debug)]
@@ -17,6 +17,8 @@ pub(crate) struct Cost {
 pub(super) struct Rows {
     pub(super) all: BTreeMap<Bytes, Option<Bytes>>,
     pub(super) touched: Cell<Cost>,
+    /// A copy in a node's engine, which then serves the ascending scans.
+    pub(super) real: Option<LsmSnapshot>,
 }
 
 impl Rows {
@@ -48,7 +50,10 @@ impl View for Rows {
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        Box::new(self.range(start, end))
+        match &self.real {
+            Some(real) => real.scan(start, end),
+            None => Box::new(self.range(start, end)),
+        }
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {

@@ -5,6 +5,7 @@ mod collections;
 mod engine;
 mod fields;
 mod limits;
+mod listings;
 mod routes;
 mod shard;
 mod streams;

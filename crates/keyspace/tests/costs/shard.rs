@@ -20,7 +20,7 @@ type Changes = Vec<(Bytes, Option<Bytes>)>;
 pub(crate) struct Shard {
     pub(super) database: u8,
     pub(crate) now_ms: u64,
-    rows: Rows,
+    pub(super) rows: Rows,
     generations: Generations,
     frontiers: [Frontier; 3],
     seed: u64,

@@ -104,11 +104,27 @@ pub type Pairs<'a> = Box<dyn Iterator<Item = Result<Pair, EngineError>> + 'a>;
 /// A view, and changes that lie on top of it. A later change to a key wins.
 pub type Layer<'a> = (&'a dyn View, &'a [(Bytes, Option<Bytes>)]);
 
+/// Which rows [`View::surplus`] counts.
+pub struct Counted<'a> {
+    /// The first of their range.
+    pub start: &'a [u8],
+    /// The first behind it.
+    pub end: &'a [u8],
+    /// Whether a row with this value counts.
+    pub counts: &'a dyn Fn(&Bytes) -> Result<bool, EngineError>,
+    /// All that `counts` depends on besides the value. While it stays the same, a view may reuse the verdicts.
+    pub version: [u64; 2],
+}
+
 /// Reads at one moment.
 pub trait View {
     /// What it consists of, if it shows changes that are not written yet.
     fn layer(&self) -> Option<Layer<'_>> {
         None
+    }
+    /// How many more such rows it has than the view beneath all its [layers](View::layer).
+    fn surplus(&self, _counted: &Counted<'_>) -> Result<i64, EngineError> {
+        Ok(0)
     }
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;

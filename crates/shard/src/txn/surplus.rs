@@ -1,0 +1,73 @@
+//! Answers [`View::surplus`] from its last answer and the changes since, so that asking after each write is not quadratic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_storage::engine::{Counted, EngineError, View};
+
+use super::Txn;
+
+/// Passing so many changes takes about as long as reading a row.
+const CHANGES_PER_ROW: usize = 32;
+/// The answers that a transaction keeps up to date.
+const KEPT_MAX: usize = 16;
+
+/// What the changes of one transaction add to a count.
+#[derive(Default)]
+pub(super) struct Surplus {
+    start: Vec<u8>,
+    end: Vec<u8>,
+    version: [u64; 2],
+    /// The number of changes that it has seen.
+    known: usize,
+    /// The rows whose shares may be outdated.
+    stale: BTreeSet<Bytes>,
+    shares: BTreeMap<Bytes, i64>,
+    sum: i64,
+}
+
+impl Surplus {
+    /// A row has changed.
+    pub(super) fn note(&mut self, row: &Bytes) {
+        if *row >= self.start && *row < self.end {
+            self.stale.insert(row.clone());
+        }
+    }
+
+    /// The changes from this one on are undone.
+    pub(super) fn forget_from(&mut self, from: usize, changes: &[(Bytes, Option<Bytes>)]) {
+        changes[from..].iter().for_each(|(row, _)| self.note(row));
+        self.known = self.known.min(from);
+    }
+}
+
+/// An answer that fails halfway is forgotten.
+pub(super) fn of(txn: &Txn<'_>, counted: &Counted<'_>) -> Result<i64, EngineError> {
+    let mut kept = txn.surpluses.borrow_mut();
+    let last = kept
+        .extract_if(.., |last| last.start == counted.start && last.end == counted.end)
+        .next();
+    let mut own = last
+        .filter(|last| last.version == counted.version)
+        .unwrap_or_else(|| Surplus {
+            start: counted.start.to_vec(),
+            end: counted.end.to_vec(),
+            version: counted.version,
+            ..Surplus::default()
+        });
+    let new = &txn.changes[std::mem::replace(&mut own.known, txn.changes.len())..];
+    txn.charge((new.len() / CHANGES_PER_ROW) as u64)?;
+    new.iter().for_each(|(row, _)| own.note(row));
+    while let Some(row) = own.stale.pop_first() {
+        let one_in = |view: &dyn View| match view.get(&row)? {
+            Some(value) => (counted.counts)(&value).map(i64::from),
+            None => Ok(0),
+        };
+        let share = one_in(txn)? - one_in(txn.view)?;
+        own.sum += share - own.shares.insert(row, share).unwrap_or(0);
+    }
+    let sum = own.sum;
+    kept.truncate(KEPT_MAX - 1);
+    kept.insert(0, own);
+    Ok(sum + txn.view.surplus(counted)?)
+}
