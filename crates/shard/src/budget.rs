@@ -5,7 +5,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Pairs, View};
+use quorate_storage::engine::{Changes, EngineError, Pairs, View};
 
 /// So many bytes of a value count as one more row.
 pub const BYTES_PER_ROW: usize = 1024;
@@ -122,6 +122,11 @@ impl<V: View + ?Sized> View for Budgeted<'_, V> {
             V::try_scan_reverse
         };
         self.counted(|| scan(self.view, start, end))
+    }
+
+    /// Not charged, because making the changes was.
+    fn peek(&self, changes: &Changes, seen: &mut dyn FnMut(usize, &[u8])) {
+        self.view.peek(changes, seen);
     }
 
     #[inline]

@@ -1,6 +1,6 @@
 //! What batches and splits do to the counts.
 
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::{Changes, EngineError, View};
 
 use super::buckets::{PAGE_BUCKETS, Page, place_of};
 use super::rows::{Change, Count, Progress, row_of, sum, total_row, write};
@@ -8,6 +8,10 @@ use super::swept::Index;
 use crate::home::{self, Home};
 use crate::layout::{COUNT, DATA, EXPIRY, HEADER_BYTES, Space, Spaces};
 use crate::txn::Txn;
+use crate::value::is_lasting_string;
+
+/// Fewer rows are quicker one by one.
+const PEEKED_MIN: usize = 4;
 
 /// Adds to a shard's counts what its entries have changed. It is called once, behind the last one in the transaction.
 ///
@@ -25,10 +29,15 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError>
     // A read through the transaction makes it index its changes, which plain SETs are spared.
     let mut counts = beneath;
     let (mut differences, mut may_move_marks) = (Vec::new(), false);
-    for (row, value) in changes {
+    let known = lasting_strings(beneath, changes);
+    for (at, (row, value)) in changes.iter().enumerate() {
         // Keys in another space were flushed by a later entry.
         if row[0] == DATA && row[1..HEADER_BYTES] == spaces.data.0.to_be_bytes() || row[0] == home::KEY {
-            let difference = Count::of_row(value.as_ref())? - Count::of_row(beneath.get(row)?.as_ref())?;
+            let old = match known.get(at) {
+                Some(true) => Count::LASTING,
+                _ => Count::of_row(beneath.get(row)?.as_ref())?,
+            };
+            let difference = Count::of_row(value.as_ref())? - old;
             // A change that makes no difference may undo an earlier one.
             if difference != Count::ZERO || !differences.is_empty() {
                 differences.push((&row[..], difference));
@@ -57,6 +66,16 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError>
     differences.retain(|(row, difference)| *difference != Count::ZERO && progress.covers(row));
     add(counts, &progress, &differences, &mut rows)?;
     Ok(rows)
+}
+
+/// Marks changes that replace a string without a deadline, as far as that is quick to tell.
+fn lasting_strings(view: &dyn View, changes: &Changes) -> Vec<bool> {
+    if changes.len() < PEEKED_MIN {
+        return Vec::new();
+    }
+    let mut known = vec![false; changes.len()];
+    view.peek(changes, &mut |at, value| known[at] = is_lasting_string(value));
+    known
 }
 
 /// Appends to `rows` what the differences of these keys, whose rows ascend, make of counts, pages and totals.

@@ -36,6 +36,11 @@ pub(crate) struct Count {
 }
 
 impl Count {
+    /// One key without a deadline.
+    pub(super) const LASTING: Self = Self {
+        keys: 1,
+        ..Self::ZERO
+    };
     pub(super) const ZERO: Self = Self {
         keys: 0,
         indexed: 0,
@@ -57,10 +62,7 @@ impl Count {
     pub(super) fn of_row(value: Option<&Bytes>) -> Result<Self, EngineError> {
         match value {
             None => Ok(Self::ZERO),
-            Some(value) if is_lasting_string(value) => Ok(Self {
-                keys: 1,
-                ..Self::ZERO
-            }),
+            Some(value) if is_lasting_string(value) => Ok(Self::LASTING),
             Some(value) => Ok(Self::of(&Stored::decode(value)?)),
         }
     }

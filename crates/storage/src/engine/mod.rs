@@ -95,6 +95,9 @@ impl EngineError {
     }
 }
 
+/// Keys and their new values. `None` deletes.
+pub type Changes = [(Bytes, Option<Bytes>)];
+
 /// One key and its value.
 pub type Pair = (Bytes, Bytes);
 
@@ -144,6 +147,9 @@ pub trait View {
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.scan_reverse(start, end)
     }
+    /// Shows `seen` the positions of changes, and the values that they would replace. It leaves out whatever is not at hand, and
+    /// is quicker than a [`View::get`] for each. `seen` must not use the view.
+    fn peek(&self, _changes: &Changes, _seen: &mut dyn FnMut(usize, &[u8])) {}
     /// Announces work that reads nothing, but takes as long as reading so many rows. A view with a budget may
     /// [postpone](EngineError::postponed) it.
     fn charge(&self, _rows: u64) -> Result<(), EngineError> {

@@ -1,12 +1,13 @@
 //! Changes in memory. One thread at a time writes batches, and any number read meanwhile.
 //!
 //! Keys are spread over `stripe`s by their hash, and found there by a hash table. A B+-tree has their `order`, for scans.
-//! Each has a lock, which is held for one row and never for a batch. Batches are atomic all the same: a value carries the
+//! Each has a lock, which is held for a few rows and never for a batch. Batches are atomic all the same: a value carries the
 //! number of its batch, and a read passes over those of later batches. So a snapshot is just a number.
 
 mod arena;
 mod cursor;
 mod order;
+mod peek;
 mod stripe;
 #[cfg(test)]
 mod tests;

@@ -62,7 +62,8 @@ use self::room::Room;
 use self::tree::Disk;
 pub use self::view::LsmSnapshot;
 use super::{
-    BatchSeq, Durability, Engine, EngineError, Pair, Pairs, View, WriteBatch, check_ascending, check_key,
+    BatchSeq, Changes, Durability, Engine, EngineError, Pair, Pairs, View, WriteBatch, check_ascending,
+    check_key,
 };
 use crate::disk::Shrinker;
 
@@ -331,6 +332,10 @@ impl View for LsmEngine {
             Some(value) => Ok(value),
             None => current.stack.tables.get(key, Disk::Avoid),
         }
+    }
+
+    fn peek(&self, changes: &Changes, seen: &mut dyn FnMut(usize, &[u8])) {
+        self.shared.current(self.handle).memtables[0].peek(changes, seen);
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {

@@ -185,6 +185,19 @@ impl Stripe {
         None
     }
 
+    /// The place of some key with this hash.
+    #[inline(always)]
+    pub(super) fn guess(&self, hash: u32) -> Option<Place> {
+        Some(self.keys.find(wide(hash), |(other, _)| *other == hash)?.1)
+    }
+
+    /// The version behind a key or a version. The last one leads to itself.
+    #[inline(always)]
+    pub(super) fn follow(&self, record: Place) -> Place {
+        let next = link(self.arena.at(record));
+        std::hint::select_unpredictable(next == NOWHERE, record, next)
+    }
+
     #[inline(always)]
     pub(super) fn get(&self, hash: u32, key: &[u8], batch: u64) -> Option<Value<'_>> {
         self.value(self.find(hash, key)?, batch)

@@ -133,3 +133,18 @@ fn keys_with_the_same_hash_are_told_apart() {
     let found = [b"a", b"b", b"c"].map(|key| stripe.get(7, key, 1).and_then(Value::to_bytes));
     assert_eq!(found, [Some("a".into()), Some("b".into()), None]);
 }
+
+#[test]
+fn a_peek_shows_the_newest_values_of_the_keys_that_have_one() {
+    let key = |nth: usize| Bytes::from(nth.to_string());
+    let memtable = Memtable::for_keys(100);
+    for (every, value) in [(2, Some(&b"old"[..])), (2, Some(b"new")), (3, None)] {
+        let keys: Vec<_> = (0..100).step_by(every).map(key).collect();
+        memtable.write(keys.iter().map(|key| (&key[..], value)));
+    }
+    let changes: Vec<_> = (0..100).map(|nth| (key(nth), None)).collect();
+    let mut seen = Vec::new();
+    memtable.peek(&changes, &mut |at, value| seen.push((at, value.to_vec())));
+    let left = (0..100).step_by(2).filter(|nth| nth % 3 != 0);
+    assert_eq!(seen, left.map(|nth| (nth, b"new".to_vec())).collect::<Vec<_>>());
+}
