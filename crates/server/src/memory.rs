@@ -53,6 +53,10 @@ pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
     // In a larger one more writes replace each other, and are never sorted, flushed or merged.
     let wanted = (cache_bytes / 64).clamp(options.memtable_bytes as u64, 64 << 20);
     options.memtable_bytes = (share / MEMTABLES_MAX).clamp(1 << 20, wanted) as usize;
+    // Two of them, each a little more than full, stay for reads after their flush.
+    let lacking = (options.memtable_bytes / 2 * 5).saturating_sub(LsmOptions::default().recent_bytes);
+    options.recent_bytes += lacking;
+    options.cache_bytes -= lacking as u64;
     options
 }
 
@@ -114,6 +118,11 @@ mod tests {
     fn memtables_grow_with_a_large_cache() {
         let mib = |cache_gib: u64| for_engine(1 << 40, cache_gib << 30).memtable_bytes >> 20;
         assert_eq!([1, 2, 4, 100].map(mib), [16, 32, 64, 64]);
+        let options = for_engine(1 << 40, 4 << 30);
+        assert_eq!(
+            (options.recent_bytes >> 20, options.cache_bytes >> 20),
+            (160, 4096 - 160)
+        );
     }
 
     #[test]

@@ -17,6 +17,9 @@ impl Settings {
             clock_drift_max: self.clock_drift_max,
             log_retention_bytes: self.log_retention_bytes_per_shard,
             log_retention_store_bytes: self.log_retention_bytes,
+            // With fewer flushes more writes replace each other in memory, but a crash leaves more to replay.
+            durable_every_bytes: (self.log_retention_bytes.min(1 << 30) / 8 / self.workers as u64)
+                .max(usual.durable_every_bytes),
             answers_bytes_max: (self.clients_bytes_max / self.workers as u64).max(usual.answers_bytes_max),
             log_compaction: self.log_compaction,
             low_space_bytes: self.low_space_bytes,
@@ -48,6 +51,7 @@ mod tests {
         let usual = StoreOptions::default();
         // These follow the machine's memory.
         let options = StoreOptions {
+            durable_every_bytes: usual.durable_every_bytes,
             answers_bytes_max: usual.answers_bytes_max,
             log_retention_store_bytes: usual.log_retention_store_bytes,
             ..settings.store_options(0)
