@@ -11,7 +11,7 @@ use quorate_raft::Term;
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::Counters;
-use quorate_store::rsm::{Leadership, Limits};
+use quorate_store::rsm::{CONTROLLER, Leadership, Limits};
 
 use crate::liveness::Liveness;
 use crate::recovery::Survivors;
@@ -210,11 +210,12 @@ impl Overview {
     }
 }
 
-/// Whether a report tells the schedulers nothing new. They do not look at sizes.
+/// Whether a report tells the schedulers nothing new. They do not look at sizes. The controller's load is its heartbeats,
+/// which vary a little all the time.
 fn is_placed_alike(known: &Known, told: &ShardHeartbeat) -> bool {
     let last = &known.last;
     (last.epoch, last.leader, &last.members) == (told.epoch, told.leader, &told.members)
-        && told.load.is_none_or(|load| load == known.load)
+        && (told.shard == CONTROLLER || told.load.is_none_or(|load| load == known.load))
 }
 
 fn row(now_us: u64, known: &Known) -> ShardRow {
