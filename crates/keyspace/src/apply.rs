@@ -44,7 +44,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
             expiry: SetExpiry::Set(expiry),
             ..
         }
-        | Op::Expire { expiry, .. } => *expiry = Expiry::At(absolute_ms(*expiry, now_ms)),
+        | Op::Expire { expiry, .. } => *expiry = Expiry::At(expiry.absolute_ms(now_ms)),
         Op::Set { .. }
         | Op::Sets { .. }
         | Op::GetExpire { .. }
@@ -84,13 +84,6 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::Split(_) => {}
     }
     op
-}
-
-pub(crate) fn absolute_ms(expiry: Expiry, now_ms: u64) -> i64 {
-    match expiry {
-        Expiry::At(at_ms) => at_ms,
-        Expiry::In(in_ms) => in_ms.saturating_add_unsigned(now_ms),
-    }
 }
 
 /// Applies a write at the time of its entry. The result depends only on the state, the time and the write. If it finds

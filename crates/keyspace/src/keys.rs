@@ -429,7 +429,7 @@ impl<'t, 'v> Keys<'t, 'v> {
     /// The deadline as it is stored; `None` if it has passed, which a deadline before 1970 always has.
     pub(crate) fn future_ms(&self, expiry: Expiry) -> Option<u64> {
         let now_ms = self.now_ms();
-        let at_ms = crate::apply::absolute_ms(expiry, now_ms);
+        let at_ms = expiry.absolute_ms(now_ms);
         u64::try_from(at_ms).ok().filter(|deadline| *deadline > now_ms)
     }
 

@@ -16,6 +16,18 @@ wire! {
     }
 }
 
+impl Expiry {
+    /// In milliseconds since the Unix epoch.
+    #[inline]
+    #[must_use]
+    pub fn absolute_ms(self, now_ms: u64) -> i64 {
+        match self {
+            Self::At(at_ms) => at_ms,
+            Self::In(in_ms) => in_ms.saturating_add_unsigned(now_ms),
+        }
+    }
+}
+
 /// What a SET does with the deadline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SetExpiry {

@@ -118,10 +118,7 @@ impl SetsWriter {
         );
         self.bytes.extend_from_slice(&[a, b, c, d]);
         if let Some(expiry) = set.expiry {
-            let at_ms = match expiry {
-                Expiry::At(at_ms) => at_ms,
-                Expiry::In(in_ms) => in_ms.saturating_add_unsigned(wall_ms),
-            };
+            let at_ms = expiry.absolute_ms(wall_ms);
             self.bytes.extend_from_slice(&at_ms.to_le_bytes());
         }
         self.bytes.extend_from_slice(set.key);

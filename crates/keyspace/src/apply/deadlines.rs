@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::{Answer, ExpireCondition, Expiry};
 use quorate_storage::engine::EngineError;
 
-use super::{FOUND_BY_READ, WRONG_TYPE, absolute_ms, bulk_or_nil, one_if};
+use super::{FOUND_BY_READ, WRONG_TYPE, bulk_or_nil, one_if};
 use crate::field_expiry::FIELDS_SWEPT;
 use crate::key_events::Class;
 use crate::keys::Keys;
@@ -21,7 +21,7 @@ impl Keys<'_, '_> {
         let Some(stored) = self.load(key, &at)? else {
             return Ok(Answer::Int(0));
         };
-        let at_ms = i128::from(absolute_ms(expiry, self.now_ms()));
+        let at_ms = i128::from(expiry.absolute_ms(self.now_ms()));
         let holds = allows(condition, stored.deadline_ms, at_ms);
         if holds {
             self.set_deadline(key, at, &stored, expiry);

@@ -54,7 +54,7 @@ impl Unit {
         if args.int(at)? < 0 {
             return Err(Failure::new("ERR invalid expire time, must be >= 0"));
         }
-        match crate::apply::absolute_ms(self.expiry(args, at, now_ms)?, now_ms).unsigned_abs() {
+        match self.expiry(args, at, now_ms)?.absolute_ms(now_ms).unsigned_abs() {
             at_ms @ ..=FIELD_DEADLINE_MS_MAX => Ok(at_ms),
             _ => Err(invalid(args)),
         }
