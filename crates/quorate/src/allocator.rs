@@ -12,7 +12,7 @@ pub(crate) struct Allocator;
 
 // SAFETY: all blocks are mimalloc's, whose functions take each other's blocks. Every one is aligned to a word at least.
 unsafe impl GlobalAlloc for Allocator {
-    #[inline]
+    #[inline(always)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: `mi_malloc` takes any size, and the other call has the caller's contract.
         unsafe {
@@ -24,19 +24,19 @@ unsafe impl GlobalAlloc for Allocator {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's contract.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
-    #[inline]
-    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+    #[inline(always)]
+    unsafe fn dealloc(&self, block: *mut u8, _layout: Layout) {
         // SAFETY: the caller's contract.
-        unsafe { MiMalloc.dealloc(block, layout) }
+        unsafe { libmimalloc_sys::mi_free(block.cast()) }
     }
 
-    #[inline]
+    #[inline(always)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller's contract.
         unsafe { MiMalloc.realloc(block, layout, size) }

@@ -47,12 +47,14 @@ pub(crate) struct Shards {
 impl Index<usize> for Shards {
     type Output = Replica;
 
+    #[inline]
     fn index(&self, at: usize) -> &Replica {
         &self.replicas[at]
     }
 }
 
 impl IndexMut<usize> for Shards {
+    #[inline]
     fn index_mut(&mut self, at: usize) -> &mut Replica {
         &mut self.replicas[at]
     }
