@@ -4,10 +4,14 @@ import json, pathlib, socket, subprocess, sys, tempfile, time, urllib.request
 
 def free_base(count):
     """A base for `Nodes` whose ports are free now, and the base itself too."""
-    for base in range(27000, 27700, 20):
+    for base in (block + step for block in range(27000, 28800, 300) for step in range(0, 100, 20)):
         try:
             for port in (base + offset + number for offset in (0, 100, 200) for number in range(count + 1)):
                 socket.create_server(("127.0.0.1", port)).close()
+            # Nodes bind their ports only later. This socket keeps other scripts away until the process ends.
+            with socket.socket(type=socket.SOCK_DGRAM) as claim:
+                claim.bind(("127.0.0.1", base))
+                claim.detach()
             return base
         except OSError:
             pass
