@@ -22,7 +22,6 @@ use crate::home::{self, Home};
 use crate::integer;
 use crate::layout::{self, HEADER_BYTES, Space, Spaces};
 use crate::txn::Txn;
-use crate::value::{Kind, Stored};
 use crate::waits::{Changed, changed};
 
 /// Neither a mark nor the fingerprint of any key. A transaction that has it runs nothing.
@@ -52,12 +51,14 @@ pub struct Origin {
 }
 
 /// What a write does to watched keys, and the rows of its batch do not show.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum Hidden {
     /// It empties database 0.
     Flushed,
     /// A bit for each database that it may swap. Two swaps may undo each other.
     Swapped(u16),
+    /// Only conversions have written the row of this key, so it holds what it held.
+    Converted(Bytes),
 }
 
 impl Hidden {
@@ -83,6 +84,26 @@ impl Hidden {
         }
     }
 
+    /// That of a conversion that is about to be applied to `txn`. It is void once another entry of the batch writes the row.
+    ///
+    /// # Errors
+    ///
+    /// The engine's, and damage found in it.
+    pub fn of_conversion(
+        txn: &Txn<'_>,
+        spaces: Spaces,
+        database: u8,
+        key: &[u8],
+    ) -> Result<Option<Self>, EngineError> {
+        let home = match database {
+            0 => Home::Slots(spaces.data),
+            _ => Databases::load(txn, spaces.sessions)?.home(database),
+        };
+        let row = home.data_key(key);
+        let is_first = txn.change_of(&row).is_none();
+        Ok(is_first.then(|| Self::Converted(row.into())))
+    }
+
     /// That of a script, or of a transaction over shards.
     #[must_use]
     pub fn of_effects(ran: &Ran) -> Option<Self> {
@@ -98,8 +119,8 @@ struct Watch {
     fingerprint: u128,
     /// No proposed entry behind this index can write the key.
     in_doubt_until: u64,
-    /// An index behind which, of the entries that name the key, only conversions were proposed.
-    converted_behind: Option<u64>,
+    /// Whether a conversion has changed the fingerprint.
+    is_converted: bool,
     asked_us: u64,
 }
 
@@ -117,6 +138,8 @@ pub struct Watches {
     before: Option<Box<Before>>,
     /// Whether a key of a database from 1 on was watched since the table was last empty.
     has_databases: bool,
+    /// The rows that it has only converted.
+    converted: Vec<Bytes>,
 }
 
 impl Watches {
@@ -154,7 +177,9 @@ impl Watches {
         let keys = run.commands.iter().filter_map(|args| args.get(1));
         Answer::Reply(Reply::of(|reply| {
             for ((key, fingerprint), mark) in keys.zip(numbers(answer)).zip(marks) {
-                if self.find(database, key, *mark).is_some() {
+                // A conversion since then has left a newer fingerprint.
+                let is_news = |watch: &Watch| !watch.is_converted || fingerprint == ABSENT;
+                if self.find(database, key, *mark).is_some_and(is_news) {
                     self.learn(database, key, fingerprint);
                 }
                 reply.bulk(&mark.to_le_bytes());
@@ -193,7 +218,7 @@ impl Watches {
             fingerprint,
             // V2: nobody has looked at what the entries under way write.
             in_doubt_until: origin.proposed,
-            converted_behind: None,
+            is_converted: false,
             asked_us: origin.now_us,
         });
         self.bytes += WATCH_BYTES + key.len();
@@ -263,10 +288,6 @@ impl Watches {
             (Op::Flush | Op::FlushDatabases | Op::Load { .. } | Op::Finish(_), _) => {
                 self.all_in_doubt_until = index
             }
-            (Op::Convert { key, .. }, _) => {
-                let watches = self.keys.get_mut(key).into_iter().flatten();
-                watches.for_each(|watch| watch.in_doubt_until = index);
-            }
             _ => op.keys().for_each(|key| self.doubt(key, index)),
         }
     }
@@ -275,39 +296,21 @@ impl Watches {
     pub fn doubt(&mut self, key: &[u8], index: u64) {
         for watch in self.keys.get_mut(key).into_iter().flatten() {
             watch.in_doubt_until = index;
-            watch.converted_behind = None;
         }
     }
 
-    /// A conversion of a key is about to be [proposed](Self::proposed). It breaks no watch, unless another write of the key is
-    /// under way: the rows of a batch do not tell who wrote them.
-    pub fn converting(&mut self, key: &[u8], applied: u64) {
-        for watch in self.keys.get_mut(key).into_iter().flatten() {
-            if watch.in_doubt_until <= applied {
-                watch.converted_behind = Some(applied);
-            }
-        }
-    }
-
-    /// The row of a key is written. `is_its` tells the watch of that row from those of other databases.
-    fn written(&mut self, key: &[u8], value: Option<&Bytes>, is_its: impl Fn(&Watch) -> bool) {
-        let Some(watches) = self.keys.get_mut(key) else {
-            return;
+    /// The row of a key is written; `converted` is its value if only the form is new. `is_its` tells the watch of that row from
+    /// those of other databases.
+    fn written(&mut self, key: &[u8], converted: Option<&Bytes>, is_its: impl Fn(&Watch) -> bool) {
+        let Some(value) = converted else {
+            return self.forget(key, is_its);
         };
-        let all_in_doubt_until = self.all_in_doubt_until;
-        // The fields of a hash can expire by entries that do not name it.
-        let is_converted = |watch: &Watch| {
-            watch.converted_behind >= Some(all_in_doubt_until)
-                && value
-                    .is_some_and(|value| Stored::decode(value).is_ok_and(|stored| stored.kind != Kind::Hash))
-        };
-        for watch in watches
-            .iter_mut()
-            .filter(|watch| is_its(watch) && is_converted(watch))
-        {
-            watch.fingerprint = value.map_or(ABSENT, |value| SipHasher13::new().hash(value).into());
+        let watches = self.keys.get_mut(key).into_iter().flatten();
+        // A key that has expired is converted too, and stays absent.
+        for watch in watches.filter(|watch| is_its(watch) && watch.fingerprint != ABSENT) {
+            watch.fingerprint = SipHasher13::new().hash(value).into();
+            watch.is_converted = true;
         }
-        self.forget(key, |watch| is_its(watch) && !is_converted(watch));
     }
 
     /// The names of the watched keys.
@@ -321,6 +324,7 @@ impl Watches {
         match hidden {
             Hidden::Flushed => self.forget_all(|_, watch| watch.database == 0 && watch.fingerprint != ABSENT),
             Hidden::Swapped(databases) => self.swapped |= databases,
+            Hidden::Converted(row) => self.converted.push(row),
         }
     }
 
@@ -330,15 +334,17 @@ impl Watches {
     ///
     /// The batch has a malformed table of databases.
     pub fn applied(&mut self, space: Space, changes: &[(Bytes, Option<Bytes>)]) -> Result<(), EngineError> {
+        let converted_rows = std::mem::take(&mut self.converted);
         let (before, swapped) = (self.before.take(), std::mem::take(&mut self.swapped));
         let replaced = match &before {
             Some(before) => self.replace_databases(before, swapped, space, changes)?,
             None => 0,
         };
         for (row, value) in changes {
+            let converted = value.as_ref().filter(|_| converted_rows.contains(row));
             match changed(row) {
                 Some(Changed::Key(key)) if row[0] == layout::DATA => {
-                    self.written(&key, value.as_ref(), |watch| watch.database == 0);
+                    self.written(&key, converted, |watch| watch.database == 0);
                 }
                 Some(Changed::Key(key)) if self.keys.contains_key(&key) => {
                     let Some(Before { databases, .. }) = before.as_deref() else {
@@ -347,7 +353,7 @@ impl Watches {
                     // Of a database that was replaced it is not known where it lay when the row was written.
                     let has_row =
                         |database| has(replaced, database) || databases.home(database).data_key(&key) == *row;
-                    self.written(&key, value.as_ref(), |watch| {
+                    self.written(&key, converted, |watch| {
                         watch.database > 0 && has_row(watch.database)
                     });
                 }
@@ -406,6 +412,10 @@ impl Watches {
             self.bytes -= remove(key, watches, |watch| goes(key, watch));
             !watches.is_empty()
         });
+        if self.keys.is_empty() {
+            // An empty table is not told the end of the batch.
+            self.converted.clear();
+        }
         assert_eq!(
             self.keys.is_empty(),
             self.bytes == 0,

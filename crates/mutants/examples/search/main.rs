@@ -78,6 +78,7 @@ mod session_streams;
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store {
     mod cluster;
+    pub(crate) mod converting;
     #[allow(unused_imports, reason = "its other tests are not compiled here")]
     pub(crate) mod followers;
     pub(crate) mod holds;
@@ -134,6 +135,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                 &store::holds::SCENES.concat()[..],
                 store::jobs::SCENES,
                 store::shortcut::SCENES,
+                store::converting::SCENES,
             ];
             store::scene::run(&scenes.concat(), seed)
         }

@@ -20,7 +20,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/keyspace/src/watches.rs",
-        original: "self.written(&key, value.as_ref(), |watch| `watch.database == 0`);",
+        original: "self.written(&key, converted, |watch| `watch.database == 0`);",
         replacement: "watch.database == 0 && watch.fingerprint != ABSENT",
     },
     Mutant {
@@ -60,7 +60,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/store/src/model/redis/holding.rs",
-        original: "if `!self.watches.is_empty()` { if let Op::Convert",
+        original: "if `!self.watches.is_empty()` { self.watches.proposed(",
         replacement: "false",
     },
     Mutant {

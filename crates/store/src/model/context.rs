@@ -98,6 +98,8 @@ impl<E: Engine> Context<'_, E> {
 pub(crate) struct Applying<'a> {
     pub(crate) txn: Txn<'a>,
     pub(crate) notes: Vec<Note>,
+    /// Whether a key was converted. From then on each command needs a journal.
+    pub(crate) has_converted: bool,
     /// A job has none.
     pub(super) machine: Option<&'a mut dyn StateMachine>,
     pub(super) key_events: KeyEvents,
@@ -115,6 +117,7 @@ impl<'a> Applying<'a> {
         Self {
             txn: Txn::new(view),
             notes: Vec::new(),
+            has_converted: false,
             machine,
             key_events,
             entry: EntryMark::default(),
@@ -150,6 +153,10 @@ impl<'a> Applying<'a> {
         begun: usize,
     ) -> Result<Option<Vec<Bytes>>, EngineError> {
         let rows = self.txn.end_journal(begun);
+        if self.has_converted {
+            // V1: a write must not hide behind a conversion.
+            self.notes.retain(|note| !matches!(note, Note::Hidden(kv::watches::Hidden::Converted(row)) if rows.contains(row)));
+        }
         Ok(kv::changed_keys(&self.txn, of.sessions, &rows)?.filter(|keys| keys.len() <= TRACKED_KEYS_MAX))
     }
 }

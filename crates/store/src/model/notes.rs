@@ -18,7 +18,7 @@ pub(crate) enum Note {
     Answered(u64),
     /// Its rows need a newer version of the cluster than its entry shows.
     Needs(Feature),
-    /// It has flushed or swapped databases.
+    /// It has flushed or swapped databases, or converted a key.
     Hidden(Hidden),
     /// What was looked up for the watches. It is the last note of its run.
     Before(Box<Before>),

@@ -219,7 +219,7 @@ impl Run<'_> {
         }
         self.state.begin_command(entry, self.applied.stamp_ms, &command);
         let flushes = self.dropped.len();
-        let journal = self.is_tracked.then(|| self.state.txn.begin_journal());
+        let journal = (self.is_tracked || self.state.has_converted).then(|| self.state.txn.begin_journal());
         let outcome = self.once(&command)?;
         let changed = match journal {
             Some(begun) if matches!(command.op, Op::Convert { .. }) => {

@@ -8,6 +8,7 @@ mod backups;
 mod clocks;
 mod cluster;
 mod compaction;
+mod converting;
 mod creation;
 mod deadlines;
 mod deferred;

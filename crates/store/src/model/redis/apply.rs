@@ -44,6 +44,11 @@ impl Redis {
             }
             Op::SweepDatabases { .. } => batch.notes.push(Note::SweptDatabases),
             Op::Flush | Op::RunIn(_) => batch.notes.extend(Hidden::of(op).map(Note::Hidden)),
+            Op::Convert { database, key } => {
+                let hidden = Hidden::of_conversion(txn, descriptor.spaces(), *database, key)?;
+                batch.notes.extend(hidden.map(Note::Hidden));
+                batch.has_converted = true;
+            }
             Op::Load { slot, records } => {
                 let mut keys = Keys::for_write(txn, descriptor.space, time, &mut self.generations, 0);
                 return kv::backup::load(&mut keys, &(*slot..descriptor.span.slots().end), records);

@@ -51,9 +51,6 @@ impl Redis {
     pub(crate) fn propose(&mut self, shard: &ShardState<'_>, op: Op, now_ms: u64) -> Op {
         let op = kv::resolve(op, now_ms);
         if !self.watches.is_empty() {
-            if let Op::Convert { key, .. } = &op {
-                self.watches.converting(key, shard.applied.index.0);
-            }
             self.watches.proposed(&op, shard.last_taken().next().0);
         }
         op
