@@ -322,6 +322,33 @@ fn the_deadlines_of_an_old_hash_are_converted() {
 }
 
 #[test]
+fn many_new_members_read_and_write_each_page_once() {
+    let mut shard = Shard::new(true);
+    shard.run(&format!("zadd k {}", many(10_000, "# m#")));
+    let line = format!("zadd k {}", many(1000, "#0 new#"));
+    let (mut txn, mut generations) = (
+        Txn::new(&shard.engine),
+        Generations::new(SPACE).with_new_forms(true),
+    );
+    apply(&mut txn, SPACE, 1, &mut generations, &op_of(&line)).unwrap();
+    assert!(
+        txn.work() < 2 * txn.len() as u64,
+        "{} for {} rows",
+        txn.work(),
+        txn.len()
+    );
+    shard.run(&line);
+    shard.check(11_000);
+    // The tree is empty before they are put back.
+    shard.run(&format!(
+        "zadd k {} {}",
+        many(10_000, "-1 m#"),
+        many(1000, "-2 new# -3 new#")
+    ));
+    shard.check(11_000);
+}
+
+#[test]
 fn an_intersection_adds_scores_in_the_order_of_its_keys() {
     let mut shard = Shard::new(true);
     for line in ["zadd a 1e16 m 0 x 0 y", "zadd b -1e16 m 0 x", "zadd c 1 m"] {

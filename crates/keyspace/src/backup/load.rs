@@ -11,7 +11,7 @@ use quorate_storage::engine::EngineError;
 use super::{decode, slot_of_record};
 use crate::apply::apply_to;
 use crate::collections::stream::{Piece, Stream};
-use crate::collections::{Collection, End, Hash, List, Set, SortedSet};
+use crate::collections::{Bulk, Collection, End, Hash, List, Set, SortedSet};
 use crate::commands::{Failure, Stop};
 use crate::keys::Keys;
 use crate::layout::slot_of;
@@ -69,11 +69,18 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
         Content::Set(members) => extend(keys, place, members, |keys, set: &mut Set, slot, member| {
             set.0.insert(keys, slot, &member, Bytes::new()).map(drop)
         })?,
-        Content::SortedSet(members) => {
-            extend(keys, place, members, |keys, set: &mut SortedSet, slot, scored| {
-                set.insert(keys, slot, &scored.0, scored.1).map(drop)
-            })?
-        }
+        Content::SortedSet(members) => extend(
+            keys,
+            place,
+            vec![members],
+            |keys, set: &mut SortedSet, slot, members| {
+                let mut bulk = Bulk::new(set, keys, slot, members.len());
+                for (member, score) in members {
+                    bulk.insert(keys, &member, score)?;
+                }
+                bulk.finish(keys)
+            },
+        )?,
         Content::Hash(fields) => extend_hash(keys, place, fields.into_iter().map(Field::from))?,
         Content::TimedHash(fields) => extend_hash(keys, place, fields)?,
         Content::Stream(pieces) => extend_stream(keys, place, &pieces)?,

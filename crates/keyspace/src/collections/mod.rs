@@ -33,9 +33,9 @@ pub(crate) use list::{End, List};
 pub(crate) use live::Live;
 pub(crate) use members::Members;
 pub(crate) use rows::Rows;
-pub(crate) use sorted_set::{Ordered, Ranks, Scored, SortedSet, score_of};
-pub(crate) use tree::Tree;
+pub(crate) use sorted_set::{Bulk, Ordered, Ranks, Scored, SortedSet, score_of};
 pub use tree::check_tree;
+pub(crate) use tree::Tree;
 
 /// A small collection has at most so many elements,
 pub(crate) const SMALL_ELEMENTS_MAX: usize = 128;

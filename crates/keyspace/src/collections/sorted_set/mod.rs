@@ -8,6 +8,7 @@
 //! members  [254 tree]  [gaps of the uncounted order]
 //! ```
 
+mod bulk;
 mod gaps;
 mod ranks;
 mod uncounted;
@@ -23,6 +24,7 @@ use crate::keys::Keys;
 use crate::txn::Order;
 use crate::value::{Kind, malformed};
 
+pub(crate) use bulk::Bulk;
 pub(crate) use ranks::Ranks;
 
 /// Gaps never begin with this byte.
@@ -184,8 +186,8 @@ impl SortedSet {
     /// Builds the order of a set that has just been spread.
     fn plant(&mut self, keys: &mut Keys<'_, '_>, all: &mut [Scored]) -> Result<(), EngineError> {
         all.sort_unstable_by(|a, b| place_of(a).cmp(&place_of(b)));
-        let entries = all.iter().map(|(member, score)| (key_of(*score, member), b""));
-        self.tree.append(rows_of(&mut self.members)?, keys, entries)
+        let new = Vec::from_iter(all.iter().map(|(member, score)| key_of(*score, member)));
+        self.tree.add_all(rows_of(&mut self.members)?, keys, &new)
     }
 
     fn put_in_order(
@@ -357,9 +359,10 @@ impl SortedSet {
             return Ok(());
         };
         let moved = uncounted.take_first(rows, keys, CONVERTED_MAX, CONVERTED_BYTES_MAX)?;
-        for (member, score) in &moved {
-            self.tree.insert(rows, keys, &key_of(*score, member), b"")?;
-        }
+        let mut new = Vec::from_iter(moved.iter().map(|(member, score)| key_of(*score, member)));
+        // Long members that begin alike were in the order of their hashes.
+        new.sort_unstable();
+        self.tree.add_all(rows, keys, &new)?;
         if self.tree.len() == self.len() {
             self.uncounted = None;
         } else if moved.is_empty() {

@@ -20,7 +20,7 @@ pub(super) struct Editor<'r, 't, 'v> {
 
 /// Where a page is split.
 #[derive(Clone, Copy)]
-enum Split {
+pub(super) enum Split {
     InHalves,
     /// Keys that come in ascending order will not return to the left page, so it is left as full as it can be.
     Late,
@@ -94,11 +94,28 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
     }
 
     /// Writes a page, as two if it is too large. Returns the cells for its parent, which has it under `key`.
-    fn put(&mut self, number: u64, key: &[u8], page: Page, split: Split) -> Result<Vec<u8>, EngineError> {
-        let bytes = page.bytes.len();
-        if bytes <= PAGE_BYTES_MAX {
+    pub(super) fn put(
+        &mut self,
+        number: u64,
+        key: &[u8],
+        page: Page,
+        split: Split,
+    ) -> Result<Vec<u8>, EngineError> {
+        if page.bytes.len() <= PAGE_BYTES_MAX {
             return Ok(link(key, self.write(number, page)));
         }
+        let (left, border, right) = self.split(&page, split)?;
+        let new = self.rows.new_number();
+        Ok([
+            link(key, self.write(number, left)),
+            link(&border, self.write(new, right)),
+        ]
+        .concat())
+    }
+
+    /// Returns the two parts of a page that is too large, and the key between them.
+    pub(super) fn split(&mut self, page: &Page, split: Split) -> Result<(Page, Vec<u8>, Page), EngineError> {
+        let bytes = page.bytes.len();
         let moving_up = if page.is_leaf() { 0 } else { KEY_BYTES_MAX };
         let at = page.cells_within(match split {
             Split::InHalves => bytes / 2,
@@ -106,16 +123,11 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         });
         let (left, right) = (page.splice(at..page.len(), &[])?, page.splice(0..at, &[])?);
         let (border, right) = if page.is_leaf() {
-            (self.border_before(&page, at)?, right)
+            (self.border_before(page, at)?, right)
         } else {
             (page.key(at).to_vec(), right.with_first_key(&[])?)
         };
-        let new = self.rows.new_number();
-        Ok([
-            link(key, self.write(number, left)),
-            link(&border, self.write(new, right)),
-        ]
-        .concat())
+        Ok((left, border, right))
     }
 
     /// Stores the shortest key that parts an entry from the one before it.
@@ -165,7 +177,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         }
     }
 
-    fn write(&mut self, root: u64, page: Page) -> Tree {
+    pub(super) fn write(&mut self, root: u64, page: Page) -> Tree {
         assert!(
             page.bytes.len() <= PAGE_BYTES_MAX,
             "a page has {} bytes",
@@ -185,7 +197,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
 }
 
 /// The cell that leads to a subtree.
-fn link(key: &[u8], tree: Tree) -> Vec<u8> {
+pub(super) fn link(key: &[u8], tree: Tree) -> Vec<u8> {
     let mut value = Vec::with_capacity(Tree::ENCODED_BYTES);
     tree.encode(&mut value);
     cell(key, &value)

@@ -10,6 +10,7 @@
 //! Numbers come from the [`Rows`], so any number of trees can share these. Where pages split and merge is part of the
 //! format, since all replicas must write the same bytes.
 
+mod bulk;
 mod check;
 mod edit;
 mod page;
@@ -21,7 +22,7 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};
 
 use self::edit::Editor;
-use self::page::{GROWTH_BYTES, cell, damaged};
+use self::page::{cell, damaged};
 use self::search::Reader;
 use super::Rows;
 use crate::keys::Keys;
@@ -109,27 +110,16 @@ impl Tree {
         Ok(before)
     }
 
-    /// Adds keys that ascend and are above all that it has.
-    pub(crate) fn append(
+    /// Adds keys that ascend and that it does not have, without values.
+    pub(crate) fn add_all(
         &mut self,
         rows: &mut Rows,
         keys: &mut Keys<'_, '_>,
-        entries: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+        new: &[Vec<u8>],
     ) -> Result<(), EngineError> {
-        let mut editor = Editor { rows, keys };
-        let (mut entries, mut cells) = (entries.into_iter().peekable(), Vec::new());
-        while let Some((key, value)) = entries.next() {
-            let next = entries.peek().map(|(next, _)| next.as_ref());
-            assert!(
-                next.is_none_or(|next| key.as_ref() < next),
-                "appended keys ascend"
-            );
-            cells.append(&mut editor.new_cell(key.as_ref(), value.as_ref()));
-            if cells.len() >= GROWTH_BYTES || next.is_none() {
-                let path = editor.reader().select(*self, self.len)?;
-                *self = editor.splice(path, 0, &cells)?;
-                cells.clear();
-            }
+        assert!(new.is_sorted_by(|a, b| a < b), "added keys ascend");
+        if !new.is_empty() {
+            *self = Editor { rows, keys }.add_all(*self, new)?;
         }
         Ok(())
     }

@@ -161,6 +161,17 @@ pub(super) fn cell(key: &[u8], value: &[u8]) -> Vec<u8> {
     [&[key.len() as u8, value.len() as u8], key, value].concat()
 }
 
+/// Takes the first of some whole cells, until they have so many bytes.
+pub(super) fn take_cells<'c>(cells: &mut &'c [u8], bytes: usize) -> &'c [u8] {
+    let mut end = if cells.len() <= bytes { cells.len() } else { 0 };
+    while end < bytes.min(cells.len()) {
+        end += 2 + usize::from(cells[end]) + usize::from(cells[end + 1]);
+    }
+    let (taken, rest) = cells.split_at(end);
+    *cells = rest;
+    taken
+}
+
 /// The first bytes of a stored key, and the number of its tail if it has more.
 pub(super) fn split_key(stored: &[u8]) -> (&[u8], Option<u64>) {
     let (start, tail) = stored.split_at(stored.len().min(START_BYTES_MAX));

@@ -58,22 +58,26 @@ impl Reader<'_, '_, '_> {
     pub(super) fn find(self, tree: Tree, key: &[u8]) -> Result<(Path, Option<Bytes>), EngineError> {
         let mut value = None;
         let path = self.descend(tree, Vec::new(), |page| {
-            let first = usize::from(!page.is_leaf());
-            let (mut low, mut high) = (first, page.len());
-            while low < high {
-                let middle = low.midpoint(high);
-                match self.compare(page.key(middle), key)? {
-                    Ordering::Less => low = middle + 1,
-                    Ordering::Greater => high = middle,
-                    Ordering::Equal => {
-                        value = page.is_leaf().then(|| page.value(middle));
-                        return Ok(middle);
-                    }
-                }
-            }
-            Ok(low - first)
+            let (at, is_there) = self.place_in(page, key)?;
+            value = (is_there && page.is_leaf()).then(|| page.value(at));
+            Ok(at)
         })?;
         Ok((path, value))
+    }
+
+    /// The place of a key in a leaf, or of the link that leads to it, and whether the cell there has that key.
+    pub(super) fn place_in(self, page: &Page, key: &[u8]) -> Result<(usize, bool), EngineError> {
+        let first = usize::from(!page.is_leaf());
+        let (mut low, mut high) = (first, page.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.compare(page.key(middle), key)? {
+                Ordering::Less => low = middle + 1,
+                Ordering::Greater => high = middle,
+                Ordering::Equal => return Ok((middle, true)),
+            }
+        }
+        Ok((low - first, false))
     }
 
     /// The place with so many entries before it.
@@ -145,7 +149,7 @@ impl Reader<'_, '_, '_> {
     }
 
     /// Reads the tail of the stored key only if its start does not decide.
-    fn compare(self, stored: &[u8], key: &[u8]) -> Result<Ordering, EngineError> {
+    pub(super) fn compare(self, stored: &[u8], key: &[u8]) -> Result<Ordering, EngineError> {
         let (start, tail) = split_key(stored);
         match tail.filter(|_| key.starts_with(start)) {
             Some(tail) => Ok(self.tail(tail)?[..].cmp(&key[start.len()..])),

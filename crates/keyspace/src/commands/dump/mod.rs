@@ -21,7 +21,7 @@ use quorate_proto::{Expiry, ReplyWriter};
 
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::stream::Stream;
-use crate::collections::{End, Hash, List, Members, Set, SortedSet};
+use crate::collections::{Bulk, End, Hash, List, Members, Set, SortedSet};
 use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;
@@ -255,9 +255,11 @@ fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
         }
         Value::SortedSet(members) => {
             let mut set = SortedSet::default();
+            let mut bulk = Bulk::new(&mut set, keys, slot_of(key), members.len());
             for (member, score) in members {
-                refuse_twice(set.insert(keys, slot_of(key), &member, score)?)?;
+                refuse_twice(bulk.insert(keys, &member, score)?)?;
             }
+            bulk.finish(keys)?;
             keys.put(key, set)
         }
     }

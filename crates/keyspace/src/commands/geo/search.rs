@@ -7,7 +7,7 @@ use super::area::Area;
 use super::asked::{Asked, Form, place_of};
 use super::cell::Place;
 use super::{place, put_distance, put_place};
-use crate::collections::{Collection as _, SortedSet};
+use crate::collections::{Bulk, Collection as _, SortedSet};
 use crate::commands::{Args, Done, Function, Stop, commands};
 use crate::key_events::Class;
 use crate::keys::Keys;
@@ -202,14 +202,16 @@ impl Asked {
         found: Vec<Found>,
     ) -> Done {
         let mut stored = SortedSet::default();
+        let mut bulk = Bulk::new(&mut stored, keys, slot_of(target), found.len());
         for one in found {
             let score = if self.store_distances {
                 one.metres / self.unit
             } else {
                 one.score
             };
-            stored.insert(keys, slot_of(target), &one.member, score)?;
+            bulk.insert(keys, &one.member, score)?;
         }
+        bulk.finish(keys)?;
         reply.length(stored.len());
         let event = match self.form {
             Form::Radius { .. } => "georadiusstore",

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_proto::{ReplyWriter, double};
 
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
-use crate::collections::{Scored, SortedSet, score_of};
+use crate::collections::{Bulk, Scored, SortedSet, score_of};
 use crate::decimal;
 use crate::key_events::Class;
 use crate::keys::Keys;
@@ -198,8 +198,9 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let key = args.get(1)?;
     let mut set = keys.open::<SortedSet>(key)?;
     let (mut added, mut changed, mut result) = (0, 0, None);
+    let mut bulk = Bulk::new(&mut set.value, keys, slot_of(key), pairs.len());
     for (score, [_, member]) in scores.into_iter().zip(pairs) {
-        let before = set.value.score(keys, member)?;
+        let before = bulk.score(keys, member)?;
         let score = if condition.increment {
             before.unwrap_or(0.0) + score
         } else {
@@ -215,9 +216,10 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         added += i64::from(before.is_none());
         if before != Some(score) {
             changed += 1;
-            set.value.insert(keys, slot_of(key), member, score)?;
+            bulk.replace(keys, member, before, score)?;
         }
     }
+    bulk.finish(keys)?;
     if changed > 0 {
         let event = if condition.increment { "zincr" } else { "zadd" };
         keys.close_with(key, set, Class::SortedSet, event);

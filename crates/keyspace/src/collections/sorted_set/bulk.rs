@@ -1,0 +1,79 @@
+//! Gives many members their scores, and puts them into the order together.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use super::{SortedSet, key_of, rows_of, value_of};
+use crate::keys::Keys;
+
+/// A set whose order is incomplete until [`Bulk::finish`].
+#[must_use]
+pub(crate) struct Bulk<'s> {
+    set: &'s mut SortedSet,
+    slot: u16,
+    /// The keys that its tree lacks.
+    waiting: BTreeSet<Vec<u8>>,
+    is_one_by_one: bool,
+}
+
+impl<'s> Bulk<'s> {
+    /// For so many members. `slot` is the key's.
+    pub(crate) fn new(set: &'s mut SortedSet, keys: &Keys<'_, '_>, slot: u16, count: usize) -> Self {
+        Self {
+            set,
+            slot,
+            waiting: BTreeSet::new(),
+            // At the coordinator one walk would end at the first page that is not fetched.
+            is_one_by_one: count == 1 || keys.spans_shards,
+        }
+    }
+
+    pub(crate) fn score(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<f64>, EngineError> {
+        self.set.score(keys, member)
+    }
+
+    /// As [`SortedSet::insert`].
+    pub(crate) fn insert(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        member: &Bytes,
+        score: f64,
+    ) -> Result<Option<f64>, EngineError> {
+        let before = self.score(keys, member)?;
+        self.replace(keys, member, before, score).map(|()| before)
+    }
+
+    /// The same if its [score](Self::score) was read.
+    pub(crate) fn replace(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        member: &Bytes,
+        before: Option<f64>,
+        score: f64,
+    ) -> Result<(), EngineError> {
+        let (set, slot) = (&mut *self.set, self.slot);
+        if self.is_one_by_one || set.is_old() || set.members.rows().is_none() {
+            return set.insert(keys, slot, member, score).map(drop);
+        }
+        if let Some(before) = before {
+            set.members.insert(keys, slot, member, value_of(score))?;
+            if !self.waiting.remove(&key_of(before, member)) {
+                set.take_from_order(keys, member, before)?;
+            }
+        } else {
+            set.members.insert_new(keys, slot, member, value_of(score))?;
+        }
+        self.waiting.insert(key_of(score, member));
+        Ok(())
+    }
+
+    pub(crate) fn finish(self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
+        if self.waiting.is_empty() {
+            return Ok(());
+        }
+        let new = Vec::from_iter(self.waiting);
+        self.set.tree.add_all(rows_of(&mut self.set.members)?, keys, &new)
+    }
+}

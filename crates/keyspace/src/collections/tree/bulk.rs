@@ -1,0 +1,89 @@
+//! Adds many keys in one walk, which reads and writes each page once.
+
+use quorate_storage::engine::EngineError;
+
+use super::Tree;
+use super::edit::{Editor, Split, link};
+use super::page::{GROWTH_BYTES, PAGE_BYTES_MAX, Page, take_cells};
+
+impl Editor<'_, '_, '_> {
+    /// Returns what has become of the tree.
+    pub(super) fn add_all(&mut self, mut tree: Tree, new: &[Vec<u8>]) -> Result<Tree, EngineError> {
+        if tree.len == 0 {
+            tree.root = self.rows.new_number();
+        }
+        let (mut height, mut links) = self.add_below(tree, &[], new, Split::Late)?;
+        loop {
+            height = height.saturating_add(1);
+            if take_cells(&mut &links[..], 1) == links {
+                return Page::new(height, &links)?.child(0);
+            }
+            let number = self.rows.new_number();
+            links = self.put_many(number, &[], (height, &links), Split::Late)?;
+        }
+    }
+
+    /// Returns the height of a subtree, and the cells for its parent, which has it under `key`.
+    fn add_below(
+        &mut self,
+        tree: Tree,
+        key: &[u8],
+        mut new: &[Vec<u8>],
+        mut split: Split,
+    ) -> Result<(u8, Vec<u8>), EngineError> {
+        let page = self.reader().root_of(tree)?;
+        let (mut cells, mut copied) = (Vec::with_capacity(PAGE_BYTES_MAX + GROWTH_BYTES), 0);
+        while let Some(first) = new.first() {
+            // Only in a damaged page do places go back.
+            let at = self.reader().place_in(&page, first)?.0.max(copied);
+            cells.extend_from_slice(page.cells(copied..at));
+            copied = at + usize::from(!page.is_leaf());
+            let mut count = new.len();
+            if copied < page.len() {
+                (count, split) = (1, Split::InHalves);
+                while count < new.len() && self.reader().compare(page.key(copied), &new[count])?.is_gt() {
+                    count += 1;
+                }
+            }
+            if page.is_leaf() {
+                for key in &new[..count] {
+                    cells.append(&mut self.new_cell(key, b""));
+                }
+            } else {
+                cells.append(
+                    &mut self
+                        .add_below(page.child(at)?, page.key(at), &new[..count], split)?
+                        .1,
+                );
+            }
+            new = &new[count..];
+        }
+        cells.extend_from_slice(page.cells(copied..page.len()));
+        Ok((
+            page.height(),
+            self.put_many(tree.root, key, (page.height(), &cells), split)?,
+        ))
+    }
+
+    /// As [`Editor::put`], for any number of cells.
+    fn put_many(
+        &mut self,
+        mut number: u64,
+        key: &[u8],
+        (height, mut cells): (u8, &[u8]),
+        split: Split,
+    ) -> Result<Vec<u8>, EngineError> {
+        const SPLIT_FROM: usize = PAGE_BYTES_MAX + GROWTH_BYTES;
+        let mut page = Page::new(height, take_cells(&mut cells, SPLIT_FROM - 1))?;
+        let (mut links, mut key) = (Vec::new(), key.to_vec());
+        while !cells.is_empty() {
+            let (left, border, right) = self.split(&page, Split::Late)?;
+            links.append(&mut link(&key, self.write(number, left)));
+            let more = take_cells(&mut cells, SPLIT_FROM.saturating_sub(right.bytes.len()));
+            page = right.splice(right.len()..right.len(), more)?;
+            (number, key) = (self.rows.new_number(), border);
+        }
+        links.append(&mut self.put(number, &key, page, split)?);
+        Ok(links)
+    }
+}
