@@ -53,6 +53,8 @@ pub struct Keys<'t, 'v> {
     pub(crate) spans_shards: bool,
     /// Strings under this generation and later ones were made by the current entry or script.
     pub(crate) own_strings_from: u64,
+    /// The bytes that are left for [`Keys::affords_upkeep`].
+    pub(crate) upkeep_left: usize,
 }
 
 /// A collection that a command reads and changes. [`Keys::close`] writes it back.
@@ -94,6 +96,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             counts_lookups: false,
             spans_shards: false,
             own_strings_from: u64::MAX,
+            upkeep_left: usize::MAX,
         }
     }
 
@@ -120,6 +123,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             counts_lookups: false,
             spans_shards: false,
             own_strings_from: u64::MAX,
+            upkeep_left: usize::MAX,
         }
     }
 

@@ -6,6 +6,7 @@ mod across;
 mod census;
 mod costs;
 mod differential;
+mod effects;
 mod key_events;
 mod long_strings;
 mod model;

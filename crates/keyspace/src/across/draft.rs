@@ -2,21 +2,23 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use quorate_proto::{BatchId, Feature, HoldTicket, Outcome, Prepare, Publication, RowRange};
+use quorate_proto::{BatchId, Feature, HoldTicket, Outcome, Prepare, RowRange, Work};
 use quorate_request::{Address, SLOTS};
 
 use super::fetched::{Fetched, Need};
 use super::likeness::Likeness;
 use super::rows::{FETCHED, FLUSHED, slot_of, space_of, with_space, without_space};
-use super::transaction::{Effects, Transaction};
+use super::transaction::{Effects, TOO_MUCH, Transaction};
 use super::view::{PartialView, Region};
 use super::whole::flushed_to;
 use crate::counts::KeyCounts;
+use crate::scripts::effects::{fit_an_entry, pack};
 use crate::scripts::{Runner, Setting};
 use crate::txn::Txn;
 use crate::{home, layout};
@@ -82,6 +84,8 @@ struct Ran {
 struct Trial {
     ran: Ran,
     changes: Vec<(Bytes, Option<Bytes>)>,
+    /// What it has written, published and replied, with whole pages.
+    bytes: usize,
     counts: KeyCounts,
 }
 
@@ -122,7 +126,7 @@ impl Draft {
             }
             let mut is_last = false;
             if let Some(trial) = trial {
-                bytes += trial.bytes();
+                bytes += trial.bytes;
                 // The watches of later ones could not be judged behind a flush or a swap.
                 is_last = bytes > FULL_BYTES || trial.writes(FLUSHED) || trial.writes(home::TABLE);
                 self.is_full = is_last && counts;
@@ -263,7 +267,7 @@ impl Trial {
             Some(error) => Ok(Err(error)),
             None => transaction.run((&mut txn, earlier, view), setting, runner),
         };
-        let (effects, changes) = match result {
+        let (mut effects, mut changes) = match result {
             Ok(Ok(effects)) => (effects, txn.into_batch().changes),
             Ok(Err(error)) => (transaction.refuse(view, error).ok()?, Vec::new()),
             Err(_) if view.has_missed() => return None,
@@ -273,6 +277,19 @@ impl Trial {
                 (transaction.refuse(view, &error).ok()?, Vec::new())
             }
         };
+        let rows = changes
+            .iter()
+            .map(|(row, value)| row.len() + value.as_ref().map_or(0, Bytes::len));
+        let bytes = rows.sum::<usize>() + effects.bytes();
+        // Only the one writer of a batch gets patches: shards apply them to the fetched pages, and nothing can run on top.
+        let is_alone = earlier.is_empty() && bytes > FULL_BYTES;
+        if is_alone && !view.has_needs() && matches!(transaction.work(), Work::Run { .. }) {
+            let Ok(()) =
+                pack::<Infallible>(&mut changes, |row| Ok(view.fetched.element(&without_space(row))));
+            if !fit_an_entry(&changes, effects.bytes()) {
+                (effects, changes) = (transaction.refuse(view, TOO_MUCH).ok()?, Vec::new());
+            }
+        }
         let publishers = Vec::from_iter(
             effects
                 .publications
@@ -294,6 +311,7 @@ impl Trial {
                 frees_space,
             },
             changes,
+            bytes,
             counts: counts.take(),
         };
         // C4: what is written without being read must be held too.
@@ -308,25 +326,5 @@ impl Trial {
 
     fn writes(&self, kind: u8) -> bool {
         self.changes.iter().any(|(row, _)| row[0] == kind)
-    }
-
-    fn bytes(&self) -> usize {
-        let Effects {
-            outcome,
-            publications,
-            ..
-        } = &self.ran.effects;
-        let replied = if let Outcome::Done(answer) = outcome {
-            answer.bytes()
-        } else {
-            0
-        };
-        let rows = self
-            .changes
-            .iter()
-            .map(|(row, value)| row.len() + value.as_ref().map_or(0, Bytes::len));
-        rows.chain(publications.iter().map(Publication::bytes))
-            .sum::<usize>()
-            + replied
     }
 }

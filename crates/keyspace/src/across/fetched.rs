@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Held, Hold, Outcome, RowRange, Session, SessionWrite, WatchedKey};
 
 use super::rows;
-use crate::collections::generations_of;
+use crate::collections::{Tree, generations_of};
 use crate::layout::{self, DATABASES_SLOT};
 use crate::value::Stored;
 
@@ -106,6 +106,7 @@ pub struct Fetched {
     /// What the shards have answered that were asked for a view.
     pub(super) views: Vec<Answer>,
     bytes: usize,
+    page_bytes: usize,
 }
 
 impl Fetched {
@@ -137,7 +138,11 @@ impl Fetched {
     }
 
     fn note(&mut self, row: &[u8], value: Option<&Bytes>) {
-        self.bytes += ROW_BYTES + row.len() + value.map_or(0, Bytes::len);
+        let bytes = ROW_BYTES + row.len() + value.map_or(0, Bytes::len);
+        self.bytes += bytes;
+        if rows::collection_of(row).is_some_and(|(prefix, _)| Tree::has_row(&row[prefix.len()..])) {
+            self.page_bytes += bytes;
+        }
         if rows::collection_of(row).is_none()
             && let Some(Ok(stored)) = value.map(Stored::decode)
             && stored.field_times().is_some()
@@ -208,6 +213,20 @@ impl Fetched {
                 range.limit > 0 && range.start < range.end
             }
         }
+    }
+
+    /// An element that is known to be there.
+    pub(super) fn element(&self, row: &[u8]) -> Option<Bytes> {
+        self.rows
+            .get(row)
+            .map_or_else(|| self.listed.get(row), Option::as_ref)
+            .cloned()
+    }
+
+    /// The part of [`Self::bytes`] that the rows of trees take.
+    #[must_use]
+    pub fn page_bytes(&self) -> usize {
+        self.page_bytes
     }
 
     /// The memory that the rows take.

@@ -20,7 +20,7 @@ use crate::sessions::fingerprint;
 use crate::txn::Txn;
 use crate::{apply_to, commands, home, integer};
 
-const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
+pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
 
 /// Commands that look at no string, which therefore need not be fetched.
 const BLIND_TO_STRINGS: [&str; 6] = ["del", "exists", "mset", "msetnx", "touch", "unlink"];
@@ -40,6 +40,18 @@ pub(super) struct Effects {
     pub(super) outcome: Outcome,
     pub(super) publications: Vec<Publication>,
     pub(super) answers: Vec<PreparedAnswer>,
+}
+
+impl Effects {
+    /// What it publishes and replies.
+    pub(super) fn bytes(&self) -> usize {
+        let replied = if let Outcome::Done(answer) = &self.outcome {
+            answer.bytes()
+        } else {
+            0
+        };
+        self.publications.iter().map(Publication::bytes).sum::<usize>() + replied
+    }
 }
 
 impl From<Outcome> for Effects {
@@ -250,6 +262,7 @@ impl Transaction {
             .with_new_forms(setting.cluster_version >= quorate_proto::Feature::LargeKeys.since());
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
+        keys.upkeep_left = scripts::effects::UPKEEP_BYTES_MAX;
         let (mut answers, mut deleted) = (Vec::new(), None);
         for (nth, (pair, known)) in pairs.iter().zip(known).enumerate() {
             let answer = match known {

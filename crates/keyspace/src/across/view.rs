@@ -136,6 +136,10 @@ impl<'a> PartialView<'a> {
         self.has_missed.load(Ordering::Relaxed)
     }
 
+    pub(super) fn has_needs(&self) -> bool {
+        !self.needs.borrow().is_empty()
+    }
+
     pub(super) fn take_needs(&self) -> Vec<Need> {
         self.missed_pages.take();
         self.needs.take()

@@ -35,7 +35,7 @@ pub(crate) use members::Members;
 pub(crate) use rows::Rows;
 pub(crate) use sorted_set::{Bulk, Ordered, Ranks, Scored, SortedSet, score_of};
 pub use tree::check_tree;
-pub(crate) use tree::Tree;
+pub(crate) use tree::{Tree, patch};
 
 /// A small collection has at most so many elements,
 pub(crate) const SMALL_ELEMENTS_MAX: usize = 128;

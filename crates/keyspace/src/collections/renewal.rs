@@ -159,9 +159,6 @@ impl Renewal {
         keys: &mut Keys<'_, '_>,
         members: u64,
     ) -> Result<u64, EngineError> {
-        if self.border == 0 {
-            rows.forget_removals();
-        }
         let mut end = self.border + width_of(members, count);
         let (mut found, mut weight, mut last) = (Vec::new(), 0, 0);
         for row in self.scan(rows, keys, self.border..end) {
@@ -173,6 +170,14 @@ impl Renewal {
             weight += ROW_WEIGHT + (rest.len() + value.len()) as u64;
             last = position;
             found.push((position, rest, value));
+        }
+        let names: usize = found.iter().map(|(_, rest, _)| rest.len()).sum();
+        if !keys.affords_upkeep(weight as usize + names) {
+            // As a debt, it puts off the next attempt.
+            return Ok(weight);
+        }
+        if self.border == 0 {
+            rows.forget_removals();
         }
         let next = self.round.wrapping_add(1);
         for (position, rest, value) in found {

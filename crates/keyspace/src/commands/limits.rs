@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_storage::engine::EngineError;
 
 use super::Failure;
+use crate::keys::Keys;
+use crate::meter::Meter;
 use crate::value::VALUE_BYTES_MAX;
 
 /// The longest value with what may stand around it. It must fit into one message between nodes.
@@ -24,8 +27,16 @@ pub(super) fn check_reply(bytes: usize) -> Result<(), Failure> {
 
 /// The changes of an entry are in memory together.
 pub(super) const WRITTEN_BYTES_MAX: usize = 256 << 20;
+/// The new forms of large keys have longer heads, chunks have names, and renewed members are up to a quarter longer.
+const WRITTEN_IN_NEW_FORMS_BYTES_MAX: usize = 384 << 20;
 pub(super) const WRITTEN_TOO_MUCH: Failure =
     Failure::new("ERR the transaction has written more than 256 MiB; this command was not run");
+
+/// Whether a transaction may write no more.
+pub(super) fn has_written_too_much(keys: &mut Keys<'_, '_>) -> Result<bool, EngineError> {
+    let bytes = keys.txn.meter.as_ref().map_or(0, Meter::bytes);
+    Ok(bytes > WRITTEN_BYTES_MAX && (bytes > WRITTEN_IN_NEW_FORMS_BYTES_MAX || !keys.has_new_forms()?))
+}
 
 /// BITOP and SORT BY hold a string as often as it is named.
 pub(super) fn check_sources(bytes: usize) -> Result<(), Failure> {

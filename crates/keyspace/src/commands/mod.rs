@@ -188,7 +188,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         reply.error(Failure::arity(spec.name).text());
         return Ok(());
     }
-    if spec.writes && keys.txn.meter.as_ref().map_or(0, Meter::bytes) > limits::WRITTEN_BYTES_MAX {
+    if spec.writes && limits::has_written_too_much(keys)? {
         reply.error(limits::WRITTEN_TOO_MUCH.text());
         return Ok(());
     }

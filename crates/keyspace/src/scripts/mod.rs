@@ -3,32 +3,30 @@
 //! The interpreter is the caller's ([`Runner`]).
 
 mod call;
+pub(crate) mod effects;
 
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, Feature, Library, Publication, Ran, Reply, ReplyWriter, Run};
+use quorate_proto::{Feature, Library, Publication, Ran, Reply, ReplyWriter, Run};
 use quorate_random::{mix, scatter};
 use quorate_storage::engine::EngineError;
 
 pub(crate) use call::strip;
 pub use call::{ScriptCall, ScriptMode, chain_of, join_chain, scripted};
+pub use effects::{ENTRY_BYTES_MAX, apply};
 
+use self::effects::{Gauge, UPKEEP_BYTES_MAX};
 use crate::collections::Generations;
 use crate::commands::{self, Receivers, Stop, functions};
 use crate::counts::KeyCounts;
 use crate::databases::Databases;
 use crate::key_events::KeyEvents;
 use crate::keys::Keys;
-use crate::layout::{self, HEADER_BYTES, Spaces};
+use crate::layout::{HEADER_BYTES, Spaces};
 use crate::times::EntryTime;
 use crate::txn::Txn;
-use crate::value::{VALUE_BYTES_MAX, malformed};
-
-/// What a script changes, publishes and replies must fit into one entry.
-const EFFECTS_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
-/// What an entry takes for a row besides its bytes, at most.
-const ROW_BYTES: usize = 16;
+use crate::value::malformed;
 
 const TOO_MUCH: &[u8] =
     b"ERR what the script writes, publishes and replies has more than 64 MiB; it has changed nothing";
@@ -92,6 +90,8 @@ pub struct Shard<'t, 'v> {
     keys: Keys<'t, 'v>,
     setting: Setting<'t>,
     published_bytes: usize,
+    gauge: Gauge,
+    is_too_much: bool,
     failure: Option<EngineError>,
     has_left: bool,
 }
@@ -105,8 +105,9 @@ pub(crate) struct Place {
     slot: Option<u16>,
     /// Whether a script has found that it needs the coordinator.
     is_left: bool,
-    /// That of [`Keys`], from one command to the next.
+    /// Those of [`Keys`], from one command to the next.
     own_strings_from: u64,
+    upkeep_left: usize,
 }
 
 impl Place {
@@ -116,6 +117,7 @@ impl Place {
             slot: None,
             is_left: false,
             own_strings_from: u64::MAX,
+            upkeep_left: UPKEEP_BYTES_MAX,
         }
     }
 }
@@ -137,7 +139,10 @@ impl Shard<'_, '_> {
             .err()
             .map(engine_error);
         self.published_bytes += published_bytes(&self.keys.publications[before..]);
-        (self.failure.is_none() && self.bytes() <= EFFECTS_BYTES_MAX).then(|| reply.finish())
+        self.is_too_much |= !self
+            .gauge
+            .may_go_on(self.keys.txn, self.published_bytes, self.keys.upkeep_left);
+        (self.failure.is_none() && !self.is_too_much).then(|| reply.finish())
     }
 
     /// Tells the node of a client that the script reads a key.
@@ -171,10 +176,10 @@ impl Shard<'_, '_> {
         self.keys.now_ms()
     }
 
-    /// The size of what the script has written and published.
+    /// The memory of what the script has written and published.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        changed_bytes(self.keys.txn) + self.published_bytes
+        effects::held_bytes(self.keys.txn) + self.published_bytes
     }
 }
 
@@ -190,10 +195,6 @@ impl std::fmt::Debug for Setting<'_> {
             .field("time", &self.time)
             .finish_non_exhaustive()
     }
-}
-
-fn changed_bytes(txn: &Txn<'_>) -> usize {
-    txn.bytes() + txn.len() * ROW_BYTES
 }
 
 fn published_bytes(publications: &[Publication]) -> usize {
@@ -237,11 +238,16 @@ pub fn run(
     let Some((reply, publications)) = ran else {
         return Ok((!place.is_left).then(|| nothing(slot, TOO_MUCH)));
     };
+    let mut changes = txn.into_batch().changes;
+    effects::pack(&mut changes, |row| state.get(row))?;
+    if !effects::fit_an_entry(&changes, published_bytes(&publications) + reply.as_bytes().len()) {
+        return Ok(Some(nothing(slot, TOO_MUCH)));
+    }
     // Spaces differ between stores.
     let without_space = |(row, value): (Bytes, _)| ([&row[..1], &row[HEADER_BYTES..]].concat().into(), value);
     Ok(Some(Ran {
         slot,
-        changes: txn.into_batch().changes.into_iter().map(without_space).collect(),
+        changes: changes.into_iter().map(without_space).collect(),
         publications,
         reply,
     }))
@@ -284,6 +290,7 @@ pub(crate) fn run_on(
         .iter()
         .any(|command| ScriptCall::of(command).is_some());
     let seed = if has_script { scatter(run.seed) } else { run.seed };
+    let (mut gauge, mut sent) = (Gauge::new(setting.cluster_version), 0);
     for (at, command) in run.commands.iter().enumerate().filter(|_| may_run) {
         let seed = mix(seed, at as u64);
         let replied = step(
@@ -312,13 +319,14 @@ pub(crate) fn run_on(
             Err(text) if text == TOO_MUCH && place.slot.is_none() => return Ok(None),
             Err(text) => reply.error(&text),
         }
-        if place.is_left
-            || changed_bytes(txn) + published_bytes(&publications) + reply.len() > EFFECTS_BYTES_MAX
-        {
+        sent = published_bytes(&publications) + reply.len();
+        if place.is_left || !gauge.may_go_on(txn, sent, place.upkeep_left) {
             return Ok(None);
         }
     }
-    Ok(Some((reply.finish(), publications)))
+    Ok(gauge
+        .fits(txn, sent, place.upkeep_left)
+        .then(|| (reply.finish(), publications)))
 }
 
 /// The effects of commands that have done nothing, and reply with an error.
@@ -355,6 +363,7 @@ fn step<T>(
     );
     keys.key_events = setting.key_events;
     keys.own_strings_from = place.own_strings_from;
+    keys.upkeep_left = place.upkeep_left;
     keys.spans_shards = place.slot.is_none();
     if place.database > 0 || keys.spans_shards {
         keys.enter(place.database)?;
@@ -365,6 +374,8 @@ fn step<T>(
         keys,
         setting,
         published_bytes: 0,
+        gauge: Gauge::new(setting.cluster_version),
+        is_too_much: false,
         failure: None,
         has_left: false,
     };
@@ -372,7 +383,12 @@ fn step<T>(
     shard.failure.take().map_or(Ok(()), Err)?;
     (place.database, place.is_left) = (shard.keys.database, shard.has_left);
     place.own_strings_from = shard.keys.own_strings_from;
-    if shard.bytes() > EFFECTS_BYTES_MAX {
+    place.upkeep_left = shard.keys.upkeep_left;
+    if shard.is_too_much
+        || !shard
+            .gauge
+            .fits(shard.keys.txn, shard.published_bytes, place.upkeep_left)
+    {
         return Ok(Err(TOO_MUCH.to_vec()));
     }
     if done.is_ok() {
@@ -440,22 +456,4 @@ fn script(
         ScriptMode::Load | ScriptMode::Keep => Ok(Reply::of(|reply| reply.bulk(call.digest))),
         ScriptMode::Run | ScriptMode::Read => runner.run(call, &source, shard),
     })
-}
-
-/// Applies what [`run`] has returned. What the shard has cached of its generations is out of date afterwards.
-///
-/// # Errors
-///
-/// A row without a kind.
-pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, EngineError> {
-    for (row, value) in &ran.changes {
-        let (kind, body) = row.split_first().ok_or_else(|| malformed("row of a script"))?;
-        let is_data = [layout::DATA, layout::EXPIRY, layout::ELEMENT, layout::BURIED].contains(kind);
-        let space = if is_data { spaces.data } else { spaces.sessions };
-        txn.change(
-            [&[*kind][..], &space.0.to_be_bytes(), body].concat().into(),
-            value.clone(),
-        );
-    }
-    Ok(Answer::Reply(ran.reply.clone()))
 }

@@ -26,6 +26,8 @@ pub(crate) const WHOLE_BYTES_MAX: usize = 64 << 10;
 pub(crate) const CHUNK_BYTES: usize = 16 << 10;
 /// So many chunks are removed with their key. Clients can write and delete such strings faster than a sweep would find them.
 const REMOVED_AT_ONCE_MAX: usize = 64;
+/// What the removal of a chunk adds to a script's effects.
+const REMOVAL_BYTES: usize = 35;
 
 /// The value of a key of database 0, even if it has expired. A string comes whole.
 ///
@@ -174,10 +176,15 @@ impl Keys<'_, '_> {
     #[cold]
     pub(crate) fn drop_chunks(&mut self, slot: u16, head: &Head) {
         // A transaction's temporary strings must not add up in its memory, nor towards its limits.
-        let is_temporary = head.generation >= self.own_strings_from && head.writes >= head.chunks() as u64;
-        if is_temporary || head.chunks() <= REMOVED_AT_ONCE_MAX {
+        let is_own = head.generation >= self.own_strings_from;
+        let is_temporary = is_own && head.writes >= head.chunks() as u64;
+        let is_short = head.chunks() <= REMOVED_AT_ONCE_MAX;
+        if is_temporary || is_short && self.affords_upkeep(head.chunks() * REMOVAL_BYTES) {
             self.remove_chunks(slot, head, 0);
         } else {
+            if is_own {
+                self.remove_written_chunks(slot, head);
+            }
             self.bury(slot, head.generation);
         }
     }
@@ -210,11 +217,25 @@ impl Keys<'_, '_> {
 
     fn remove_chunks(&mut self, slot: u16, head: &Head, from: usize) {
         for index in from..head.chunks() {
-            let row = head.chunk_key(self.home, slot, index);
-            if let Some(meter) = &mut self.txn.meter {
-                meter.forget(&row);
-            }
-            self.txn.delete(row);
+            self.remove_chunk(head.chunk_key(self.home, slot, index));
         }
+    }
+
+    /// For a string that is mostly gaps, and that this transaction has made.
+    fn remove_written_chunks(&mut self, slot: u16, head: &Head) {
+        let rows = (0..head.chunks())
+            .rev()
+            .map(|index| head.chunk_key(self.home, slot, index));
+        let written = rows.filter(|row| matches!(self.txn.change_of(row), Some(Some(_))));
+        for row in Vec::from_iter(written.take(head.writes as usize)) {
+            self.remove_chunk(row);
+        }
+    }
+
+    fn remove_chunk(&mut self, row: Vec<u8>) {
+        if let Some(meter) = &mut self.txn.meter {
+            meter.forget(&row);
+        }
+        self.txn.delete(row);
     }
 }

@@ -271,3 +271,24 @@ fn only_commands_that_reach_beyond_their_shard_need_the_coordinator() {
         );
     }
 }
+
+#[test]
+fn pages_do_not_count_towards_what_a_transaction_may_write() {
+    let (mut shards, member) = (Shards::new(), "m".repeat(100));
+    ask(
+        &mut shards,
+        &format!("zadd k {}", many(2000, &format!("# {member}#"))),
+    );
+    let mut run = parse(&format!("zadd k {}", many(200, "#0 new#")));
+    run.commands.push(vec![
+        "set".into(),
+        "ballast".into(),
+        vec![0; (64 << 20) - 30_000].into(),
+    ]);
+    let replies = shards.run(&[parse("zadd k 5 before"), run, parse("zrank k new199")]);
+    assert_eq!(
+        Vec::from_iter(replies.iter().map(text_of)),
+        [":1", ":200 +OK", ":2191"]
+    );
+    assert_eq!(ask(&mut shards, "zremrangebyrank k 1 -1"), ":2200");
+}

@@ -71,6 +71,21 @@ fn a_transaction_writes_a_bounded_amount_but_one_value_any_number_of_times() {
 }
 
 #[test]
+fn a_transaction_writes_no_less_in_chunks_and_still_a_bounded_amount() {
+    let copies = Vec::from_iter((0..400).map(|n| format!("copy k {{k}}{n}"))).join(";");
+    let [old, new] = [Shard::of_old_forms(0), Shard::default()].map(|mut shard| {
+        shard.run(&format!("set k {}", "v".repeat((1 << 20) - 100)));
+        let replies = shard.ask(&["setbit k 77 1;setbit k 77 0"; 150].join(";"));
+        assert_eq!(replies.last(), Some(&Token::Int(1)));
+        shard
+            .ask(&copies)
+            .iter()
+            .position(|reply| is_error(reply, "256 MiB"))
+    });
+    assert_eq!((old, new), (Some(257), Some(384)));
+}
+
+#[test]
 fn short_commands_cannot_ask_for_endless_work() {
     let mut shard = Shard::default();
     shard.run(&format!("sadd s {};setbit b 8388607 1", "a".repeat(40_000)));

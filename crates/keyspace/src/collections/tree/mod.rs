@@ -14,6 +14,7 @@ mod bulk;
 mod check;
 mod edit;
 mod page;
+pub(crate) mod patch;
 mod search;
 
 use std::ops::Range;

@@ -24,6 +24,8 @@ const PASSES_MAX: u32 = 1024;
 const TOO_MANY_PASSES: &str = "ERR the transaction over slots has more than 1024 reads that each depend on the one before; it has changed nothing";
 
 const FETCHED_BYTES_MAX: usize = 256 << 20;
+/// Pages count apart, because each member of a sorted set comes with a whole leaf.
+const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
 const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than 256 MiB; it has changed nothing";
 
 /// SCRIPT KILL spares a batch that is younger, so that it hits none of the quick scripts of other clients.
@@ -156,7 +158,8 @@ impl Batch {
             self.phase = Phase::Voting(written);
             return;
         }
-        let is_too_large = self.draft.fetched.bytes() > FETCHED_BYTES_MAX;
+        let (all, pages) = (self.draft.fetched.bytes(), self.draft.fetched.page_bytes());
+        let is_too_large = all - pages > FETCHED_BYTES_MAX || pages > FETCHED_PAGE_BYTES_MAX;
         let is_long = self.passes >= SHARED_PASSES_MAX;
         if self.draft.refusal.is_none() && (is_long || is_too_large) {
             let next = &mut self.members[ran];

@@ -1,0 +1,170 @@
+//! The rows that a script or a transaction over shards has changed: how many they may be, and their form in an entry.
+//!
+//! The limit is on what the client has changed. What the forms of large keys add to that, pages above all, has room of its
+//! own, so that whatever fitted with the old forms still does (docs/adr/0025).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_proto::{Answer, Feature, Ran};
+use quorate_storage::engine::EngineError;
+
+use crate::collections::{Tree, patch};
+use crate::home;
+use crate::keys::Keys;
+use crate::layout::{self, HEADER_BYTES, Spaces};
+use crate::txn::Txn;
+use crate::value::{VALUE_BYTES_MAX, malformed};
+
+/// What a script may change, publish and reply.
+const COUNTED_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
+/// So much of each row does not count: the whole name of a chunk. That also makes up for longer heads and names of members.
+const FREE_ROW_BYTES: usize = layout::element_prefix_len() + size_of::<u32>();
+/// The same with all of each row, and with patches. A message between nodes must have room for that.
+pub const ENTRY_BYTES_MAX: usize = 120 << 20;
+/// What an entry takes for a row besides its bytes, at most.
+const ROW_BYTES: usize = 16;
+/// The same with whole pages, as they are in memory. That is a leaf for each change that the old form had room for.
+const HELD_BYTES_MAX: usize = 1 << 30;
+/// Room for [work that can wait](Keys::affords_upkeep).
+pub(crate) const UPKEEP_BYTES_MAX: usize = 4 << 20;
+/// Fewer pages go into the entry whole, which saves the replicas their reads.
+const PATCHED_PAGES_MIN: usize = 32;
+
+type Change = (Bytes, Option<Bytes>);
+
+/// Tells when the changes of a transaction are too many.
+pub(super) struct Gauge {
+    held_max: usize,
+    /// Counting reads all changes, so it is repeated only when they have grown to this size.
+    recount_from: usize,
+}
+
+impl Gauge {
+    pub(super) fn new(cluster_version: u16) -> Self {
+        // Older nodes may take no longer entry.
+        let is_old = cluster_version < Feature::LargeKeys.since();
+        Self {
+            held_max: if is_old { COUNTED_BYTES_MAX } else { HELD_BYTES_MAX },
+            recount_from: 0,
+        }
+    }
+
+    /// Whether the changes fit, with so many bytes that are published or replied.
+    pub(super) fn fits(&self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
+        let held = held_bytes(txn) + sent;
+        if held <= COUNTED_BYTES_MAX {
+            return true;
+        }
+        let (mut counted, mut entry) = (sent, sent);
+        for change in txn.as_layer().1.iter().filter(|(row, _)| page_of(row).is_none()) {
+            counted += bytes_of(change).saturating_sub(FREE_ROW_BYTES);
+            entry += bytes_of(change) + ROW_BYTES;
+        }
+        let upkeep = UPKEEP_BYTES_MAX - upkeep_left;
+        counted <= COUNTED_BYTES_MAX + upkeep && entry <= ENTRY_BYTES_MAX && held <= self.held_max
+    }
+
+    /// The same between two commands, where it may notice an excess a little later.
+    pub(super) fn may_go_on(&mut self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
+        let held = held_bytes(txn) + sent;
+        if held <= self.recount_from.max(COUNTED_BYTES_MAX) {
+            return true;
+        }
+        self.recount_from = self.held_max.min(held + held / 8);
+        self.fits(txn, sent, upkeep_left)
+    }
+}
+
+impl Keys<'_, '_> {
+    /// Whether so many bytes may be written for work that a later command or a sweep can do as well. They always may, unless
+    /// the rows go into the log.
+    pub(crate) fn affords_upkeep(&mut self, bytes: usize) -> bool {
+        let left = self.upkeep_left.checked_sub(bytes);
+        left.inspect(|left| self.upkeep_left = *left).is_some()
+    }
+}
+
+pub(super) fn held_bytes(txn: &Txn<'_>) -> usize {
+    txn.bytes() + txn.len() * ROW_BYTES
+}
+
+/// Whether an entry has room for [packed](pack) changes, and so many bytes that are published or replied.
+pub(crate) fn fit_an_entry(changes: &[Change], sent: usize) -> bool {
+    changes.iter().map(bytes_of).sum::<usize>() + changes.len() * ROW_BYTES + sent <= ENTRY_BYTES_MAX
+}
+
+/// Puts a patch in place of the changed pages of each collection that had pages. `before` gives a row as [`apply`] will find it.
+pub(crate) fn pack<E>(
+    changes: &mut Vec<Change>,
+    before: impl Fn(&[u8]) -> Result<Option<Bytes>, E>,
+) -> Result<(), E> {
+    if changes.iter().filter_map(|(row, _)| page_of(row)).count() < PATCHED_PAGES_MIN {
+        return Ok(());
+    }
+    let pages = Vec::from_iter(changes.extract_if(.., |(row, _)| page_of(row).is_some()));
+    let mut collections: BTreeMap<&[u8], BTreeMap<&[u8], &Change>> = BTreeMap::new();
+    for change in &pages {
+        if let Some((prefix, name)) = page_of(&change.0) {
+            collections.entry(prefix).or_default().insert(name, change);
+        }
+    }
+    for (prefix, mut rows) in collections {
+        let (mut old, mut new) = (patch::Pages::new(), patch::Pages::new());
+        for (&name, (row, value)) in &rows {
+            let named = |page: Bytes| patch::takes(&page).then_some((name, page));
+            old.extend(before(row)?.and_then(named));
+            new.extend(value.clone().and_then(named));
+        }
+        if !old.is_empty() && !new.is_empty() {
+            // It comes first, since it may read pages that are removed.
+            changes.push((
+                [prefix, patch::NAME].concat().into(),
+                Some(patch::between(&old, &new)),
+            ));
+            rows.retain(|name, _| !new.contains_key(name));
+        }
+        changes.extend(rows.into_values().cloned());
+    }
+    Ok(())
+}
+
+/// Applies what [`run`](super::run) has returned. What the shard has cached of its generations is out of date afterwards.
+///
+/// # Errors
+///
+/// The engine's, a row without a kind, and a patch that does not fit.
+pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, EngineError> {
+    for (row, value) in &ran.changes {
+        let (kind, body) = row.split_first().ok_or_else(|| malformed("row of a script"))?;
+        let is_data = [layout::DATA, layout::EXPIRY, layout::ELEMENT, layout::BURIED].contains(kind);
+        let space = if is_data { spaces.data } else { spaces.sessions };
+        let row = [&[*kind][..], &space.0.to_be_bytes(), body].concat();
+        if let (Some((prefix, patch::NAME)), Some(patch)) = (element_of(&row), value) {
+            for (name, page) in patch::apply(patch, |name| txn.get(&[prefix, name].concat()))? {
+                txn.put([prefix, &name].concat(), page);
+            }
+        } else {
+            txn.change(row.into(), value.clone());
+        }
+    }
+    Ok(Answer::Reply(ran.reply.clone()))
+}
+
+/// What all rows of an element's collection begin with, and its name.
+fn element_of(row: &[u8]) -> Option<(&[u8], &[u8])> {
+    match *row.first()? {
+        layout::ELEMENT => row.split_at_checked(layout::element_prefix_len()),
+        home::ELEMENT => row.split_at_checked(HEADER_BYTES + size_of::<u64>()),
+        _ => None,
+    }
+}
+
+/// The same for a row of a tree.
+fn page_of(row: &[u8]) -> Option<(&[u8], &[u8])> {
+    element_of(row).filter(|(_, name)| Tree::has_row(name))
+}
+
+fn bytes_of((row, value): &Change) -> usize {
+    row.len() + value.as_ref().map_or(0, Bytes::len)
+}
