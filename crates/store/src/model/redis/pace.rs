@@ -9,11 +9,14 @@ use quorate_proto::Op;
 
 /// The most repetitions in a tick.
 const REPEATS_MAX: usize = 32;
+/// The same for a sweep of expired fields, each of which takes several lookups. More would not fit into a tick, and only
+/// make the shard's commands wait.
+const FIELD_REPEATS_MAX: usize = 2;
 
 /// A leader's memory of its last sweeps.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// The last ones of each kind, and how many before each began at the same place.
+    /// The last ones of each kind, and how often each was to be repeated.
     last: Vec<(Op, usize)>,
     /// About where the last repetitions end in the log. No others follow until that is applied.
     end_index: u64,
@@ -26,8 +29,11 @@ impl Pace {
             return;
         }
         let with_streak = |sweep: &Op| {
-            let before = self.last.iter().find(|(before, _)| goes_on(before, sweep));
-            (sweep.clone(), before.map_or(0, |(_, streak)| streak + 1))
+            let streak = self
+                .last
+                .iter()
+                .find_map(|(before, streak)| Some(repeats_max(before, sweep)?.min(streak + 1)));
+            (sweep.clone(), streak.unwrap_or(0))
         };
         let now: Vec<_> = sweeps.iter().map(with_streak).collect();
         self.last.retain(|(before, _)| {
@@ -44,26 +50,52 @@ impl Pace {
     }
 }
 
-/// Whether a sweep has work that the one before has left.
-fn goes_on(before: &Op, sweep: &Op) -> bool {
+/// How often a sweep may be repeated, if it has work that the one before has left.
+fn repeats_max(before: &Op, sweep: &Op) -> Option<usize> {
     match (before, sweep) {
-        (Op::SweepElements { .. }, _) => before == sweep,
-        (Op::Sweep { due: before }, Op::Sweep { due }) => before.first() == due.first(),
-        (
-            Op::SweepDatabases {
-                due_from: from_before,
-                buried: before,
-                ..
-            },
-            Op::SweepDatabases { due_from, buried, .. },
-        ) => due_from.is_some() && due_from == from_before || buried.iter().any(|left| before.contains(left)),
-        _ => false,
+        (Op::SweepElements { .. }, _) => (before == sweep).then_some(REPEATS_MAX),
+        (Op::Sweep { due: before }, Op::Sweep { due }) => {
+            (before.first() == due.first()).then_some(FIELD_REPEATS_MAX)
+        }
+        (Op::SweepDatabases { due_from: before, .. }, Op::SweepDatabases { due_from, .. })
+            if due_from.is_some() && due_from == before =>
+        {
+            Some(FIELD_REPEATS_MAX)
+        }
+        (Op::SweepDatabases { buried: before, .. }, Op::SweepDatabases { buried, .. }) => buried
+            .iter()
+            .any(|left| before.contains(left))
+            .then_some(REPEATS_MAX),
+        _ => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sweeps_of_fields_do_not_pile_up() {
+        let of_databases = Op::SweepDatabases {
+            until_ms: 9,
+            due_from: Some("k".into()),
+            buried: vec![1],
+        };
+        for sweep in [
+            Op::Sweep {
+                due: vec![(1, "k".into())],
+            },
+            of_databases,
+        ] {
+            let mut pace = Pace::default();
+            let counts = [(); 5].map(|()| {
+                let mut sweeps = vec![sweep.clone()];
+                pace.repeat(&mut sweeps, u64::MAX, 0);
+                sweeps.len()
+            });
+            assert_eq!(counts, [1, 2, 3, 3, 3]);
+        }
+    }
 
     #[test]
     fn only_a_sweep_that_stays_is_repeated_and_only_when_the_last_ones_are_applied() {
