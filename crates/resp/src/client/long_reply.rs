@@ -160,9 +160,10 @@ impl ClientSession {
         };
     }
 
-    /// Whether a further slice can be written.
+    /// Whether a further slice of a long reply can be written.
+    #[must_use]
     #[inline]
-    pub(super) fn has_slice(&self) -> bool {
+    pub fn has_slice(&self) -> bool {
         matches!(self.ring.head(), Some(Entry::Long(long)) if long.unwritten.is_some())
             && self.output.len() <= self.limits().output_bytes_max
     }

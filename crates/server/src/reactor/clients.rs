@@ -85,12 +85,12 @@ impl Reactor {
         loop {
             self.with_session(at, |session, context| session.process(context));
             self.submit_requests()?;
-            if !self
-                .connections
-                .get(at)
-                .is_some_and(|connection| connection.session.paused())
-                || slice.is_over()
-            {
+            let is_over = match self.connections.get(at).map(|connection| &connection.session) {
+                Some(session) if session.has_slice() => slice.is_over_for_encoding(),
+                Some(session) if session.paused() => slice.is_over(),
+                _ => true,
+            };
+            if is_over {
                 return Ok(());
             }
             self.reply(&mut Slice::default())?;

@@ -7,15 +7,26 @@ use crate::clock;
 
 const SLICE_US: u64 = 2_000;
 
+/// For encoding a long reply. Its session gets two in a turn, and another client may wait for two turns.
+const SHORT_US: u64 = 400;
+
 /// A slice of time. It begins with the first look at it, so the first step always fits.
 #[derive(Default)]
 pub(super) struct Slice {
-    ends_us: Option<u64>,
+    began_us: Option<u64>,
 }
 
 impl Slice {
     pub(super) fn is_over(&mut self) -> bool {
+        self.has_lasted(SLICE_US)
+    }
+
+    pub(super) fn is_over_for_encoding(&mut self) -> bool {
+        self.has_lasted(SHORT_US)
+    }
+
+    fn has_lasted(&mut self, us: u64) -> bool {
         let now_us = clock::mono_us();
-        now_us >= *self.ends_us.get_or_insert(now_us + SLICE_US)
+        now_us >= *self.began_us.get_or_insert(now_us) + us
     }
 }
