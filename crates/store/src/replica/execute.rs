@@ -19,7 +19,7 @@ use crate::model::{self, Applying, Model, Note, prepared};
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// So many bytes of an entry count as a row. They may be a dozen arguments, each of which is decoded and perhaps written.
-const ENTRY_BYTES_PER_ROW: usize = 64;
+pub(crate) const ENTRY_BYTES_PER_ROW: usize = 64;
 
 /// How much work a run may do, in rows.
 #[derive(Clone, Copy)]

@@ -8,6 +8,7 @@ use crate::error::StoreError;
 use crate::membership::split_checker::propose_split;
 use crate::model::{self, Released, Round, RoundEnd, RoundOf, Rounded};
 use crate::pending::waiters::QueuedWrite;
+use crate::replica::execute::ENTRY_BYTES_PER_ROW;
 use crate::time::Times;
 
 impl<E: Engine> Store<E> {
@@ -51,7 +52,8 @@ impl<E: Engine> Store<E> {
         self.host.counters.script_rounds += 1;
         let (number, version) = (self.host.counters.script_rounds, self.host.version.in_force());
         let (model, context) = self.lend(times, at);
-        let round = model.begin_round(&context, number, version);
+        let mut round = model.begin_round(&context, number, version);
+        round.large_bytes = ENTRY_BYTES_PER_ROW.saturating_mul(self.host.options.work_rows_max as usize);
         self.host.out.rounds.push(Round(RoundOf::Shard(Box::new(round))));
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! What happens between the view of a read and the end of its job (rules J).
 
-use quorate_proto::{Answer, ForwardBody, Held, Look, Looked, Query, SecondLook, Wait};
+use quorate_proto::{Answer, ForwardBody, Held, Look, Looked, Query, Reply, SecondLook, Wait};
+use quorate_store::kv::scripts::{Library, Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{ClientOutcome, Job, JobKind, ReadFrom, Refusal, kv};
 
 use super::scene::*;
@@ -19,6 +20,7 @@ scenes! {
     a_collection_that_is_deleted_during_a_search_is_swept
     a_new_leader_parks_requests_until_a_job_has_read_what_is_prepared
     a_cold_swap_breaks_only_the_watches_of_keys_that_it_brings
+    a_large_entry_of_a_round_is_proposed_only_for_its_own_script
 }
 
 impl Scene {
@@ -267,5 +269,60 @@ fn a_cold_swap_breaks_only_the_watches_of_keys_that_it_brings(scene: &mut Scene)
         exec.watched = vec![(key.into(), kv::watches::numbers(&marks[0])[0])];
         let answers = scene.ask([exec.into_body(1, true)]);
         assert!(matches!(&answers[..], [Answer::Reply(reply)] if reply.is_nil() == (key == "there")));
+    }
+}
+
+/// Runs the arguments of a script as a command.
+struct Caller;
+
+impl Runner for Caller {
+    fn compile(&mut self, _: &[u8], _: &[u8]) -> Result<(), Vec<u8>> {
+        Ok(())
+    }
+
+    fn describe(&mut self, _: &[u8]) -> Result<Library, Vec<u8>> {
+        unreachable!()
+    }
+
+    fn run(&mut self, call: &ScriptCall<'_>, _: &[u8], shard: &mut Shard<'_, '_>) -> Result<Reply, Vec<u8>> {
+        Ok(shard.call(call.args.to_vec()).unwrap())
+    }
+
+    fn has_time(&self) -> bool {
+        true
+    }
+}
+
+fn a_large_entry_of_a_round_is_proposed_only_for_its_own_script(scene: &mut Scene) {
+    let set = |key, text: &str| {
+        let mut run = command(&["set", key]);
+        let call = ScriptCall {
+            caller: &"".into(),
+            source: Some(&"call".into()),
+            mode: ScriptMode::Write,
+            digest: &"0".repeat(40).into(),
+            function: None,
+            keys: &[key.into()],
+            args: &["set".into(), key.into(), text.to_owned().into()],
+        };
+        run.commands = vec![call.command()];
+        run.into_body(0, true)
+    };
+    let large = "v".repeat(70_000);
+    for (timeout_ms, a, b) in [
+        (200, "first", value("2")),
+        (60_000, "second", Answer::Bulk(large.clone().into())),
+    ] {
+        scene.send(set("a", a), None);
+        scene.timeout_ms = timeout_ms;
+        scene.send(set("b", &large), None);
+        scene.timeout_ms = 60_000;
+        scene.cluster.run();
+        let rounded = scene.store().effects().rounds.remove(0).run(&mut Caller);
+        scene.cluster.tick(10);
+        let times = scene.cluster.times;
+        scene.store().round_ended(times, rounded).unwrap();
+        assert_eq!(scene.outcomes_at(scene.leader).len(), 2);
+        assert!(scene.ask([get("a"), get("b")]) == [value(a), b]);
     }
 }

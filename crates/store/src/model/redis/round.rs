@@ -18,9 +18,6 @@ use crate::model::verdicts::Encoded;
 /// A round ends behind the write with which it has changed, published and replied so many bytes.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
 
-/// Smaller effects are left to the reactor.
-const ENCODED_BYTES_MIN: usize = 64 << 10;
-
 /// Writes, and the state behind all entries before them.
 pub(crate) struct Round {
     pub(crate) shard: ShardId,
@@ -35,6 +32,8 @@ pub(crate) struct Round {
     pub(super) audience: Arc<Audience>,
     /// With their deadlines made absolute and their watches judged. The first one has a script.
     pub(super) writes: Vec<(Op, Option<SessionWrite>)>,
+    /// Smaller effects are left to the reactor to encode.
+    pub(crate) large_bytes: usize,
     pub(crate) is_killed: Arc<AtomicBool>,
 }
 
@@ -79,7 +78,9 @@ impl Round {
             stamp_ms,
             behind_ms: Some(stamp_ms - self.time.wall_ms?),
             session: *session,
-            op: Op::Ran(Box::new(effects.take_if(|ran| is_large(ran))?)),
+            op: Op::Ran(Box::new(
+                effects.take_if(|ran| bytes_of(ran) >= self.large_bytes)?,
+            )),
         };
         let data = command.encode_to_bytes();
         if let Op::Ran(ran) = command.op {
@@ -158,13 +159,13 @@ impl Round {
     }
 }
 
-fn is_large(ran: &Ran) -> bool {
+fn bytes_of(ran: &Ran) -> usize {
     let rows = ran
         .changes
         .iter()
         .map(|(row, value)| row.len() + value.as_ref().map_or(0, |value| value.len()));
     let sent = ran.publications.iter().map(|sent| sent.bytes());
-    rows.chain(sent).sum::<usize>() + ran.reply.as_bytes().len() >= ENCODED_BYTES_MIN
+    rows.chain(sent).sum::<usize>() + ran.reply.as_bytes().len()
 }
 
 impl std::fmt::Debug for Round {

@@ -104,6 +104,7 @@ impl Redis {
             audience: Arc::clone(pubsub.audience()),
             writes: resolved,
             is_killed: Arc::default(),
+            large_bytes: usize::MAX,
         };
         self.queue.running = Some(Running {
             number: round.number,
@@ -132,7 +133,8 @@ impl Redis {
             wall_ms: round.began.wall_ms,
             scripts: effects.iter().flatten().count() as u64,
             writes: Vec::with_capacity(effects.len()),
-            last: rounded.last,
+            // Its write may have been sent back as late.
+            last: rounded.last.filter(|_| effects.len() <= round.writes.len()),
             left: None,
         };
         let mut writes = round.writes.into_iter();
