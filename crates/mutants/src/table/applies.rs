@@ -85,6 +85,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "applying",
+        name: "entry-of-a-late-script",
+        breaks: "O1: the entry of a script that was refused as late is proposed for the write before it",
+        suite: "holds",
+        check: "a large entry of a round is proposed only for its own script",
+        file: "crates/store/src/model/redis/rounds.rs",
+        original: "`effects.len() <= round.writes.len()`",
+        replacement: "true",
+    },
+    Mutant {
+        area: "applying",
         name: "job-wakes-nobody",
         breaks: "A3: blocked clients do not hear of the keys that a job has written",
         suite: "scenes",
