@@ -1,7 +1,7 @@
 //! What happens between the view of a read and the end of its job (rules J).
 
-use quorate_proto::{Answer, ForwardBody, Held, Look, Looked, Query, Reply, SecondLook, Wait};
-use quorate_store::kv::scripts::{Library, Runner, ScriptCall, ScriptMode, Shard};
+use quorate_proto::{Answer, ForwardBody, Held, Library, Look, Looked, Query, Reply, SecondLook, Wait};
+use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{ClientOutcome, Job, JobKind, ReadFrom, Refusal, kv};
 
 use super::scene::*;
@@ -299,7 +299,7 @@ fn a_large_entry_of_a_round_is_proposed_only_for_its_own_script(scene: &mut Scen
         let call = ScriptCall {
             caller: &"".into(),
             source: Some(&"call".into()),
-            mode: ScriptMode::Write,
+            mode: ScriptMode::Run,
             digest: &"0".repeat(40).into(),
             function: None,
             keys: &[key.into()],
