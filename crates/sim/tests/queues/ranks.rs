@@ -22,6 +22,7 @@ fn ranks_outlast_a_snapshot_and_a_split(seed: u64) -> Result<(), Violation> {
     scene.world.run_for(2 * SECOND)?;
     scene.world.start_node(late);
     scene.world.await_equal(1, 3 * SECOND)?;
+    // It changes so many rows of the tree that its entry has a patch.
     scene.ask(
         leader,
         "eval return redis.call('zremrangebyrank', '{t}z', 20, 99)",
