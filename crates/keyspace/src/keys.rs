@@ -250,12 +250,18 @@ impl<'t, 'v> Keys<'t, 'v> {
         self.open(key).map(|opened| opened.value)
     }
 
+    /// Decodes a collection. A small one is a single row, so its elements are charged by their bytes.
+    pub(crate) fn unpack<T: Collection>(&self, key: &[u8], stored: &Stored) -> Result<T, EngineError> {
+        self.txn.charge(stored.payload.len() as u64 / 64)?;
+        T::decode(&stored.payload, slot_of(key))
+    }
+
     /// A collection to change; empty if there is no such key.
     pub(crate) fn open<T: Collection>(&mut self, key: &[u8]) -> Result<Opened<T>, Stop> {
         let before = self.find(key)?;
         let value = match &before {
             None => T::default(),
-            Some(stored) if stored.kind == T::KIND => T::decode(&stored.payload, slot_of(key))?,
+            Some(stored) if stored.kind == T::KIND => self.unpack(key, stored)?,
             Some(_) => return Err(Failure::WRONG_TYPE.into()),
         };
         Ok(Opened { value, before })

@@ -1,5 +1,6 @@
 //! What commands and sweeps cost, in rows of an engine that passes over all that was ever removed.
 
+mod budget;
 mod churn;
 mod collections;
 mod engine;

@@ -97,6 +97,15 @@ impl Shard {
         self.send(lines.split(';').map(words).collect())
     }
 
+    /// Whether a command would be left to a job, with a budget of so many rows.
+    pub(super) fn passes_budget(&mut self, line: &str, rows: u64) -> bool {
+        let run = self.run_of(vec![line.split(' ').map(|word| word.to_owned().into()).collect()]);
+        let (op, view) = (self.op_of(run), Budgeted::new(&self.rows, rows));
+        let mut generations = self.copy().generations;
+        let applied = apply(&mut Txn::new(&view), SPACE, self.now_ms, &mut generations, &op);
+        applied.is_err_and(|error| error.is_postponed())
+    }
+
     /// What WATCH compares.
     pub(crate) fn fingerprint(&mut self, key: &'static str) -> Vec<Token> {
         self.send(vec![vec![FINGERPRINT.into(), key.into()]])

@@ -205,6 +205,8 @@ pub(super) fn walk<'k>(
             None => reader.select(tree, rank),
         };
         let entry = path.and_then(|path| -> Result<Pair, EngineError> {
+            // A leaf is one row, but its reader works on each of its entries.
+            keys.txn.charge(1)?;
             let Step { page, at, .. } = &place.insert(path).last;
             Ok((reader.key(page, *at)?, page.value(*at)))
         });

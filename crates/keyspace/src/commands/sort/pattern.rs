@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::collections::{Collection as _, Hash};
+use crate::collections::Hash;
 use crate::commands::Stop;
 use crate::keys::Keys;
 use crate::layout::slot_of;
@@ -70,7 +70,7 @@ impl Pattern {
         match (stored.kind, field) {
             (Kind::String, None) => Ok(Some(keys.whole(&key, &stored)?)),
             (Kind::Hash, Some(field)) => {
-                let hash = Hash::decode(&stored.payload, slot_of(&key))?;
+                let hash: Hash = keys.unpack(&key, &stored)?;
                 Ok(hash.get(keys, field)?)
             }
             _ => Ok(None),
