@@ -264,7 +264,8 @@ impl Default for StoreOptions {
             log_compaction: true,
             durable_every_bytes: 32 << 20,
             answers_bytes_max: 128 << 20,
-            work_rows_max: 1024,
+            // Less than a full sweep of elements, of which 32 may follow each other.
+            work_rows_max: 768,
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 64 << 10,
             session_ttl_ms: 24 * 3_600_000,

@@ -93,7 +93,8 @@ mod tests {
         let mut line = ApplyLine::default();
         line.shards.extend((1..=6).map(ShardId));
         assert_eq!(turn(&mut line, 0), [1, 2, 3, 4, 5, 6]);
-        assert_eq!(turn(&mut line, 1024), [1, 2, 3, 4]);
-        assert_eq!(turn(&mut line, 1024), [5, 6, 1, 2]);
+        let most = StoreOptions::default().work_rows_max;
+        assert_eq!(turn(&mut line, most), [1, 2, 3, 4]);
+        assert_eq!(turn(&mut line, most), [5, 6, 1, 2]);
     }
 }
