@@ -70,7 +70,10 @@ class SocketIo(App):
                 continue
             due += 1
             if len(positions) != 1:
-                self.failures.append(f"message {message} of server {sender} came {len(positions)} times to server {receiver}")
+                events = [(kill.at, f"kill of {self.ports.index(kill.port) + 1}") for kill in kills if kill.port in self.ports]
+                events += [(line.at, f"{line.worker} connected") for line in lines if line.words == ["up"]]
+                around = ", ".join(f"{what} at {when - at:+.1f} s" for when, what in sorted(events) if abs(when - at) < 6)
+                self.failures.append(f"message {message} of server {sender} came {len(positions)} times to server {receiver}; {around}")
             elif positions[0] < latest.get((sender, receiver), 0):
                 self.failures.append(f"message {message} of server {sender} came to server {receiver} before an earlier one")
             else:
