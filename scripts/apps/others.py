@@ -60,18 +60,23 @@ class SocketIo(App):
         for position, line in enumerate(lines):
             if line.words[0] == "got":
                 arrivals[int(line.words[1]), int(line.words[2]), line.worker].append(position)
+        answers = {(line.worker, int(line.words[1])): (line.at, " ".join(line.words[2:])) for line in lines if line.words[0] == "answered"}
         due, excused, latest = 0, collections.Counter(), {}
         for (sender, message, at), receiver in itertools.product(sent, range(1, len(self.ports) + 1)):
             if sender == receiver:
                 continue
             positions = arrivals[sender, message, receiver]
-            if any(since <= at <= to for since, to in gaps[sender] + gaps[receiver]):
+            # PUBLISH takes effect at some time before its answer, and may wait for an election.
+            answered, answer = answers.get((sender, message), (at, "no answer"))
+            if any(since <= answered and at <= to for since, to in gaps[sender] + gaps[receiver]):
                 excused[min(len(positions), 2)] += 1
                 continue
             due += 1
             if len(positions) != 1:
                 events = [(kill.at, f"kill of {self.ports.index(kill.port) + 1}") for kill in kills if kill.port in self.ports]
                 events += [(line.at, f"{line.worker} connected") for line in lines if line.words == ["up"]]
+                events += [(line.at, f"subscriber {line.worker} closed") for line in lines if line.words == ["closed"]]
+                events.append((answered, f"PUBLISH got {answer}"))
                 around = ", ".join(f"{what} at {when - at:+.1f} s" for when, what in sorted(events) if abs(when - at) < 6)
                 self.failures.append(f"message {message} of server {sender} came {len(positions)} times to server {receiver}; {around}")
             elif positions[0] < latest.get((sender, receiver), 0):

@@ -9,6 +9,11 @@ process.on("unhandledRejection", complain);
 
 const pair = [connect(process.env.URL), connect(process.env.URL)];
 pair.forEach((one) => one.on("ready", () => pair.every(({ status }) => status === "ready") && record("up")));
+pair[1].on("ready", () => pair[1].once("close", () => record("closed")));
+// The adapter publishes within `emit`.
+let published;
+const publish = pair[0].publish.bind(pair[0]);
+pair[0].publish = (...args) => (published = publish(...args));
 const http = require("http").createServer();
 const server = new Server(http, { adapter: createAdapter(...pair) });
 
@@ -19,6 +24,8 @@ http.listen(0, "127.0.0.1", () => {
   setInterval(() => {
     record("sent", ++number);
     server.emit("news", process.env.WORKER, number);
+    const sent = number;
+    published.then(() => "OK", (error) => error.message).then((answer) => record("answered", sent, answer));
   }, 50);
   setInterval(() => server.fetchSockets().then((sockets) => record("sockets", sockets.length), complain), 500);
 });
