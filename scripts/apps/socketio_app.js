@@ -24,6 +24,7 @@ http.listen(0, "127.0.0.1", () => {
   setInterval(() => {
     record("sent", ++number);
     server.emit("news", process.env.WORKER, number);
+    published.catch(complain);
     const sent = number;
     published.then(() => "OK", (error) => error.message).then((answer) => record("answered", sent, answer));
   }, 50);
