@@ -15,6 +15,7 @@ use quorate_storage::{Identity, StoreId};
 use quorate_store::{Store, StoreError, worker_of};
 
 use crate::address_book::AddressBook;
+use crate::allocator::Purger;
 use crate::certificates::Certificates;
 use crate::config::{ConfigError, ServerConfig};
 use crate::data_dir::{DataDir, DataDirError};
@@ -151,6 +152,7 @@ pub fn run_and_tell(
 ) -> Result<(), RunError> {
     let certificates = Certificates::load(&config.security.files)
         .map_err(|error| ConfigError::Unusable(error.to_string()))?;
+    let _purger = Purger::start().map_err(RunError::os("starting the purge thread"))?;
     descriptors::raise();
     config.settings.connections_max =
         descriptors::clients_max(config.connections_max, log_segments_max(&config));
