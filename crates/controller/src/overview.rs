@@ -15,7 +15,7 @@ use quorate_store::rsm::{CONTROLLER, Leadership, Limits};
 
 use crate::liveness::Liveness;
 use crate::recovery::Survivors;
-use crate::schedule::{self, Circumstances, Cluster, Operators, Task};
+use crate::schedule::{self, COLD, Circumstances, Cluster, Operators, Task};
 use crate::shard_map::{Known, ShardMap};
 
 /// Microseconds for which a store must have drained before it can be removed. A replica that was sent to it earlier has
@@ -42,8 +42,10 @@ pub struct Overview {
     draining: BTreeMap<StoreId, u64>,
     /// When the schedulers last ran.
     round_us: Option<u64>,
-    /// Set if they found nothing to do then, and no shard has changed since. Another run would find the same.
+    /// Set if they found nothing to do then, and no report has told them anything new since. Another run would find the same.
     content_in: Option<Circumstances>,
+    /// Whether all shards were cold in that run. Until one is not, loads decide nothing.
+    were_all_cold: bool,
 }
 
 impl Overview {
@@ -60,6 +62,7 @@ impl Overview {
             draining: BTreeMap::new(),
             round_us: None,
             content_in: None,
+            were_all_cold: false,
         }
     }
 
@@ -83,7 +86,7 @@ impl Overview {
             if !self
                 .map
                 .get(shard.shard)
-                .is_some_and(|known| is_placed_alike(known, shard))
+                .is_some_and(|known| is_placed_alike(known, shard, self.were_all_cold))
             {
                 self.content_in = None;
             }
@@ -151,6 +154,7 @@ impl Overview {
             return;
         }
         let view = schedule::seen(now_us, cluster, &self.map, &self.liveness);
+        self.were_all_cold = view.shards.values().all(|of| of.load < COLD);
         self.operators.round(now_us, view, limits, counters);
         self.content_in = circumstances.filter(|_| self.operators.is_idle(now_us));
     }
@@ -212,10 +216,11 @@ impl Overview {
 
 /// Whether a report tells the schedulers nothing new. They do not look at sizes. The controller's load is its heartbeats,
 /// which vary a little all the time.
-fn is_placed_alike(known: &Known, told: &ShardHeartbeat) -> bool {
+fn is_placed_alike(known: &Known, told: &ShardHeartbeat, were_all_cold: bool) -> bool {
     let last = &known.last;
+    let is_alike = |load| load == known.load || were_all_cold && load < COLD;
     (last.epoch, last.leader, &last.members) == (told.epoch, told.leader, &told.members)
-        && (told.shard == CONTROLLER || told.load.is_none_or(|load| load == known.load))
+        && (told.shard == CONTROLLER || told.load.is_none_or(is_alike))
 }
 
 fn row(now_us: u64, known: &Known) -> ShardRow {

@@ -13,7 +13,7 @@ use super::{Operator, Reason, Task, balance_leaders};
 /// Operations per second from which on a shard counts as busy.
 const HOT: u64 = 500;
 /// Below this load a shard is placed by number alone.
-const COLD: u64 = HOT / 2;
+pub(crate) const COLD: u64 = HOT / 2;
 /// A difference of one part in so many of what the busier store serves is left alone.
 const DEAD_BAND: u64 = 8;
 

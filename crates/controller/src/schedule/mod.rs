@@ -32,6 +32,7 @@ use quorate_proto::{Epoch, Manage, Order};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::Limits;
 
+pub(crate) use hot_shards::COLD;
 pub use operators::{BEGIN_US, END_US, Operators, REST_US, RETURN_US, Running};
 pub(crate) use seen::{Circumstances, is_warm};
 pub use seen::{Cluster, Kept, seen};
