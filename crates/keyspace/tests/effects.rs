@@ -1,13 +1,14 @@
 //! A script that just fitted with the old forms of large keys fits with the new ones, and its entry makes the same rows.
 
 use bytes::Bytes;
-use quorate_keyspace::scripts::{self, Runner, ScriptCall, ScriptMode, Setting, Shard};
+use quorate_keyspace::scripts::{self, Runner, ScriptCall, Setting, Shard};
 use quorate_keyspace::{KeyEvents, Space, Spaces, Txn};
 use quorate_proto::{Answer, Feature, ForwardBody, Library, Op, Ran, Reply, Run, Token};
 use quorate_random::Rng;
 
 use crate::model::{MapView, SPACE};
 use crate::redis::line;
+use crate::scripts::call_with;
 
 const LIMIT: usize = 64 << 20;
 const SPACES: Spaces = Spaces {
@@ -90,16 +91,7 @@ impl Subject {
 
     /// The effects of a script that runs them, and then sets a string of so many bytes.
     fn script(&self, lines: &str, ballast: usize) -> Ran {
-        let text = &Bytes::from("text");
-        let call = ScriptCall {
-            caller: text,
-            function: None,
-            source: Some(text),
-            mode: ScriptMode::Run,
-            digest: text,
-            keys: &[],
-            args: &[],
-        };
+        let call = call_with(&[]);
         let setting = Setting {
             counts: &Default::default(),
             spaces: SPACES,

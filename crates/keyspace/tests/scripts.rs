@@ -36,18 +36,23 @@ impl Runner for Caller {
     }
 }
 
-fn error_of(command: &str, cluster_version: u16) -> Option<Bytes> {
-    let text = &Bytes::from("text");
-    let args = &line(command);
-    let call = ScriptCall {
-        caller: text,
+/// A call of a script whose text does not matter.
+pub(crate) fn call_with(args: &[Bytes]) -> ScriptCall<'_> {
+    static TEXT: Bytes = Bytes::from_static(b"text");
+    ScriptCall {
+        caller: &TEXT,
         function: None,
-        source: Some(text),
+        source: Some(&TEXT),
         mode: ScriptMode::Run,
-        digest: text,
+        digest: &TEXT,
         keys: &[],
         args,
-    };
+    }
+}
+
+fn error_of(command: &str, cluster_version: u16) -> Option<Bytes> {
+    let args = &line(command);
+    let call = call_with(args);
     let run = Run {
         keys: Vec::new(),
         commands: vec![call.command()],

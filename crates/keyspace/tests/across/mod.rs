@@ -3,13 +3,13 @@
 mod shards;
 
 use bytes::Bytes;
-use quorate_keyspace::scripts::{ScriptCall, ScriptMode};
 use quorate_keyspace::{across, commands};
 use quorate_proto::{Reply, Resp, Run};
 use quorate_random::Rng;
 
 use self::shards::{Part, Shards};
 use crate::redis::{generators, line};
+use crate::scripts::call_with;
 
 fn run_of(mut commands: Vec<Vec<Bytes>>, seed: u64) -> Run {
     commands.iter_mut().for_each(|args| commands::correct(args));
@@ -176,16 +176,7 @@ fn many_misses_take_few_passes() {
             many(2000, "n# 1")
         ),
     );
-    let text = &Bytes::from("text");
-    let script = ScriptCall {
-        caller: text,
-        function: None,
-        source: Some(text),
-        mode: ScriptMode::Run,
-        digest: text,
-        keys: &[],
-        args: &[],
-    };
+    let script = call_with(&[]);
     for (batch, last, passes_max) in [
         (vec![parse("rpoplpush l m"); 30], "1970", 4),
         (vec![parse(&format!("sadd s {}", many(2500, "#")))], ":500", 3),
