@@ -41,5 +41,9 @@ fn ranks_outlast_a_snapshot_and_a_split(seed: u64) -> Result<(), Violation> {
     // Leaves that lose most of their members, but not all.
     let thinned = Vec::from_iter((100..160).filter(|number| number % 6 > 0).map(member));
     scene.ask(late, &format!("zrem {{t}}copy {}", thinned.join(" ")), "50")?;
+    // The same by a script, whose patch keeps the cells on both sides of each gap.
+    let thin = "for rank = 78, 0, -3 do redis.call('zremrangebyrank', '{t}z', rank, rank) end return 0";
+    scene.ask(leader, &format!("eval {thin}"), "0")?;
+    scene.ask(late, &format!("zrank {{t}}z {}", member(150)), "46")?;
     scene.end()
 }
