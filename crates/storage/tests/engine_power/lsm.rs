@@ -23,6 +23,22 @@ fn it_keeps_the_contract_with_many_small_tables() {
     suite::run(&mut Lsm::new("small", small()));
 }
 
+#[test]
+fn a_flush_drains_the_cache_of_the_device_and_fails_if_that_does() {
+    let mut factory = Lsm::new("drained", LsmOptions::default());
+    factory.reset();
+    let (mut engine, device) = (factory.open(), factory.device.clone().unwrap());
+    device.fail_drains();
+    // A flush may be over before the other thread has had a core.
+    let failure = (0..20).find_map(|_| {
+        let pairs = (0..10_000).map(|n| (format!("{n:05}").into(), vec![1; 1000].into()));
+        let loaded = engine.bulk_load(pairs.collect());
+        loaded.and_then(|()| engine.durability().make_durable()).err()
+    });
+    let failure = failure.unwrap().to_string();
+    assert!(failure.contains("os error 5"), "{failure}");
+}
+
 impl crate::space::OnDisk for Lsm {
     fn path(&self) -> PathBuf {
         self.path()

@@ -64,6 +64,7 @@ pub struct Device {
 #[derive(Clone, Default)]
 struct State {
     syncs: u64,
+    fails_drains: bool,
     fails_at: Option<u64>,
     /// By inode.
     files: HashMap<u64, Synced>,
@@ -162,6 +163,11 @@ impl Device {
         self.state().fails_at.take().is_none()
     }
 
+    /// Has the syncs of the lock file fail, which empty the device's cache.
+    pub fn fail_drains(&self) {
+        self.state().fails_drains = true;
+    }
+
     pub fn image(&self) -> Image {
         self.image_of(&self.state())
     }
@@ -178,6 +184,9 @@ impl Device {
     /// Returns false if the sync fails.
     fn sync(&self, path: &Path, descriptor: c_int) -> bool {
         let mut state = self.state();
+        if state.fails_drains && path.ends_with("lock") {
+            return false;
+        }
         state.syncs += 1;
         if state.images.is_some() {
             let image = self.image_of(&state);

@@ -21,7 +21,7 @@ use std::io;
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor};
@@ -40,7 +40,7 @@ use self::file::TableFile;
 use self::reader::Reader;
 use self::run::Run;
 pub(super) use self::run::RunCursor;
-use super::growing::Growing;
+use super::growing::{Growing, Writeback};
 use super::locks::{locked, read};
 use super::merge::{Course, Cursor, Merge};
 use super::pace::Pace;
@@ -191,6 +191,7 @@ pub(super) struct Tree {
     skipped: Arc<AtomicU64>,
     path: PathBuf,
     room: Arc<Room>,
+    growing: Growing,
     pub(super) merges: Arc<Pace>,
     pub(super) flushes: Pace,
     seqno: SequenceNumberCounter,
@@ -216,7 +217,7 @@ impl Tree {
         let guard = Arc::new(Guard {
             room: Arc::clone(room),
             pace: Arc::new(Pace::of_merges()),
-            growing: Mutex::default(),
+            growing: OnceLock::new(),
         });
         let open_files = Arc::new(DescriptorTable::new(options.open_files.max(10)));
         let config = Config::new(path, seqno.clone(), visible.clone())
@@ -236,7 +237,12 @@ impl Tree {
             Ok(AnyTree::Blob(_)) => return Err(failed("open", path, "not a tree of this engine")),
             Err(error) => return Err(failed("open", path, error)),
         };
-        *locked(&guard.growing) = Some((path.join(TABLES), tree.table_id_counter.clone()));
+        let growing = guard.growing.get_or_init(|| Growing {
+            folder: path.join(TABLES),
+            ids: tree.table_id_counter.clone(),
+            neighbor: Arc::clone(&lock),
+            failure: Arc::default(),
+        });
         let next = tree
             .get_highest_persisted_seqno()
             .map_or(0, |highest| highest + 1);
@@ -249,6 +255,7 @@ impl Tree {
             skipped: Arc::default(),
             path: path.to_path_buf(),
             room: Arc::clone(room),
+            growing: growing.clone(),
             merges: Arc::clone(&guard.pace),
             flushes: Pace::of_flushes(),
             seqno,
@@ -320,7 +327,7 @@ impl Tree {
         }
         let _writing = locked(&self.writing);
         let seqno = self.seqno.next();
-        let mut growing = Growing::new(self.path.join(TABLES), self.tree().table_id_counter.clone());
+        let writeback = self.growing.write_back();
         let mut bytes = 0;
         let items = changes.map(|Item(mut item)| {
             let before = bytes;
@@ -328,7 +335,6 @@ impl Tree {
             self.flushes.give_way(before..bytes, &self.room);
             if bytes >= LOOKED_AFTER_BYTES {
                 bytes = 0;
-                growing.look();
                 if self.room.is_closing() {
                     return Err(closed());
                 }
@@ -350,6 +356,8 @@ impl Tree {
             }
             Err(error) => return Err(failed(ACTION, &self.path, error)),
         };
+        drop(writeback);
+        self.check_device(ACTION)?;
         if tables.is_empty() {
             return Ok(Step::Nothing);
         }
@@ -389,7 +397,9 @@ impl Tree {
     fn changing(&self, change: impl FnOnce() -> Result<(), Error>) -> Result<Step, EngineError> {
         self.begin_to_compress();
         let before = self.tree().current_version().id();
-        match change() {
+        let changed = change();
+        self.check_device("merge")?;
+        match changed {
             Ok(()) if self.tree().current_version().id() == before => Ok(Step::Nothing),
             Ok(()) => Ok(Step::Done),
             Err(_) if self.room.is_closing() => Ok(Step::Nothing),
@@ -399,6 +409,11 @@ impl Tree {
             }
             Err(error) => Err(failed("merge", &self.path, error)),
         }
+    }
+
+    fn check_device(&self, action: &'static str) -> Result<(), EngineError> {
+        let failure = self.growing.failure.get();
+        failure.map_or(Ok(()), |error| Err(failed(action, &self.path, error)))
     }
 
     /// Removes the files of what was given up. For the thread that merges; `held` are all versions that are in use.
@@ -501,14 +516,15 @@ pub(super) fn failed(action: &'static str, path: &Path, error: impl std::fmt::Di
 struct Guard {
     room: Arc<Room>,
     pace: Arc<Pace>,
-    /// The folder of the tables, and what gives them their numbers. Known when the tree is open.
-    growing: Mutex<Option<(PathBuf, SequenceNumberCounter)>>,
+    /// Known when the tree is open.
+    growing: OnceLock<Growing>,
 }
 
 struct Merging {
     room: Arc<Room>,
     pace: Arc<Pace>,
-    growing: Option<Growing>,
+    growing: Growing,
+    _writeback: Writeback,
     bytes: usize,
 }
 
@@ -518,11 +534,12 @@ impl Factory for Guard {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let growing = locked(&self.growing).clone();
+        let growing = self.growing.get().expect("only an open tree merges");
         Box::new(Merging {
             room: Arc::clone(&self.room),
             pace: Arc::clone(&self.pace),
-            growing: growing.map(|(folder, ids)| Growing::new(folder, ids)),
+            growing: growing.clone(),
+            _writeback: growing.write_back(),
             bytes: 0,
         })
     }
@@ -535,8 +552,8 @@ impl CompactionFilter for Merging {
         self.pace.give_way(before..self.bytes, &self.room);
         if self.bytes >= LOOKED_AFTER_BYTES {
             self.bytes = 0;
-            if let Some(growing) = &mut self.growing {
-                growing.look();
+            if let Some(error) = self.growing.failure.get() {
+                return Err(io::Error::other(error.clone()).into());
             }
             if self.room.is_closing() {
                 return Err(closed());
