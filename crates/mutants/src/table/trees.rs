@@ -48,7 +48,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "patch-keeps-a-removed-cell",
         breaks: "a patch joins two kept parts of a page over the cell that a script has removed between them",
         suite: "scenes",
-        check: "a tree keeps its invariants",
+        check: "a process stops only for what its disks do",
         file: "crates/keyspace/src/collections/tree/patch.rs",
         original: "a.0 == b.0 && `a.1.end == b.1.start`",
         replacement: "a.1.end <= b.1.start",
