@@ -75,7 +75,8 @@ mod tests {
     /// The tests of this crate have another allocator, so nothing else uses mimalloc.
     #[test]
     fn only_the_purger_returns_memory_to_the_system() {
-        const BYTES: usize = 1 << 20;
+        // The large block goes straight to an arena. The small one's page stays with its thread until that tidies.
+        const SIZES: [usize; 2] = [512, 1 << 20];
         // SAFETY: it reads a number.
         assert_eq!(
             unsafe { mi_option_get(PURGE_DELAY) },
@@ -84,21 +85,21 @@ mod tests {
         );
         drop(Purger::start().unwrap());
         // SAFETY: the block is written within its size, and only its address is used after it is freed.
-        let middle = unsafe {
-            let block = mi_malloc(BYTES);
+        let middles = SIZES.map(|bytes| unsafe {
+            let block = mi_malloc(bytes);
             assert!(!block.is_null());
-            block.cast::<u8>().write_bytes(1, BYTES);
+            block.cast::<u8>().write_bytes(1, bytes);
             mi_free(block);
-            block.addr() + BYTES / 2
-        };
+            block.addr() + bytes / 2
+        });
         // Beyond mimalloc's own delay.
         std::thread::sleep(2 * PURGE_EVERY);
         tidy();
-        assert!(is_resident(middle));
+        assert_eq!(middles.map(is_resident), [true; 2]);
         let _purger = Purger::start().unwrap();
         assert!((0..100).any(|_| {
             std::thread::sleep(PURGE_EVERY);
-            !is_resident(middle)
+            middles.map(is_resident) == [false; 2]
         }));
     }
 }
