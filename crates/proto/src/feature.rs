@@ -8,7 +8,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest version of a cluster that this build supports. It is also the newest version of the peers' protocol
 /// that this build speaks, which tells other nodes that it supports it.
-pub const CLUSTER_VERSION_MAX: u16 = 11;
+pub const CLUSTER_VERSION_MAX: u16 = 12;
 
 /// A feature that needs a version of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,6 +61,16 @@ pub enum Feature {
     Sleep,
     /// Each worker has connections of its own. It holds between two stores that know it, also before the switch.
     Strands,
+    /// A quarantined replica learns the members of its shard from the replicas that it asks for their terms.
+    RepairAfterChanges,
+    /// Leaders report which replicas can vote and have caught up.
+    ReplicaHealth,
+    /// Requests reach a store through a third one while the direct link is cut.
+    Relays,
+    /// In a transaction over shards, the clock of each shard's leader decides the deadlines of its keys.
+    ShardClocks,
+    /// Subscribers get messages in the order in which their commands took effect, whichever shards publish them.
+    MessageOrder,
 }
 
 impl Feature {
@@ -96,6 +106,11 @@ impl Feature {
             Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups | Feature::ScriptReads => 9,
             Feature::CrossShard => 10,
             Feature::LargeKeys | Feature::Sleep | Feature::Strands => 11,
+            Feature::RepairAfterChanges
+            | Feature::ReplicaHealth
+            | Feature::Relays
+            | Feature::ShardClocks
+            | Feature::MessageOrder => 12,
         }
     }
 }
