@@ -190,13 +190,13 @@ mod tests {
     /// A run that fails as soon as two certain faults have struck, if there are two clients and four nodes.
     fn artificial(options: &Options) -> Option<Failure> {
         const NEEDED: [u64; 2] = [3, 17];
-        let plan = Plan::derive(5, Profile::Everything, options);
+        let plan = Plan::derive(5, Profile::Queues, options);
         let strikes: Vec<u64> = (1..=40).filter(|n| !options.skip_faults.contains(n)).collect();
         let there = NEEDED.iter().all(|number| strikes.contains(number));
         let kinds = plan.uses(plan.faults[0].0) && plan.uses(plan.faults[2].0);
         (there && kinds && plan.load.clients >= 2 && plan.nodes >= 4).then(|| Failure {
             seed: 5,
-            profile: Profile::Everything,
+            profile: Profile::Queues,
             options: options.clone(),
             at_us: 7_000_000 + strikes.len() as u64,
             strikes,

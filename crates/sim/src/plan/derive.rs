@@ -6,6 +6,7 @@ use quorate_store::StoreOptions;
 use quorate_store::rsm::{Limits, Policy};
 
 use super::fault::is_used;
+use super::workloads::Workloads;
 use super::{
     BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
     QueuePlan, Size, TransactionPlan,
@@ -24,6 +25,7 @@ impl Plan {
         let (mut rng, mut apart) = (Rng::new(seed ^ 0xC0FF_EE00), Rng::new(seed ^ 0x4D45_4D42));
         let (rng, apart) = (&mut rng, &mut apart);
         let is_full = options.size == Size::Full;
+        let workloads = Workloads::draw(seed, profile);
         let nodes = *rng.pick(sizes(profile, is_full));
         let nodes = options.nodes.unwrap_or(nodes);
         let shards = *rng.pick(&[1, 1, 2, 3, 4]);
@@ -32,9 +34,9 @@ impl Plan {
             Profile::Placement => Rng::new(seed ^ 0x5AAD).range(2, 9) as u16,
             // Reads and writes are to meet on few keys.
             Profile::Followers => 1,
-            // Its subject has shards of its own.
-            Profile::Ordered => 1,
-            Profile::Transactions => shards.max(2),
+            _ if workloads.transactions => shards.max(2),
+            // Ordered keys have shards of their own.
+            _ if workloads.ordered => 1,
             _ => shards,
         };
         let mut store = store_options(seed, profile, rng);
@@ -45,7 +47,7 @@ impl Plan {
         let (spares, placing) = placing(seed, profile);
         let is_placed = spares > 0;
         let mut faults = faults_of(profile, store.leases, rng);
-        faults.extend(operations_of(profile, placing, apart));
+        faults.extend(operations_of(profile, workloads, placing, apart));
         // Where disks rot nothing moves yet: see docs/internals/testing.md.
         if faults.iter().any(|(fault, _)| fault.moves()) {
             faults.retain(|(fault, _)| *fault != Fault::Rot);
@@ -73,13 +75,15 @@ impl Plan {
         if profile == Profile::Followers {
             (load.keys, load.read_percent, load.follower_percent) =
                 (1, apart.range(50, 80), apart.range(50, 90));
+        } else if workloads.follower_reads {
+            load.follower_percent = apart.range(20, 90);
         }
-        let queues = queue_plan(seed, profile, is_full).filter(|_| load.clients > 0);
+        let queues = (workloads.queues && load.clients > 0).then(|| queue_plan(seed, profile, is_full));
         if queues.is_some() {
             // Two waits would take all room.
             store.requests_max = store.requests_max.max(1_000);
         }
-        let ordered = (profile == Profile::Ordered && load.clients > 0).then(|| ordered_plan(apart));
+        let ordered = (workloads.ordered && load.clients > 0).then(|| ordered_plan(apart));
         if ordered.is_some() {
             store.requests_max = store.requests_max.max(1_000);
             store.txn_retention_ms = *apart.pick(&[0, 300, 1_000, 2_000]);
@@ -133,11 +137,11 @@ impl Plan {
             // As many operations, in less time.
             plan.load.think_us_max = plan.load.think_us_max * 2 / 3;
         }
-        if profile == Profile::Transactions {
-            plan.load_with_transactions(options, apart);
-        }
-        if matches!(profile, Profile::Followers | Profile::Ordered) {
+        if profile == Profile::Followers || workloads.ordered {
             plan.condense(options);
+        }
+        if workloads.transactions {
+            plan.load_with_transactions(options, apart);
         }
         plan
     }
@@ -370,9 +374,16 @@ fn faults_of(profile: Profile, leases: bool, rng: &mut Rng) -> Vec<(Fault, u64)>
 }
 
 /// What operators do, each with its weight.
-fn operations_of(profile: Profile, placing: Vec<(Fault, u64)>, apart: &mut Rng) -> Vec<(Fault, u64)> {
+fn operations_of(
+    profile: Profile,
+    workloads: Workloads,
+    placing: Vec<(Fault, u64)>,
+    apart: &mut Rng,
+) -> Vec<(Fault, u64)> {
     let mut used = Vec::new();
     match profile {
+        // The clients of ordered keys split, too.
+        _ if workloads.ordered => used.extend([(Fault::Split, 1), (Fault::Members, apart.range(2, 8))]),
         Profile::Users => used.push((Fault::Members, 2)),
         Profile::Moves => used.push((Fault::Members, 12)),
         Profile::Everything => {
@@ -385,8 +396,6 @@ fn operations_of(profile: Profile, placing: Vec<(Fault, u64)>, apart: &mut Rng) 
         }
         // In these seeds disks may rot.
         Profile::Transactions if apart.one_in(4) => {}
-        // Its clients split, too.
-        Profile::Ordered => used.extend([(Fault::Split, 1), (Fault::Members, apart.range(2, 8))]),
         Profile::Queues | Profile::Transactions => used.extend([
             (Fault::Split, apart.range(2, 8)),
             (Fault::Members, apart.range(2, 8)),
@@ -433,20 +442,19 @@ fn net_plan(profile: Profile, store: &StoreOptions, uses: impl Fn(Fault) -> bool
     }
 }
 
-/// Every third seed of profile everything has a few such clients.
-fn queue_plan(seed: u64, profile: Profile, is_full: bool) -> Option<QueuePlan> {
+/// Profile queues has more such clients than profile everything, and busier ones.
+fn queue_plan(seed: u64, profile: Profile, is_full: bool) -> QueuePlan {
     let mut rng = Rng::new(seed ^ 0x0B10_CCED);
     let (clients, think_us) = match profile {
         Profile::Queues => (4, 100_000),
-        Profile::Everything if seed % 3 == 2 => (3, 300_000),
-        _ => return None,
+        _ => (3, 300_000),
     };
     let think_us = if is_full { 2 * think_us } else { think_us / 2 };
-    Some(QueuePlan {
+    QueuePlan {
         producers: rng.range(2, clients),
         workers: rng.range(2, clients + 1),
         think_us_max: rng.range(think_us, 3 * think_us),
-    })
+    }
 }
 
 fn ordered_plan(rng: &mut Rng) -> OrderedPlan {

@@ -8,6 +8,7 @@ mod fault;
 mod options;
 mod profile;
 mod schedule;
+mod workloads;
 
 use bytes::Bytes;
 use quorate_proto::{Labels, ZONE};
@@ -183,9 +184,9 @@ pub struct Plan {
     pub load: LoadPlan,
     /// More load, in some seeds.
     pub queues: Option<QueuePlan>,
-    /// Load on ordered keys, in their profile.
+    /// Load on ordered keys, in some seeds.
     pub ordered: Option<OrderedPlan>,
-    /// Transactions over shards. They flush, so they take the place of all other load.
+    /// Transactions over shards. They flush, so they take the place of all other load on Redis's keys.
     pub transactions: Option<TransactionPlan>,
     /// Virtual microseconds that every round of scripts takes; none: it is left to chance.
     pub round_us: Option<u64>,

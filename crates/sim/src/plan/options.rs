@@ -7,7 +7,8 @@ use crate::trace::Sink;
 /// How much of a seed is simulated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Size {
-    /// At least a minute of virtual time, 2,000 operations and 5 faults. Profile transactions has dense runs of eight seconds.
+    /// At least a minute of virtual time, 2,000 operations and 5 faults. Seeds with transactions over shards or ordered
+    /// keys, and those of profile followers, are dense runs of 8 to 12 seconds.
     #[default]
     Full,
     /// A few seconds, for tests that run all the time.

@@ -25,7 +25,7 @@ pub enum Profile {
     /// Groups join and leave, stores are born, drained and removed, while the schedulers carry the shards to where they
     /// are to be and processes die in the middle of it.
     Placement,
-    /// All of it at once.
+    /// All faults, and in each seed a random mix of the workloads.
     Everything,
     /// Users are made, changed and deleted while processes die and the network is divided (rules U).
     Users,

@@ -1,0 +1,33 @@
+//! Which kinds of clients a seed has. A profile that is named after a workload always has it. Profile `everything` draws
+//! a mix for each seed: all workloads in every seed would cost several times as much, and each would get less done.
+
+use super::Profile;
+use crate::rng::Rng;
+
+/// The workloads that a seed has in addition to, or in place of, the clients of strings and collections.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Workloads {
+    /// Scripts, blocking commands, streams and messages.
+    pub(super) queues: bool,
+    /// Followers may serve the reads of strings and collections.
+    pub(super) follower_reads: bool,
+    /// Transactions on ordered keys, and raw keys.
+    pub(super) ordered: bool,
+    /// Transactions over shards. Their clients flush database 0, so no other client of Redis runs beside them.
+    pub(super) transactions: bool,
+}
+
+impl Workloads {
+    pub(super) fn draw(seed: u64, profile: Profile) -> Self {
+        let mut rng = Rng::new(seed ^ 0x3012_C10A);
+        let mut has =
+            |own: Profile, one_in| profile == own || profile == Profile::Everything && rng.one_in(one_in);
+        let transactions = has(Profile::Transactions, 4);
+        Self {
+            queues: has(Profile::Queues, 3) && !transactions,
+            follower_reads: has(Profile::Followers, 3),
+            ordered: has(Profile::Ordered, 6),
+            transactions,
+        }
+    }
+}
