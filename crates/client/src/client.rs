@@ -1,6 +1,7 @@
 //! The client: the state that its handles share, and how it runs a command.
 
 mod running;
+mod seeds;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -8,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_client_core::{
-    AttemptEnd, Effect, Errand, Machine, Mode, Moment, Once, Route, Settings, Step, unexpected,
+    AttemptEnd, Effect, Errand, Machine, Moment, Once, Route, Settings, Step, unexpected,
 };
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep_until, timeout_at};
@@ -86,12 +87,13 @@ enum Via<'a> {
 
 impl Client {
     /// Creates a client that knows these nodes, `host:port` or [URLs](Endpoint), and learns the others from them. It
-    /// tries them in order until one answers. What a URL says of login, TLS and database holds for all nodes.
+    /// tries them in order until one answers, and asks the next one as well if a node takes more than 250 ms. What a URL
+    /// says of login, TLS and database holds for all nodes.
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if none answers, with the reason of the last one. [`Error::Refused`] if the login or a
-    /// URL is wrong.
+    /// [`Error::Unavailable`] if none answers. With several nodes its reason is [`Reason::NoConnection`] for the first,
+    /// and the text goes on with the cause for each of the others. [`Error::Refused`] if the login or a URL is wrong.
     ///
     /// # Panics
     ///
@@ -110,35 +112,8 @@ impl Client {
         options: Options,
     ) -> Result<Self, Error> {
         let client = Self::new(nodes, options);
-        let shared = &client.shared;
-        let seeds = shared.machine().nodes().to_vec();
-        let until = Instant::now() + client.deadline;
-        let mut last = Error::Unavailable(Reason::NoNode);
-        for addr in seeds {
-            let route = Route {
-                addr,
-                mode: Mode::Proxy,
-            };
-            let end = shared
-                .pool
-                .ask(
-                    &route,
-                    frame(&Frame::default(), Errand::ReadMap.args(), None),
-                    until,
-                )
-                .await;
-            let first = shared.machine().first_map(end, &route, shared.now());
-            match first {
-                Ok(()) => return Ok(client),
-                // A user that may not read the map learns it from redirections.
-                Err(Error::Refused(error)) if error.code() == "NOPERM" => return Ok(client),
-                Err(Error::Refused(error)) if matches!(error.code(), "NOAUTH" | "WRONGPASS") => {
-                    return Err(Error::Refused(error));
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        client.read_first_map().await?;
+        Ok(client)
     }
 
     /// As [`Client::connect_with`], but connects to no node yet. If none can be reached, the first command fails.

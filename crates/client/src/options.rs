@@ -57,7 +57,8 @@ impl Options {
         self
     }
 
-    /// The most time for connecting to a node. 1 s if not set.
+    /// The most time for connecting to a node, and for looking up its name before that. 1 s if not set. A command waits at
+    /// most 250 ms for a name, and tries other nodes while the lookup goes on.
     #[must_use]
     pub fn connect_max(mut self, connect_max: Duration) -> Self {
         self.connect_max = connect_max;

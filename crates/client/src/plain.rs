@@ -4,10 +4,11 @@
 //! ([`ClientError::may_have_run`]).
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use quorate_client_core::{FOREVER, Usage};
+use quorate_resolver::{Lookup, SLOW, timed_out};
 use quorate_tls::rustls::{ClientConnection, Stream};
 
 use crate::Endpoint;
@@ -65,6 +66,42 @@ impl std::error::Error for ClientError {
     }
 }
 
+/// Looks up the names of all `nodes` at once, and yields each `host:port` in the order in which to try them: the given one,
+/// except that a name that is slow to resolve lets later nodes go first. A node whose name has not resolved within
+/// `timeout` is yielded as an error.
+pub fn resolved_first(
+    nodes: &[String],
+    timeout: Duration,
+) -> impl Iterator<Item = Result<&str, ClientError>> {
+    /// How often the lookups are checked while all that are left are slow.
+    const POLL: Duration = Duration::from_millis(10);
+    let mut left: Vec<_> = nodes
+        .iter()
+        .map(|addr| (addr.as_str(), Lookup::begin(addr)))
+        .collect();
+    std::iter::from_fn(move || {
+        loop {
+            for index in 0..left.len() {
+                let (addr, lookup) = (left[index].0, &left[index].1);
+                let _ = lookup.wait(SLOW.min(timeout));
+                let is_late = lookup.begun().elapsed() >= timeout;
+                let Some(answer) = lookup.answer().or_else(|| is_late.then(|| Err(timed_out()))) else {
+                    continue;
+                };
+                left.remove(index);
+                return Some(answer.map(|_| addr).map_err(|source| ClientError::Connect {
+                    addr: addr.to_owned(),
+                    source,
+                }));
+            }
+            if left.is_empty() {
+                return None;
+            }
+            std::thread::sleep(POLL);
+        }
+    })
+}
+
 /// A connection to a node. Do not use it after an error, because later replies could be assigned to the wrong commands.
 #[derive(Debug)]
 pub struct Client {
@@ -77,7 +114,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to `host:port` or a [URL](Endpoint). Connecting and each command can take up to `timeout`.
+    /// Connects to `host:port` or a [URL](Endpoint). The name lookup, connecting and each command can take up to `timeout`.
     pub fn connect(addr: &str, timeout: Duration) -> Result<Self, ClientError> {
         let endpoint = addr.parse().map_err(|why: String| ClientError::Connect {
             addr: "a URL".to_owned(),
@@ -91,7 +128,7 @@ impl Client {
         let addr = &endpoint.addr;
         let connect = || -> io::Result<TcpStream> {
             let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-            for resolved in addr.to_socket_addrs()? {
+            for resolved in Lookup::begin(addr).wait(timeout)? {
                 match TcpStream::connect_timeout(&resolved, timeout) {
                     Ok(stream) => {
                         stream.set_nodelay(true)?;

@@ -330,6 +330,28 @@ async fn connecting_fails_without_a_node() {
     assert_eq!(error, Error::Unavailable(Reason::NoNode));
 }
 
+#[tokio::test]
+async fn a_node_that_never_answers_does_not_use_up_the_time_of_the_next() {
+    // The system accepts its connections, and nobody reads them.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = FakeNode::start(|_| ok()).await;
+    let client = Client::connect([silent.local_addr().unwrap().to_string(), node.addr.clone()])
+        .await
+        .unwrap();
+    // It has no key and cannot be repeated, so it must go to the node that has answered.
+    client.command(&Command::plain("FLUSHALL")).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_failure_to_connect_names_each_node_with_its_own_cause() {
+    let error = Client::connect(["no port", "127.0.0.1:no"]).await.unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "no answer: cannot connect to no port: invalid socket address; \
+         cannot connect to 127.0.0.1:no: invalid port value"
+    );
+}
+
 #[test]
 fn ids_are_parsed_as_they_are_displayed() {
     let id = "018bcfe5680000e4f2c9a1b3d57f6e08";

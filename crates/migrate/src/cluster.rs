@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_client::Endpoint;
+use quorate_client::plain::resolved_first;
 use quorate_client::resp::Reply;
 use quorate_client::slots::SlotMap;
 use quorate_keyspace::{DATABASES, VALUE_BYTES_MAX};
@@ -82,23 +83,29 @@ impl Cluster {
             nodes: nodes.addresses.clone(),
             link: None,
         };
-        let mut last = Failure::usage("--endpoints is empty");
-        for _ in 0..cluster.nodes.len() {
-            match cluster.open() {
+        if nodes.addresses.is_empty() {
+            return Err(Failure::usage("--endpoints is empty"));
+        }
+        let mut causes = Vec::new();
+        for node in resolved_first(&nodes.addresses, nodes.timeout) {
+            let node = node.map_err(|error| Trouble::Passing(error.to_string()));
+            match node.and_then(|node| cluster.open(node)) {
                 Ok((link, shape)) => {
                     (cluster.link, cluster.shape) = (Some(link), shape);
                     cluster.retry(has_databases)?;
                     return Ok(cluster);
                 }
-                Err(trouble) => last = Failure::from(trouble).because(Cause::Connection),
+                Err(trouble) => causes.push(Failure::from(trouble).message),
             }
-            cluster.nodes.rotate_left(1);
         }
-        Err(last)
+        Err(Failure::new(causes.join("; ")).because(Cause::Connection))
     }
 
-    fn open(&mut self) -> Result<(Link, Shape), Trouble> {
-        let mut link = Link::open(&self.common.at(&self.nodes[0]), self.timeout)?;
+    /// Connects to one of the nodes, and makes it the first.
+    fn open(&mut self, node: &str) -> Result<(Link, Shape), Trouble> {
+        let position = self.nodes.iter().position(|known| known == node);
+        self.nodes.rotate_left(position.unwrap_or(0));
+        let mut link = Link::open(&self.common.at(node), self.timeout)?;
         let mut shape = Shape::default();
         if link.expect("QUORATE MODE")? == Reply::Bulk(b"single".to_vec()) {
             shape.spread = u64::from(DATABASES) - 1;
@@ -154,8 +161,10 @@ impl Cluster {
         if let Some(link) = self.link.take() {
             return Ok(self.link.insert(link));
         }
+        let resolved = resolved_first(&self.nodes, self.timeout).find_map(Result::ok);
+        let node = resolved.unwrap_or(&self.nodes[0]).to_owned();
         // What is wrong with one node need not be wrong with the next.
-        let opened = self.open();
+        let opened = self.open(&node);
         let (link, shape) = opened.map_err(|trouble| Trouble::Passing(Failure::from(trouble).message))?;
         if (&shape.id, shape.spread) != (&self.shape.id, self.shape.spread) {
             let addr = &link.addr;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::blocking::Client;
+use quorate_client::plain::resolved_first;
 use quorate_client::resp::Reply;
 use quorate_client::{Command, Error, Options, Reason, WriteId};
 
@@ -38,6 +39,27 @@ impl Target {
         crate::client::Client::open(&common.at(address), self.timeout())
             .map_err(|error| Failure::new(with_advice(&error.to_string())))
     }
+}
+
+/// Does `work` with one node after the other until it succeeds. A name that is slow to resolve lets later nodes go first.
+/// The failure has the cause for each node, and the exit code of the last.
+pub(crate) fn with_any_node<T>(
+    nodes: &[String],
+    timeout: Duration,
+    mut work: impl FnMut(&str) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut failures = Vec::new();
+    for node in resolved_first(nodes, timeout) {
+        match node.map_err(Failure::from).and_then(&mut work) {
+            Ok(done) => return Ok(done),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    let all = failures.into_iter().reduce(|all, last| Failure {
+        message: format!("{}; {}", all.message, last.message),
+        code: last.code,
+    });
+    Err(all.unwrap_or_else(|| Failure::usage("--endpoints is empty")))
 }
 
 /// The nodes to ask, and the database of the keys.

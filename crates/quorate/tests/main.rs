@@ -40,6 +40,7 @@ mod manual;
 mod migrate;
 mod modules;
 mod moves;
+mod names;
 mod node_life;
 mod once;
 mod one_redis;

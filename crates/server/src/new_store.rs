@@ -5,10 +5,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_client::plain::Client;
+use quorate_client::plain::{Client, resolved_first};
 use quorate_client::resp::Reply;
 use quorate_controller::Controller;
 use quorate_proto::{Admission, decode_admission};
+use quorate_resolver::{Lookup, SLOW};
 use quorate_storage::engine::Engine;
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_store::{Bootstrap, Store};
@@ -172,10 +173,21 @@ pub(crate) fn first_state(cluster: ClusterId, bootstrap: &config::Bootstrap) -> 
 /// Asks the cluster for an id, and formats the directory for that store.
 fn join(dir: &DataDir, config: &ServerConfig, incarnation: Incarnation) -> Result<Opened, RunError> {
     let began = Instant::now();
-    let mut last = String::new();
+    let nodes: Vec<String> = config.join.iter().map(ToString::to_string).collect();
+    let mut reasons = Vec::new();
     while began.elapsed() < JOIN_TIMEOUT {
-        for node in &config.join {
-            match ask_to_join(&node.to_string(), config, incarnation) {
+        reasons.clear();
+        // A slow lookup goes on in the background, and a later round uses its answer.
+        for node in resolved_first(&nodes, SLOW) {
+            let node = match node {
+                Ok(node) => node,
+                Err(error) => {
+                    tracing::info!(reason = %error, "not joined yet");
+                    reasons.push(error.to_string());
+                    continue;
+                }
+            };
+            match ask_to_join(node, config, incarnation) {
                 Ok((admission, numbering)) => {
                     let peers = admission.stores.iter().map(|store| {
                         let address = String::from_utf8_lossy(&store.peer).into_owned();
@@ -205,7 +217,7 @@ fn join(dir: &DataDir, config: &ServerConfig, incarnation: Incarnation) -> Resul
                 }
                 Err(reason) => {
                     tracing::info!(%node, reason, "not joined yet");
-                    last = format!("{node}: {reason}");
+                    reasons.push(format!("{node}: {reason}"));
                 }
             }
         }
@@ -213,7 +225,7 @@ fn join(dir: &DataDir, config: &ServerConfig, incarnation: Incarnation) -> Resul
     }
     Err(RunError::Join {
         dir: config.data.clone(),
-        reason: last,
+        reason: reasons.join("; "),
     })
 }
 
@@ -274,7 +286,7 @@ pub(crate) fn ask_peers(config: &ServerConfig, tls: Option<&PeerTls>) -> Result<
                 move || {
                     inquire_with(
                         tls.as_ref(),
-                        &address.resolve()?,
+                        &Lookup::begin(&address.to_string()).wait(INQUIRY_TIMEOUT)?,
                         cluster,
                         own,
                         peer,

@@ -104,7 +104,7 @@ pub enum RunError {
     Join {
         /// The directory.
         dir: PathBuf,
-        /// The answer of the last node that was asked.
+        /// Each node that was asked, with its last answer.
         reason: String,
     },
     /// A peer refuses this store's identity (P7).

@@ -2,10 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::net::SocketAddr;
 use std::task::Poll;
-use std::thread;
+use std::time::Duration;
+
+use quorate_resolver::{Lookup, timed_out};
+
+/// After this time a lookup counts as a failed attempt, so that the cause is logged and the peer's other address is
+/// tried. The lookup goes on, and a later attempt uses its answer.
+const LOOKUP_MAX: Duration = Duration::from_secs(1);
 
 /// Looks up the address of a peer, at every attempt to connect to it.
 pub trait Resolve: Send {
@@ -14,11 +19,10 @@ pub trait Resolve: Send {
     fn resolve(&mut self, address: &str) -> Poll<io::Result<Vec<SocketAddr>>>;
 }
 
-/// The system's resolver. Numeric addresses are answered at once. Each name is looked up by a thread of its own,
-/// because a dead name server makes it wait for tens of seconds.
+/// The system's resolver. Numeric addresses are answered at once, and names are looked up in the background.
 #[derive(Default, Debug)]
 pub struct SystemResolver {
-    lookups: BTreeMap<String, Receiver<io::Result<Vec<SocketAddr>>>>,
+    lookups: BTreeMap<String, Lookup>,
 }
 
 impl Resolve for SystemResolver {
@@ -27,25 +31,13 @@ impl Resolve for SystemResolver {
             return Poll::Ready(Ok(vec![address]));
         }
         let Some(lookup) = self.lookups.get(address) else {
-            let (sender, receiver) = channel();
-            let name = address.to_owned();
-            let spawned = thread::Builder::new().name("resolve".into()).spawn(move || {
-                let found = name.to_socket_addrs().map(Iterator::collect);
-                // Fails only if the node has stopped.
-                let _ = sender.send(found);
-            });
-            return match spawned {
-                Ok(_) => {
-                    self.lookups.insert(address.to_owned(), receiver);
-                    Poll::Pending
-                }
-                Err(error) => Poll::Ready(Err(error)),
-            };
+            self.lookups.insert(address.to_owned(), Lookup::begin(address));
+            return Poll::Pending;
         };
-        let found = match lookup.try_recv() {
-            Ok(found) => found,
-            Err(TryRecvError::Empty) => return Poll::Pending,
-            Err(TryRecvError::Disconnected) => Err(io::Error::other("the lookup died")),
+        let found = match lookup.answer() {
+            Some(found) => found,
+            None if lookup.begun().elapsed() < LOOKUP_MAX => return Poll::Pending,
+            None => Err(timed_out()),
         };
         self.lookups.remove(address);
         Poll::Ready(found)
@@ -67,7 +59,9 @@ mod tests {
             assert!(resolver.resolve("localhost:5").is_pending(), "looked up in place");
             let found = loop {
                 match resolver.resolve("localhost:5") {
-                    Poll::Pending => thread::yield_now(),
+                    Poll::Pending => std::thread::yield_now(),
+                    // The machine is busy.
+                    Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::TimedOut => {}
                     Poll::Ready(found) => break found.expect("localhost"),
                 }
             };

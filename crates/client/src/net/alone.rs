@@ -4,6 +4,7 @@ use std::sync::PoisonError;
 use std::time::Instant;
 
 use quorate_client_core::{AttemptEnd, Route};
+use quorate_resolver::SLOW;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
@@ -31,7 +32,7 @@ impl Pool {
     /// As [`Pool::ask`], on a connection that has no other command.
     pub(crate) async fn ask_alone(&self, route: &Route, frame: Frame, until: Instant) -> AttemptEnd {
         let begun = Instant::now();
-        let connection = match self.unused(route).await {
+        let connection = match self.unused(route, until).await {
             Ok(connection) => connection,
             Err(not_opened) => return not_opened.into(),
         };
@@ -70,12 +71,12 @@ impl Pool {
         resp::encode(&mut ping.bytes, &[b"PING"]);
         // With some room, because the pool takes a node for hung only after all of `silence_max`.
         let end = self
-            .ask(route, ping, Instant::now() + self.silence_max * 9 / 8)
+            .ask_patiently(route, ping, Instant::now() + self.silence_max * 9 / 8)
             .await;
         matches!(end, AttemptEnd::Reply(_) | AttemptEnd::Silence(_))
     }
 
-    async fn unused(&self, route: &Route) -> Result<Connection, NotOpened> {
+    async fn unused(&self, route: &Route, until: Instant) -> Result<Connection, NotOpened> {
         let kept = {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.get_mut(route).and_then(|idle| {
@@ -85,7 +86,7 @@ impl Pool {
         };
         match kept {
             Some(connection) => Ok(connection),
-            None => self.in_time(Connection::open(route, self.common()?)).await,
+            None => self.connect(route, SLOW, until).await,
         }
     }
 }

@@ -13,7 +13,7 @@ use quorate_client_core::{AttemptEnd, Mode, Route};
 use tokio::io::ReadBuf;
 use tokio::sync::{mpsc, oneshot};
 
-use super::opening::{self, NotOpened, Socket};
+use super::opening::Socket;
 use super::{Frame, mode_command};
 use crate::Endpoint;
 use crate::resp::{self, Reply};
@@ -42,8 +42,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(route: &Route, common: &Endpoint) -> Result<Self, NotOpened> {
-        let stream = opening::open(&route.addr, common).await?;
+    pub(super) fn over(stream: Socket, route: &Route, common: &Endpoint) -> Self {
         let mut out = Vec::new();
         let mut waiting = VecDeque::new();
         if common.database == 0 {
@@ -77,7 +76,7 @@ impl Connection {
             let why = poll_fn(|cx| driver.poll(cx)).await;
             driver.end(&why);
         });
-        Ok(connection)
+        connection
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use quorate_client_core::{AttemptEnd, Route};
+use quorate_resolver::SLOW;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{timeout, timeout_at};
 
-use super::opening::{self, Socket};
+use super::opening::Socket;
 use super::{Frame, Pool};
 use crate::resp::{self, Reply};
 
@@ -47,10 +48,7 @@ impl Pool {
         kept: &mut Option<Listener>,
     ) -> AttemptEnd {
         let begun = Instant::now();
-        let socket = match self
-            .in_time(async { opening::open(&route.addr, self.common()?).await })
-            .await
-        {
+        let socket = match self.open(&route.addr, SLOW, until).await {
             Ok(socket) => socket,
             Err(not_opened) => return not_opened.into(),
         };

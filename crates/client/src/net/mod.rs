@@ -12,13 +12,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_client_core::{AttemptEnd, Mode, Route};
+use quorate_resolver::{Lookup, SLOW, timed_out};
 use tokio::sync::{Mutex as AsyncMutex, oneshot};
 use tokio::time::{timeout, timeout_at};
 
 use crate::Endpoint;
 use connection::Connection;
 pub(crate) use listener::Listener;
-use opening::NotOpened;
+use opening::{NotOpened, Socket};
 
 /// For this long, a failure to connect also counts for the other commands that wait for the connection.
 const FAILURE_SHARED: Duration = Duration::from_millis(50);
@@ -66,10 +67,25 @@ impl Pool {
         }
     }
 
-    /// Sends a command, and waits for the reply until `until`.
-    pub(crate) async fn ask(&self, route: &Route, frame: Frame, until: Instant) -> AttemptEnd {
+    /// Sends a command, and waits for the reply until `until`. If the node's name is slow to resolve, the command is not
+    /// sent, so that the caller can try other nodes while the lookup goes on.
+    pub(crate) fn ask(
+        &self,
+        route: &Route,
+        frame: Frame,
+        until: Instant,
+    ) -> impl Future<Output = AttemptEnd> {
+        self.attempt(route, frame, SLOW, until)
+    }
+
+    /// As [`Pool::ask`], for a caller that asks this node only once: a lookup gets as much time as a connection.
+    pub(crate) async fn ask_patiently(&self, route: &Route, frame: Frame, until: Instant) -> AttemptEnd {
+        self.attempt(route, frame, self.connect_max, until).await
+    }
+
+    async fn attempt(&self, route: &Route, frame: Frame, lookup_max: Duration, until: Instant) -> AttemptEnd {
         let begun = Instant::now();
-        let connection = match timeout_at(until.into(), self.connection(route)).await {
+        let connection = match timeout_at(until.into(), self.connection(route, lookup_max, until)).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(not_opened)) => return not_opened.into(),
             Err(_) => return AttemptEnd::NotSent("it takes too long".to_owned()),
@@ -101,14 +117,36 @@ impl Pool {
             .map_err(|why| NotOpened::Refused(format!("ERR {why}")))
     }
 
-    /// Gives the opening of a connection its time.
-    async fn in_time<T>(&self, opening: impl Future<Output = Result<T, NotOpened>>) -> Result<T, NotOpened> {
-        let opened = timeout(self.connect_max, opening).await;
+    /// Looks the name up and opens a socket, each within its time limit.
+    async fn open(&self, addr: &str, lookup_max: Duration, until: Instant) -> Result<Socket, NotOpened> {
+        let common = self.common()?;
+        let lookup = Lookup::begin(addr);
+        // The lookup ends at `until` by itself, so that the error names it as the cause.
+        let left = until.saturating_duration_since(lookup.begun());
+        let lookup_until = lookup.begun() + left.min(lookup_max).min(self.connect_max);
+        let resolved = timeout_at(lookup_until.into(), lookup).await;
+        let resolved = resolved.unwrap_or_else(|_| Err(timed_out()))?;
+        let opened = timeout(self.connect_max, opening::open(addr, &resolved, common)).await;
         opened.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
     }
 
-    async fn connection(&self, route: &Route) -> Result<Connection, NotOpened> {
-        let common = self.common()?;
+    async fn connect(
+        &self,
+        route: &Route,
+        lookup_max: Duration,
+        until: Instant,
+    ) -> Result<Connection, NotOpened> {
+        let socket = self.open(&route.addr, lookup_max, until).await?;
+        Ok(Connection::over(socket, route, self.common()?))
+    }
+
+    /// The connection that all commands for this route share. It is opened if there is none.
+    async fn connection(
+        &self,
+        route: &Route,
+        lookup_max: Duration,
+        until: Instant,
+    ) -> Result<Connection, NotOpened> {
         let entry = {
             let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
             match entries.get(route) {
@@ -129,7 +167,7 @@ impl Pool {
         {
             return Err(why.clone());
         }
-        match self.in_time(Connection::open(route, common)).await {
+        match self.connect(route, lookup_max, until).await {
             Ok(connection) => {
                 entry.failed = None;
                 entry.connection = Some(connection.clone());

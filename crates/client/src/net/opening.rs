@@ -1,6 +1,7 @@
 //! Opens a socket: TLS, login and database.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 
 use quorate_client_core::{AttemptEnd, Mode};
@@ -43,8 +44,12 @@ impl From<NotOpened> for AttemptEnd {
 
 /// Each step is answered before anything else is sent: if the node refused one, commands would run as the default user
 /// or in database 0.
-pub(super) async fn open(addr: &str, common: &Endpoint) -> Result<Socket, NotOpened> {
-    let stream = TcpStream::connect(addr).await?;
+pub(super) async fn open(
+    addr: &str,
+    resolved: &[SocketAddr],
+    common: &Endpoint,
+) -> Result<Socket, NotOpened> {
+    let stream = TcpStream::connect(resolved).await?;
     stream.set_nodelay(true)?;
     let mut socket: Socket = match common.credentials.tls.clone() {
         Some(files) => {

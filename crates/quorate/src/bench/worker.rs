@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -16,6 +16,7 @@ use mio::{Events, Poll, Token};
 use quorate_linearizability::History;
 use quorate_random::SplitMix64;
 use quorate_request::{Numbers, session_id};
+use quorate_resolver::{Lookup, SLOW};
 
 use super::conn::{Conn, Op};
 use super::history::Recorder;
@@ -428,11 +429,11 @@ impl Worker {
         let addr = match self.resolved[node] {
             Some(addr) => addr,
             None => {
-                let name = &self.map.addrs()[node];
-                let addr = name
-                    .to_socket_addrs()?
-                    .next()
-                    .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))?;
+                // The wait stops all clients of this thread. The endpoints have resolved before the run, but a node that
+                // the cluster has named may be gone.
+                let is_endpoint = node < self.plan.endpoints.len();
+                let limit = if is_endpoint { self.plan.timeout } else { SLOW };
+                let addr = Lookup::begin(&self.map.addrs()[node]).wait(limit)?[0];
                 *self.resolved[node].insert(addr)
             }
         };

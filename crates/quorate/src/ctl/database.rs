@@ -88,20 +88,16 @@ fn line(row: &Row) -> Line {
 /// INFO's section on keys, of the whole cluster and with the cluster's own numbers.
 fn keyspace(target: &Target) -> Result<String, Failure> {
     let (nodes, _) = target.credentials.with(&target.endpoints, 0)?;
-    let mut why = nodes.join(", ");
-    let reply = nodes.iter().find_map(|address| {
-        let mut client = target
-            .node(address)
-            .map_err(|failure| why = failure.message)
-            .ok()?;
-        client.command(&[b"QUORATE", b"MODE", b"proxy"]).ok()?;
-        client.command(&[b"INFO", b"keyspace"]).ok()
+    let reply = crate::kv::with_any_node(&nodes, target.timeout(), |address| {
+        let mut client = target.node(address)?;
+        client.command(&[b"QUORATE", b"MODE", b"proxy"])?;
+        Ok(client.command(&[b"INFO", b"keyspace"])?)
     });
     match reply {
-        Some(Reply::Bulk(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
-        Some(Reply::Error(text)) => Err(Failure::new(crate::credentials::with_advice(&text))),
-        Some(other) => Err(unexpected(&other)),
-        None => Err(Failure::new(format!("no node answers: {why}"))),
+        Ok(Reply::Bulk(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
+        Ok(Reply::Error(text)) => Err(Failure::new(crate::credentials::with_advice(&text))),
+        Ok(other) => Err(unexpected(&other)),
+        Err(failure) => Err(Failure::new(format!("no node answers: {}", failure.message))),
     }
 }
 

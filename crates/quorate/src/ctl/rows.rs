@@ -99,11 +99,14 @@ pub(super) fn unknown_slots(shards: &[Row]) -> u64 {
 
 /// The word with which each store that answers replies to a subcommand of `QUORATE`.
 pub(super) fn said_by_stores(target: &Target, subcommand: &str) -> Result<Vec<(u64, String)>, Failure> {
-    let ask = |row: Row| {
-        if row.get("service").is_some_and(|service| service == "removed") {
-            return None;
-        }
-        let mut client = target.node(row.get("client")?.as_str()?).ok()?;
+    let rows = Listing::stores(target)?.rows.into_iter().map(as_registered);
+    let rows = Vec::from_iter(rows.filter(|row| row.text("service") != "removed"));
+    // The names are looked up side by side, so that several dead ones cost the time limit only once.
+    let addresses = Vec::from_iter(rows.iter().map(|row| row.text("client").to_owned()));
+    let resolved = quorate_client::plain::resolved_first(&addresses, target.timeout());
+    let resolved = BTreeSet::from_iter(resolved.flatten());
+    let ask = |row: &Row| {
+        let mut client = target.node(resolved.get(row.text("client"))?).ok()?;
         let word = match client.command(&[b"QUORATE", subcommand.as_bytes()]).ok()? {
             Reply::Simple(word) => word,
             Reply::Bulk(word) => String::from_utf8_lossy(&word).into_owned(),
@@ -111,12 +114,7 @@ pub(super) fn said_by_stores(target: &Target, subcommand: &str) -> Result<Vec<(u
         };
         Some((row["store"].as_u64()?, word))
     };
-    Ok(Listing::stores(target)?
-        .rows
-        .into_iter()
-        .map(as_registered)
-        .filter_map(ask)
-        .collect())
+    Ok(rows.iter().filter_map(ask).collect())
 }
 
 /// The stores that are down and were not removed.

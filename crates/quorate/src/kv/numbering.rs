@@ -4,7 +4,7 @@ use quorate_client::resp::Reply;
 use quorate_store::kv::DATABASES;
 
 use super::{KeyFlags, Place, Target, text_of};
-use crate::cli::Failure;
+use crate::cli::{Failure, NO_ANSWER};
 use crate::credentials::with_advice;
 
 /// A note is not worth a long wait for a node that is away.
@@ -54,9 +54,10 @@ fn is_single(target: &Target) -> Result<bool, Failure> {
         Ok(mode) => Ok(text_of(&mode) == "single"),
         Err(error) => Err(Failure::new(error.to_string())),
     };
-    let mut answer = Err(Failure::usage("--endpoints is empty"));
-    for address in target.credentials.with(&target.endpoints, 0)?.0 {
-        answer = answer.or_else(|_| ask(&address));
-    }
-    answer
+    let (nodes, _) = target.credentials.with(&target.endpoints, 0)?;
+    super::with_any_node(&nodes, target.timeout(), ask).map_err(|failure| match failure.code {
+        // The command decides which exit code it has if no node answers.
+        NO_ANSWER => Failure::new(failure.message),
+        _ => failure,
+    })
 }

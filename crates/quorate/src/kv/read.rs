@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_client::plain::resolved_first;
 use serde_json::{Map, Value, json};
 
 use super::{KeyFlags, Target, text_of};
@@ -122,8 +123,13 @@ pub fn ping(args: &PingArgs) -> Result<(), Failure> {
     let target = &args.target;
     let (nodes, common) = target.credentials.with(&target.endpoints, 0)?;
     let mut failures = Vec::new();
-    for node in &nodes {
-        let answer = Client::open(&common.at(node), target.timeout())
+    for resolved in resolved_first(&nodes, target.timeout()) {
+        let node = match &resolved {
+            Ok(node) => (*node).to_owned(),
+            Err(ClientError::Connect { addr, .. } | ClientError::Broken { addr, .. }) => addr.clone(),
+        };
+        let answer = resolved
+            .and_then(|node| Client::open(&common.at(node), target.timeout()))
             .map_err(Failure::from)
             .and_then(round_trip);
         let mut row = Map::from_iter([("endpoint".to_owned(), json!(node))]);

@@ -7,7 +7,7 @@ use quorate_client::{Endpoint, Login};
 use super::help;
 use crate::cli::{Failure, UNKNOWN};
 use crate::client::{Client, Reply};
-use crate::kv::{Place, text_of};
+use crate::kv::{Place, text_of, with_any_node};
 
 /// After such a pause the connection is tested before a command is sent. If the command itself found it broken, nobody
 /// could tell whether it ran.
@@ -125,15 +125,10 @@ impl Session {
     }
 
     fn open_any(&mut self, login: Option<&Login>) -> Result<Client, Failure> {
-        let mut failure = Failure::usage("--endpoints is empty");
-        for _ in 0..self.nodes.len() {
-            match self.open(&self.nodes[0], login) {
-                Ok(client) => return Ok(client),
-                Err(error) => failure = error,
-            }
-            self.nodes.rotate_left(1);
-        }
-        Err(failure)
+        let client = with_any_node(&self.nodes, self.timeout, |node| self.open(node, login))?;
+        let position = self.nodes.iter().position(|node| node == client.addr());
+        self.nodes.rotate_left(position.unwrap_or(0));
+        Ok(client)
     }
 
     fn open(&self, node: &str, login: Option<&Login>) -> Result<Client, Failure> {

@@ -99,23 +99,18 @@ impl HostPort {
             port,
         }
     }
-
-    /// The addresses that the name stands for now. Asks the system's resolver, which may block.
-    pub fn resolve(&self) -> std::io::Result<Vec<SocketAddr>> {
-        Ok((self.host.as_str(), self.port).to_socket_addrs()?.collect())
-    }
 }
 
-/// The first address that the name stands for now; asks the system's resolver.
+/// The first address that the name stands for now. This waits for the system's resolver without a limit, so it is only for
+/// the addresses on which the node itself listens: it cannot start without them.
 impl TryFrom<HostPort> for SocketAddr {
     type Error = String;
 
     fn try_from(address: HostPort) -> Result<Self, String> {
-        let found = address
-            .resolve()
+        let mut found = (address.host.as_str(), address.port)
+            .to_socket_addrs()
             .map_err(|error| format!("it does not resolve: {error}"))?;
-        let first = found.first().copied();
-        first.ok_or_else(|| "the name has no address".to_owned())
+        found.next().ok_or_else(|| "the name has no address".to_owned())
     }
 }
 
