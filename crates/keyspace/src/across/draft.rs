@@ -28,7 +28,7 @@ const FULL_BYTES: usize = 1 << 20;
 /// and before one that has so much alone, because together they might not fit into an entry.
 const LARGE_BYTES: usize = 32 << 20;
 
-/// A transaction that has missed in so many passes gets elements with their neighbors, and other guesses in every second pass.
+/// A transaction that has missed in so many passes gets elements with their neighbors, and other guesses for keys in every second pass.
 const STALLS_MAX: u32 = 3;
 
 /// No more neighbors are fetched once the batch has so much.

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Held, Hold, Outcome, RowRange, Session, SessionWrite, WatchedKey};
 
 use super::rows;
-use crate::collections::{Tree, generations_of};
+use crate::collections::Tree;
 use crate::layout::{self, DATABASES_SLOT};
-use crate::value::Stored;
 
 /// What a row takes in memory besides its bytes, about.
 const ROW_BYTES: usize = 96;
@@ -97,8 +96,6 @@ pub struct Fetched {
     ranges: BTreeMap<Bytes, Bytes>,
     sessions: BTreeMap<(u128, u64, u32), Option<Outcome>>,
     pub(super) verdicts: BTreeMap<WatchedKey, u128>,
-    /// The generations of hashes whose fields have deadlines.
-    pub(super) timed: BTreeSet<u64>,
     /// No collection of a held slot has a higher one.
     pub(super) generation: u64,
     /// The latest of the shards' times.
@@ -142,12 +139,6 @@ impl Fetched {
         self.bytes += bytes;
         if rows::collection_of(row).is_some_and(|(prefix, _)| Tree::has_row(&row[prefix.len()..])) {
             self.page_bytes += bytes;
-        }
-        if rows::collection_of(row).is_none()
-            && let Some(Ok(stored)) = value.map(Stored::decode)
-            && stored.field_times().is_some()
-        {
-            self.timed.extend(generations_of(&stored));
         }
     }
 

@@ -8,12 +8,14 @@
 //! | `transaction` | one request: what it is known to need, and how it runs |
 //! | `draft` | the passes over a batch, and what it will write |
 //! | `fetched`, `rows` | what the shards have answered, and how their rows are named |
-//! | `view`, `likeness` | the fetched rows as commands read them, and the guesses for others |
+//! | `view`, `likeness` | the fetched rows as commands read them, and the guesses for other keys |
+//! | `misses` | how a command ends at an element that is not fetched, and how the pass goes on |
 //! | `whole` | what commands can do only here: flush database 0, and move a collection to another slot |
 
 mod draft;
 mod fetched;
 mod likeness;
+mod misses;
 mod rows;
 mod transaction;
 mod view;
@@ -24,8 +26,8 @@ use quorate_proto::Run;
 
 pub use draft::{Draft, Signals};
 pub use fetched::{Fetched, Need};
+pub(crate) use misses::{Undone, absent_if_missed, is_missed_element};
 pub use transaction::{Transaction, home_slot, question_about, selected_by};
-pub(crate) use view::unless_page_is_missed;
 
 use crate::commands::{self, Reach};
 use crate::layout::slot_of;

@@ -1,6 +1,8 @@
 //! The fetched rows as commands read them. What is missing is noted.
 //!
-//! A missing row is guessed to be absent, so that one pass finds many misses. A range fails where it is not known.
+//! A missing key is guessed, so that one pass finds many misses: whatever a key holds, the database is one that commands could
+//! have left. That is not true of the elements of a collection, so their reads [fail](super::misses), as does a range where it is
+//! not known.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +17,7 @@ use quorate_storage::engine::{EngineError, Pairs, View};
 
 use super::fetched::{Fetched, Need};
 use super::likeness::Likeness;
+use super::misses::{missed, missed_element};
 use super::rows::{FETCHED, FLUSHED, collection_of, space_of, with_space, without_space};
 use crate::census::Question;
 use crate::collections::Tree;
@@ -28,10 +31,8 @@ const AHEAD_ROWS_MAX: u32 = 1 << 16;
 /// The way down a tree takes a pass for each page, and these are no small steps.
 const DESCENT_PASSES: u32 = 6;
 
-const READ_OF_A_PAGE: &str = "read of a page";
-
-/// A pass guesses no more once the rows that it has missed have such long names together.
-const GUESSED_BYTES_MAX: usize = 4 << 20;
+/// A pass goes on behind no further miss once the rows that it has missed have such long names together.
+const MISSED_BYTES_MAX: usize = 4 << 20;
 
 /// A collection with the first byte of a name, which tells its parts apart, and whether it is read backwards.
 pub(super) type Region = (Bytes, bool);
@@ -51,11 +52,11 @@ pub(super) struct PartialView<'a> {
     /// Whether all stores know a [`Question`].
     pub(super) may_ask_counts: bool,
     needs: RefCell<Vec<Need>>,
-    /// The collections of which an element was guessed. Their ranges could contradict that, which no command expects.
-    guessed: RefCell<BTreeSet<Vec<u8>>>,
-    guessed_bytes: Cell<usize>,
-    /// The pages among `needs`. Each change of a tree misses the same upper ones.
-    missed_pages: RefCell<BTreeSet<Bytes>>,
+    missed_bytes: Cell<usize>,
+    /// The elements among `needs`. Each change of a tree misses the same upper pages.
+    missed_elements: RefCell<BTreeSet<Bytes>>,
+    /// The regions of the ranges of elements among `needs`. Further ranges there would mostly fetch the same rows again.
+    missed_regions: RefCell<BTreeSet<Region>>,
     reads: RefCell<BTreeMap<Region, Reads>>,
 }
 
@@ -69,9 +70,9 @@ impl<'a> PartialView<'a> {
             likeness: RefCell::default(),
             may_ask_counts: false,
             needs: RefCell::default(),
-            guessed: RefCell::default(),
-            guessed_bytes: Cell::default(),
-            missed_pages: RefCell::default(),
+            missed_bytes: Cell::default(),
+            missed_elements: RefCell::default(),
+            missed_regions: RefCell::default(),
             reads: RefCell::default(),
         }
     }
@@ -84,27 +85,46 @@ impl<'a> PartialView<'a> {
     /// Notes a need without which the transaction cannot go on.
     pub(super) fn miss(&self, need: Need) -> EngineError {
         self.note(need);
-        unknown()
+        missed()
     }
 
-    /// The same for a row of a tree; see [`unless_page_is_missed`].
-    fn miss_page(&self, row: &Bytes) -> EngineError {
-        if self.missed_pages.borrow_mut().insert(row.clone()) {
+    /// Counts a missed row, and returns whether the pass may go on behind it.
+    fn affords_miss(&self, row: &[u8]) -> bool {
+        self.missed_bytes.set(self.missed_bytes.get() + row.len());
+        self.missed_bytes.get() <= MISSED_BYTES_MAX
+    }
+
+    fn miss_element(&self, row: &Bytes) -> EngineError {
+        if self.missed_elements.borrow_mut().insert(row.clone()) {
             self.note(Need::Row(row.clone()));
         }
-        let mut error = unknown();
-        if self.guessed_bytes.get() <= GUESSED_BYTES_MAX {
-            error.action = READ_OF_A_PAGE;
+        if self.affords_miss(row) {
+            missed_element()
+        } else {
+            missed()
         }
-        error
     }
 
-    /// Asks for the elements on both sides of the last miss, for a transaction that walks a collection in small steps.
+    fn miss_range(&self, region: &Region, range: RowRange) -> EngineError {
+        if collection_of(&range.start).is_none() {
+            return self.miss(Need::Range(range));
+        }
+        let goes_on = self.affords_miss(&range.start);
+        if self.missed_regions.borrow_mut().insert(region.clone()) {
+            self.note(Need::Range(range));
+        }
+        if goes_on { missed_element() } else { missed() }
+    }
+
+    /// Asks for the elements on both sides of the first one that was missed, for a transaction that walks a collection in small steps.
     pub(super) fn read_around(&self, doublings: u32) {
-        let row = match self.needs.borrow().last() {
-            Some(Need::Row(row) | Need::Range(RowRange { start: row, .. })) => row.clone(),
-            _ => return,
-        };
+        let first = self.needs.borrow().iter().find_map(|need| match need {
+            Need::Row(row) | Need::Range(RowRange { start: row, .. }) => {
+                collection_of(row).map(|_| row.clone())
+            }
+            _ => None,
+        });
+        let row = first.unwrap_or_default();
         let Some((prefix, generation)) = collection_of(&row) else {
             return;
         };
@@ -141,7 +161,8 @@ impl<'a> PartialView<'a> {
     }
 
     pub(super) fn take_needs(&self) -> Vec<Need> {
-        self.missed_pages.take();
+        self.missed_elements.take();
+        self.missed_regions.take();
         self.needs.take()
     }
 
@@ -166,28 +187,20 @@ impl<'a> PartialView<'a> {
         collection_of(row).is_some_and(|(_, generation)| generation > self.fetched.generation)
     }
 
+    /// For a row that is no element.
     fn guess(&self, row: Bytes) -> Result<Option<Bytes>, EngineError> {
-        self.guessed_bytes.set(self.guessed_bytes.get() + row.len());
-        let guess = match (collection_of(&row), self.likeness.borrow_mut().as_mut()) {
-            // Its fields and their deadlines must agree.
-            (Some((_, generation)), _) if self.fetched.timed.contains(&generation) => None,
-            (Some((prefix, _)), _) if Tree::has_row(&row[prefix.len()..]) => return Err(self.miss_page(&row)),
-            (Some((prefix, _)), _) => {
-                self.guessed.borrow_mut().insert(prefix.to_vec());
-                Some(None)
-            }
-            (None, Some(likeness)) => likeness.guess(&row).map(Some),
-            (None, None) => (row[0] != home::TABLE).then_some(None),
+        let guess = match self.likeness.borrow_mut().as_mut() {
+            Some(likeness) => likeness.guess(&row).map(Some),
+            None => [layout::DATA, home::KEY].contains(&row[0]).then_some(None),
         };
+        let guess = guess.filter(|_| self.affords_miss(&row));
         let is_outline = row[0] == layout::DATA && self.omits_strings.get();
         self.note(if is_outline {
             Need::outline(row)
         } else {
             Need::Row(row)
         });
-        guess
-            .filter(|_| self.guessed_bytes.get() <= GUESSED_BYTES_MAX)
-            .ok_or_else(unknown)
+        guess.ok_or_else(missed)
     }
 
     /// Puts a [`Question`] to the shards of its database, and adds their answers up.
@@ -222,8 +235,8 @@ impl<'a> PartialView<'a> {
             return Box::new(iter::empty());
         }
         let collection = collection_of(&start).map(|(prefix, _)| prefix);
-        let is_guessed = collection.is_some_and(|prefix| self.guessed.borrow().contains(prefix));
         let region = start.slice(..start.len().min(collection.map_or(0, <[u8]>::len) + 1));
+        let region = (region, is_descending);
         let mut rest = RowRange {
             omits_strings: collection.is_none(),
             start: start.clone(),
@@ -231,7 +244,7 @@ impl<'a> PartialView<'a> {
             is_descending,
             limit: AHEAD_ROWS,
         };
-        let count = self.note_read((region, is_descending), &rest);
+        let count = self.note_read(region.clone(), &rest);
         let known: Box<dyn Iterator<Item = (&Bytes, &Bytes)>> = if is_descending {
             rest.end = self.fetched.known_before(&end).max(&start).clone();
             Box::new(self.fetched.listed.range(rest.end.clone()..end).rev())
@@ -240,10 +253,6 @@ impl<'a> PartialView<'a> {
             Box::new(self.fetched.listed.range(start..rest.start.clone()))
         };
         let rest = (rest.start < rest.end).then_some(rest);
-        if is_guessed {
-            let error = rest.map_or_else(unknown, |rest| self.miss(Need::Range(rest)));
-            return Box::new(iter::once(Err(error)));
-        }
         let counted = Rc::clone(&count);
         let known = known.map(move |(row, value)| {
             counted.set(counted.get().saturating_add(1));
@@ -251,7 +260,7 @@ impl<'a> PartialView<'a> {
         });
         Box::new(known.chain(rest.into_iter().map(move |mut rest| {
             rest.limit += count.get().saturating_mul(AHEAD_FACTOR).min(AHEAD_ROWS_MAX);
-            Err(self.miss(Need::Range(rest)))
+            Err(self.miss_range(&region, rest))
         })))
     }
 
@@ -284,9 +293,12 @@ impl View for PartialView<'_> {
             }
             return Ok(value.clone());
         }
-        let is_listed_whole = self.omits_strings.get() || collection_of(&row).is_some();
-        if is_listed_whole && *self.fetched.known_from(&row) != row {
+        let is_element = collection_of(&row).is_some();
+        if (is_element || self.omits_strings.get()) && *self.fetched.known_from(&row) != row {
             return Ok(self.fetched.listed.get(&row).cloned());
+        }
+        if is_element {
+            return Err(self.miss_element(&row));
         }
         self.guess(row)
     }
@@ -297,23 +309,5 @@ impl View for PartialView<'_> {
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.range(start, end, true)
-    }
-}
-
-/// Leaves out a change of a tree whose page is not fetched yet. The pass does not count then, and goes on to find the pages
-/// for further changes, each of which would take passes of its own otherwise.
-pub(crate) fn unless_page_is_missed<T>(
-    change: Result<Option<T>, EngineError>,
-) -> Result<Option<T>, EngineError> {
-    match change {
-        Err(error) if error.action == READ_OF_A_PAGE => Ok(None),
-        change => change,
-    }
-}
-
-fn unknown() -> EngineError {
-    EngineError {
-        action: "read",
-        reason: "the row is not fetched yet".into(),
     }
 }

@@ -74,7 +74,7 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
             place,
             vec![members],
             |keys, set: &mut SortedSet, slot, members| {
-                let mut bulk = Bulk::new(set, keys, slot, members.len());
+                let mut bulk = Bulk::new(set, slot, members.len());
                 for (member, score) in members {
                     bulk.insert(keys, &member, score)?;
                 }

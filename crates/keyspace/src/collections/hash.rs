@@ -193,6 +193,19 @@ impl Hash {
         self.fields.get(keys, field)
     }
 
+    /// [Looks ahead](Keys::look_ahead) at some fields and their deadlines.
+    pub(crate) fn look_ahead<'f>(
+        &self,
+        keys: &Keys<'_, '_>,
+        fields: impl IntoIterator<Item = &'f Bytes>,
+    ) -> Result<(), EngineError> {
+        keys.look_ahead(fields, |field| {
+            self.fields
+                .get(keys, field)
+                .and(self.deadlines.score(keys, field))
+        })
+    }
+
     /// The deadline of a field, also of one in the backlog.
     pub(crate) fn deadline_ms(&self, keys: &Keys<'_, '_>, field: &[u8]) -> Result<Option<u64>, EngineError> {
         Ok(self.deadlines.score(keys, field)?.map(|score| score as u64))

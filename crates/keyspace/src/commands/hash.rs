@@ -132,6 +132,8 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let key = args.get(1)?;
     let fields = args.pairs_from(2)?;
     let mut hash = keys.open::<Hash>(key)?;
+    hash.value
+        .look_ahead(keys, fields.iter().map(|[field, _]| field))?;
     let mut added = 0;
     for [field, value] in fields {
         added += i64::from(hash.value.insert(keys, slot_of(key), field, value.clone())?);
@@ -161,6 +163,7 @@ fn set_if_absent(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrit
 fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let mut hash = keys.open::<Hash>(key)?;
+    hash.value.look_ahead(keys, args.from(2))?;
     let mut removed = 0;
     for field in args.from(2) {
         removed += i64::from(hash.value.remove(keys, field)?.is_some());
@@ -177,6 +180,7 @@ fn get_delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
     // As in Redis, WRONGTYPE comes before errors in the arguments.
     let mut hash = keys.open::<Hash>(key)?;
     let (fields, mut has_changed) = (options::only_fields(args)?, false);
+    hash.value.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
         let value = hash.value.remove(keys, field)?;
@@ -232,6 +236,7 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let hash = keys.read_fields(args.get(1)?, args.from(2))?;
     let fields = args.from(2);
+    hash.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
         reply.bulk_or_nil(hash.get(keys, field)?.as_deref());

@@ -61,6 +61,7 @@ pub use spec::{Spec, Words};
 pub use stream::{LAST_IDS, StreamRead, stream_read};
 pub use table::{all, find};
 
+use crate::across::is_missed_element;
 use crate::keys::Keys;
 use crate::meter::Meter;
 
@@ -170,7 +171,7 @@ pub fn frees_space(commands: &[Vec<Bytes>], wall_ms: u64) -> bool {
 ///
 /// # Errors
 ///
-/// [`Stop::Expired`] or [`Stop::Engine`], without a reply.
+/// [`Stop::Expired`] or [`Stop::Engine`], without a reply. A command that has missed an element at the coordinator is undone.
 pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> Done {
     keys.expired.clear();
     let savepoint = keys.txn.savepoint();
@@ -209,18 +210,19 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         }
         Ok(())
     });
-    match done {
-        Err(Stop::Refused(failure)) => {
-            keys.txn.roll_back(savepoint);
-            keys.publications.truncate(published);
-            *keys.generations = generations;
-            (keys.database, keys.home) = home;
-            keys.counts.expired = expired;
-            keys.remove_expired_again()?;
-            reply.truncate(written);
-            reply.error(failure.text());
-            Ok(())
-        }
-        done => done,
-    }
+    let refusal = match done {
+        Err(Stop::Refused(failure)) => Ok(failure),
+        Err(Stop::Engine(error)) if is_missed_element(&error) => Err(error),
+        done => return done,
+    };
+    keys.txn.roll_back(savepoint);
+    keys.publications.truncate(published);
+    *keys.generations = generations;
+    (keys.database, keys.home) = home;
+    keys.counts.expired = expired;
+    reply.truncate(written);
+    let failure = refusal?;
+    keys.remove_expired_again()?;
+    reply.error(failure.text());
+    Ok(())
 }

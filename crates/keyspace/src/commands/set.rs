@@ -5,6 +5,7 @@ use quorate_proto::ReplyWriter;
 
 use super::parts::whole;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
+use crate::across::absent_if_missed;
 use crate::collections::Set;
 use crate::key_events::Class;
 use crate::keys::Keys;
@@ -136,6 +137,7 @@ commands! {
 fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let mut set = keys.open::<Set>(key)?;
+    keys.look_ahead(args.from(2), |member| set.value.0.get(keys, member))?;
     let mut added = 0;
     for member in args.from(2) {
         if set.value.0.get(keys, member)?.is_none() {
@@ -153,6 +155,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 fn remove(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let mut set = keys.open::<Set>(key)?;
+    keys.look_ahead(args.from(2), |member| set.value.0.get(keys, member))?;
     let mut removed = 0;
     for member in args.from(2) {
         removed += i64::from(set.value.0.remove(keys, member)?.is_some());
@@ -172,6 +175,7 @@ fn move_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
         return Ok(());
     }
     let mut target = keys.open::<Set>(to)?;
+    keys.look_ahead([&source, &target], |set| set.value.0.get(keys, member))?;
     let is_there = source.value.0.get(keys, member)?.is_some();
     reply.int(is_there.into());
     if is_there && from != to {
@@ -232,6 +236,7 @@ fn has(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 fn has_each(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<Set>(args.get(1)?)?;
     let members = args.from(2);
+    keys.look_ahead(members, |member| set.0.get(keys, member))?;
     reply.array(members.len());
     for member in members {
         reply.int(set.0.get(keys, member)?.is_some().into());
@@ -290,7 +295,7 @@ fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<
     'members: for member in smallest.0.iter(keys) {
         let (member, _) = member?;
         for set in others {
-            if set.0.get(keys, &member)?.is_none() {
+            if absent_if_missed(set.0.get(keys, &member))?.is_none() {
                 continue 'members;
             }
         }
@@ -332,7 +337,7 @@ fn subtract(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
             continue;
         }
         for set in &larger {
-            if set.0.get(keys, &member)?.is_some() {
+            if absent_if_missed(set.0.get(keys, &member))?.is_some() {
                 continue 'members;
             }
         }

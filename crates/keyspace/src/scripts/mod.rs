@@ -17,6 +17,7 @@ pub use call::{ScriptCall, ScriptMode, chain_of, join_chain, scripted};
 pub use effects::{ENTRY_BYTES_MAX, apply};
 
 use self::effects::{Gauge, UPKEEP_BYTES_MAX};
+use crate::across::Undone;
 use crate::collections::Generations;
 use crate::commands::{self, Receivers, Stop, functions};
 use crate::counts::KeyCounts;
@@ -94,6 +95,7 @@ pub struct Shard<'t, 'v> {
     is_too_much: bool,
     failure: Option<EngineError>,
     has_left: bool,
+    undone: Undone,
 }
 
 /// Where commands run.
@@ -135,7 +137,9 @@ impl Shard<'_, '_> {
     fn run(&mut self, mut args: Vec<Bytes>) -> Option<Reply> {
         commands::count_receivers(&mut args, self.setting.receivers);
         let (mut reply, before) = (ReplyWriter::default(), self.keys.publications.len());
-        self.failure = commands::run(&mut self.keys, &args, &mut reply)
+        self.failure = self
+            .undone
+            .run(&mut self.keys, &args, &mut reply)
             .err()
             .map(engine_error);
         self.published_bytes += published_bytes(&self.keys.publications[before..]);
@@ -378,6 +382,7 @@ fn step<T>(
         is_too_much: false,
         failure: None,
         has_left: false,
+        undone: Undone::default(),
     };
     let done = work(&mut shard).map_err(engine_error)?;
     shard.failure.take().map_or(Ok(()), Err)?;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use quorate_shard::budget::BYTES_PER_ROW;
 use quorate_storage::engine::{EngineError, View};
 
+use crate::across::absent_if_missed;
 use crate::home::Home;
 use crate::keys::Keys;
 use crate::layout::{Space, data_key, slot_of};
@@ -60,7 +61,8 @@ pub(crate) fn read(
     assert!(range.end <= head.length, "{range:?} lies within {head:?}");
     let (slot, mut bytes) = (slot_of(key), Vec::with_capacity(range.len()));
     for (index, within) in pieces(range) {
-        let chunk = view.get(&head.chunk_key(home, slot, index))?.unwrap_or_default();
+        // Any bytes are a string, so the coordinator may take zeros for a chunk that it has yet to fetch.
+        let chunk = absent_if_missed(view.get(&head.chunk_key(home, slot, index)))?.unwrap_or_default();
         if chunk.len() < within.end {
             view.charge((within.len() / BYTES_PER_ROW) as u64)?;
         }

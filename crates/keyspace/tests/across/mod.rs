@@ -1,5 +1,6 @@
 //! Transactions over shards, as their coordinator runs them. None declares a key, so all rows are found by misses.
 
+mod large;
 mod shards;
 
 use bytes::Bytes;
@@ -25,6 +26,17 @@ fn run_of(mut commands: Vec<Vec<Bytes>>, seed: u64) -> Run {
 /// Commands that are divided by `; `.
 fn parse(text: &str) -> Run {
     run_of(text.split("; ").map(line).collect(), 1)
+}
+
+/// A script that runs these commands so many times, and replies with all their replies.
+fn script_of(commands: &[Vec<Bytes>], times: u64) -> Run {
+    let mut args = vec![Bytes::from(times.to_string())];
+    for mut command in commands.iter().cloned() {
+        commands::correct(&mut command);
+        args.push(command.len().to_string().into());
+        args.append(&mut command);
+    }
+    run_of(vec![call_with(&args).command()], 1)
 }
 
 /// RESP without the lengths of strings.
@@ -188,6 +200,82 @@ fn many_misses_take_few_passes() {
         assert_eq!(shards.run(&batch).last().map(text_of).unwrap(), last);
         assert!(shards.passes <= passes_max, "{} passes for {last}", shards.passes);
     }
+}
+
+#[test]
+fn a_member_whose_row_is_missed_is_not_added_a_second_time() {
+    let mut shards = Shards::new();
+    ask(&mut shards, &format!("zadd board {}", many(200, "# m#")));
+    assert_eq!(
+        ask(
+            &mut shards,
+            "zrange board 0 -1; zadd board 500 m7; zinterstore out 1 board weights 0"
+        ),
+        format!("*200 {} :0 :200", many(200, "m#"))
+    );
+}
+
+#[test]
+fn many_elements_of_large_values_take_few_passes() {
+    let mut shards = Shards::new();
+    let fill = [
+        format!("hset h {}", many(5000, "f# v")),
+        format!("sadd s {}", many(5000, "#")),
+        format!("sadd few {}", many(100, "#0")),
+        format!("zadd z {}", many(5000, "# m#")),
+        format!("rpush l {}", many(500, "#")),
+        many(5000, "xadd x 1#-1 f v;") + " xgroup create x g 0",
+        many(20, "setrange t# 99000 x;") + " ping",
+        many(20, &format!("hset wide# f {};", "v".repeat(5000))) + " ping",
+    ];
+    fill.iter().for_each(|text| drop(ask(&mut shards, text)));
+    let script = |text: &str| script_of(&parse(text).commands, 1);
+    let each =
+        |pattern: &str| Vec::from_iter((0..100).map(|nth| pattern.replace('#', &nth.to_string()))).join("; ");
+    let job = "rpoplpush l active; hget h f7; hincrby h n 1; zadd z 5 job; zrem z m4000; xadd x * f v; sismember s 9; \
+               zrangebyscore z 100 200 limit 0 1";
+    let mut counts = Vec::new();
+    for (run, passes_max) in [
+        (parse(&format!("hmget h {}", many(100, "f#7"))), 3),
+        (parse(&format!("hset h {}", many(100, "f#8 w"))), 3),
+        (parse(&format!("hdel h {}", many(100, "f#9"))), 3),
+        (parse(&format!("hexpire h 99 fields 100 {}", many(100, "f#1"))), 3),
+        (parse(&format!("smismember s {}", many(100, "#7"))), 3),
+        (parse(&format!("srem s {}", many(100, "#9"))), 3),
+        (
+            parse("sinter few s; sdiff few s; zinter 2 few s; zdiff 2 few s"),
+            3,
+        ),
+        (parse(&format!("zmscore z {}", many(100, "m#7"))), 3),
+        (parse(&format!("zrem z {}", many(100, "m#9"))), 6),
+        (parse(&format!("zadd z {}", many(100, "#00 m#8"))), 6),
+        (parse(&format!("xclaim x g c 0 {}", many(100, "1#7-1"))), 4),
+        (parse(&format!("mget {}", many(20, "t#"))), 3),
+        (parse("sort l by nosort limit 0 20 get wide*->f"), 7),
+        (parse(&each("hget h f#7; zincrby z 1000 m#3")), 6),
+        (script(&each("hget h f#7; sadd s new#; getbit t1 #000")), 3),
+        (script(&each("zadd z #07 new#")), 6),
+        (script(job), 6),
+    ] {
+        shards.run(&[run]);
+        counts.push((shards.passes, passes_max));
+    }
+    assert!(counts.iter().all(|(passes, max)| passes <= max), "{counts:?}");
+}
+
+#[test]
+fn a_script_that_repeats_an_undone_command_is_cut_off() {
+    let mut shards = Shards::new();
+    ask(&mut shards, &format!("rpush l {}", many(1000, "#")));
+    let replies = shards.run(&[script_of(&[line("lpop l")], 1000)]);
+    assert_eq!(text_of(&replies[0]), many(1000, "#"));
+    // Each pass would make all 1,000 calls otherwise.
+    assert!(
+        shards.calls < 600 * shards.passes,
+        "{} calls in {} passes",
+        shards.calls,
+        shards.passes
+    );
 }
 
 #[test]

@@ -10,7 +10,7 @@ use quorate_keyspace::scripts::{self, Runner, ScriptCall, Setting, Shard};
 use quorate_keyspace::{EntryTime, KeyEvents, Space, Spaces, Txn, census};
 use quorate_proto::{
     Across, Answer, BatchId, CLUSTER_VERSION_MAX, Held, Hold, HoldTicket, Library, Outcome, Prepare, Ran,
-    Reply, Run, Token,
+    Reply, ReplyWriter, Run, Token,
 };
 use quorate_request::{Address, Span};
 use quorate_storage::ShardId;
@@ -21,20 +21,44 @@ use crate::redis::line;
 /// Small, so that answers are often cut short.
 const ANSWER_BYTES_MAX: usize = 32 << 10;
 
-/// Its scripts read the keys `n0`, `n1` and so on up to the first one that is absent, and reply with their number.
-struct Counter;
+/// Stands in for Lua. A script with arguments is one of [`script_of`](super::script_of). A script without any reads the keys `n0`,
+/// `n1` and so on up to the first one that is absent, and replies with their number.
+#[derive(Default)]
+struct Scripts {
+    calls: usize,
+}
 
-impl Runner for Counter {
+impl Scripts {
+    fn run_listed(&mut self, times: &[u8], listed: &[Bytes], shard: &mut Shard<'_, '_>) -> Option<Reply> {
+        let number = |word: &[u8]| std::str::from_utf8(word).unwrap().parse::<usize>().unwrap();
+        let mut replies = ReplyWriter::default();
+        for _ in 0..number(times) {
+            let mut rest = listed;
+            while let [length, words @ ..] = rest {
+                let command;
+                (command, rest) = words.split_at(number(length));
+                self.calls += 1;
+                replies.reply(&shard.call(command.to_vec())?);
+            }
+        }
+        Some(replies.finish())
+    }
+}
+
+impl Runner for Scripts {
     fn compile(&mut self, _digest: &[u8], _source: &[u8]) -> Result<(), Vec<u8>> {
         Ok(())
     }
 
     fn run(
         &mut self,
-        _call: &ScriptCall<'_>,
+        call: &ScriptCall<'_>,
         _source: &[u8],
         shard: &mut Shard<'_, '_>,
     ) -> Result<Reply, Vec<u8>> {
+        if let [times, listed @ ..] = call.args {
+            return Ok(self.run_listed(times, listed, shard).ok_or("cut off")?);
+        }
         let mut count = 0;
         while let Some(Token::Bulk(_)) = shard
             .call(line(&format!("get n{count}")))
@@ -92,9 +116,15 @@ impl Part {
     /// Runs commands in database 1, where all keys lie together.
     pub(super) fn run(&mut self, run: &Run, now_ms: u64) -> Reply {
         let ran = with_setting(self.spaces, now_ms, |setting| {
-            scripts::run(&Txn::new(&self.engine), setting, (1, 0), run, &mut Counter)
-                .unwrap()
-                .unwrap()
+            scripts::run(
+                &Txn::new(&self.engine),
+                setting,
+                (1, 0),
+                run,
+                &mut Scripts::default(),
+            )
+            .unwrap()
+            .unwrap()
         });
         self.write(ran.changes);
         ran.reply
@@ -179,9 +209,12 @@ impl Part {
 pub(super) struct Shards {
     parts: [Part; 3],
     pub(super) now_ms: u64,
+    pub(super) cluster_version: u16,
     /// Of the last call.
     pub(super) passes: usize,
     pub(super) fetched_bytes: usize,
+    /// The commands that scripts have called, in all passes.
+    pub(super) calls: usize,
 }
 
 impl Shards {
@@ -196,8 +229,10 @@ impl Shards {
                 part
             }),
             now_ms: 1_700_000_000_000,
+            cluster_version: CLUSTER_VERSION_MAX,
             passes: 0,
             fetched_bytes: 0,
+            calls: 0,
         }
     }
 
@@ -207,7 +242,7 @@ impl Shards {
             .iter()
             .map(|run| Arc::new(Transaction::new(Across::of(0, 0, run.clone()).work, None)));
         let (all, mut replies) = (Vec::from_iter(all), Vec::new());
-        (self.passes, self.fetched_bytes) = (0, 0);
+        (self.passes, self.fetched_bytes, self.calls) = (0, 0, 0);
         while replies.len() < all.len() {
             let draft = self.draft(&all[replies.len()..]);
             self.parts.iter_mut().for_each(|part| part.commit(&draft));
@@ -226,8 +261,13 @@ impl Shards {
             self.passes += 1;
             let left = &transactions[draft.count()..];
             assert!(self.passes < 300, "no end: {:?}", left[0]);
-            let pass = |setting: Setting<'_>| draft.pass(left, setting, &Signals::default(), &mut Counter);
+            let mut scripts = Scripts::default();
+            let pass = |mut setting: Setting<'_>| {
+                setting.cluster_version = self.cluster_version;
+                draft.pass(left, setting, &Signals::default(), &mut scripts)
+            };
             let mut needs = with_setting(Space(0).into(), self.now_ms, pass).concat();
+            self.calls += scripts.calls;
             if needs.is_empty() {
                 return draft;
             }

@@ -18,7 +18,7 @@ mod lcs;
 mod list;
 mod newer;
 pub(crate) mod peer;
-mod reply;
+pub(crate) mod reply;
 mod set;
 mod sort;
 mod sorted_set;

@@ -20,13 +20,12 @@ pub(crate) struct Bulk<'s> {
 
 impl<'s> Bulk<'s> {
     /// For so many members. `slot` is the key's.
-    pub(crate) fn new(set: &'s mut SortedSet, keys: &Keys<'_, '_>, slot: u16, count: usize) -> Self {
+    pub(crate) fn new(set: &'s mut SortedSet, slot: u16, count: usize) -> Self {
         Self {
             set,
             slot,
             waiting: BTreeSet::new(),
-            // At the coordinator one walk would end at the first page that is not fetched.
-            is_one_by_one: count == 1 || keys.spans_shards,
+            is_one_by_one: count == 1,
         }
     }
 

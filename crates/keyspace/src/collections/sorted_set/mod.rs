@@ -19,7 +19,6 @@ use quorate_storage::engine::EngineError;
 use self::uncounted::Uncounted;
 use super::members::position_of;
 use super::{Collection, Members, Rows, SMALL_ELEMENTS_MAX, Tree, to_copy};
-use crate::across::unless_page_is_missed;
 use crate::keys::Keys;
 use crate::txn::Order;
 use crate::value::{Kind, malformed};
@@ -117,6 +116,38 @@ impl SortedSet {
 
     // ---- changes ----
 
+    /// Reads the rows that a change of a member will read, for [`Keys::look_ahead`]. `score_after` gets the member's score, and
+    /// returns the new one if there is any.
+    pub(crate) fn read_for_insert(
+        &self,
+        keys: &Keys<'_, '_>,
+        member: &[u8],
+        score_after: impl FnOnce(Option<f64>) -> Option<f64>,
+    ) -> Result<(), EngineError> {
+        let Some(rows) = self.members.rows() else {
+            return Ok(());
+        };
+        // While the member's row is missed, the pages for a new member are the best ones to ask for.
+        let found = self.score(keys, member);
+        let before = found.as_ref().ok().copied().flatten();
+        let Some(score) = score_after(before).filter(|score| before != Some(*score)) else {
+            return found.map(drop);
+        };
+        let new_place = self.tree.rank(rows, keys, &key_of(score, member));
+        let old_place = before.map_or(Ok(()), |before| {
+            self.tree.read_for_removal(rows, keys, &key_of(before, member))
+        });
+        found.and(new_place).and(old_place)
+    }
+
+    /// The same for the removal of a member.
+    fn read_for_removal(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<(), EngineError> {
+        match (self.members.rows(), self.score(keys, member)?) {
+            (Some(rows), Some(score)) => self.tree.read_for_removal(rows, keys, &key_of(score, member)),
+            _ => Ok(()),
+        }
+    }
+
     /// Adds a member, or gives one another score. Returns the score before.
     pub(crate) fn insert(
         &mut self,
@@ -154,8 +185,9 @@ impl SortedSet {
     pub(crate) fn remove<'m>(
         &mut self,
         keys: &mut Keys<'_, '_>,
-        members: impl IntoIterator<Item = &'m Bytes>,
+        members: impl IntoIterator<Item = &'m Bytes> + Clone,
     ) -> Result<u64, EngineError> {
+        keys.look_ahead(members.clone(), |member| self.read_for_removal(keys, member))?;
         let (mut count, mut edges) = (0, Vec::new());
         for member in members {
             if let Some(score) = self.members.take(keys, member)? {
@@ -176,6 +208,7 @@ impl SortedSet {
         };
         let (member, score) = std::cmp::min_by_key(first, last, |end| place_of(end));
         let start = ranks.before(*score, member)?;
+        keys.look_ahead(run, |(member, _)| self.members.get(keys, member))?;
         for (member, _) in by_position(run) {
             self.members.take(keys, member)?;
         }
@@ -199,7 +232,10 @@ impl SortedSet {
         let (has_tree, rows) = (self.has_tree(), rows_of(&mut self.members)?);
         match &mut self.uncounted {
             Some(uncounted) if !has_tree => uncounted.put(rows, keys, member, score + 0.0),
-            _ => unless_page_is_missed(self.tree.insert(rows, keys, &key_of(score, member), b"")).map(drop),
+            _ => self
+                .tree
+                .insert(rows, keys, &key_of(score, member), b"")
+                .map(drop),
         }
     }
 
@@ -216,7 +252,7 @@ impl SortedSet {
         let removed = self.tree.remove(rows, keys, &key_of(score, member));
         match (&self.uncounted, removed) {
             (Some(uncounted), Ok(None)) => uncounted.take(rows, keys, member, score),
-            (_, removed) => unless_page_is_missed(removed).map(|_| None),
+            (_, removed) => removed.map(|_| None),
         }
     }
 
@@ -228,7 +264,6 @@ impl SortedSet {
         keys: &'k Keys<'t, 'v>,
     ) -> Result<Option<Ranks<'k, 't, 'v>>, EngineError> {
         match self.members.rows().filter(|_| !self.is_old()) {
-            // Not an assertion: it also follows from a wrong guess at the coordinator, whose pass must end here.
             Some(_) if self.tree.len() != self.len() => Err(malformed("order of a sorted set")),
             rows => Ok(rows.map(|rows| Ranks {
                 tree: self.tree,

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};
 
 use self::edit::Editor;
-use self::page::{cell, damaged};
+use self::page::{CELL_BYTES_MAX, PAGE_BYTES_MIN, cell, damaged};
 use self::search::Reader;
 use super::Rows;
 use crate::keys::Keys;
@@ -121,6 +121,22 @@ impl Tree {
         assert!(new.is_sorted_by(|a, b| a < b), "added keys ascend");
         if !new.is_empty() {
             *self = Editor { rows, keys }.add_all(*self, new)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the pages that the removal of a key will read: the way to its leaf, and the neighbor with which that may be merged.
+    pub(crate) fn read_for_removal(
+        &self,
+        rows: &Rows,
+        keys: &Keys<'_, '_>,
+        key: &[u8],
+    ) -> Result<(), EngineError> {
+        let reader = Reader { rows, keys };
+        let (path, _) = reader.find(*self, key)?;
+        let may_merge = path.last.page.bytes.len() < PAGE_BYTES_MIN + CELL_BYTES_MAX;
+        if let Some(parent) = path.above.last().filter(|_| may_merge) {
+            reader.root_of(parent.page.child(parent.at.checked_sub(1).unwrap_or(1))?)?;
         }
         Ok(())
     }

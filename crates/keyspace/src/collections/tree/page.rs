@@ -23,7 +23,7 @@ pub(super) const PAGE_BYTES_MIN: usize = 256;
 pub(super) const START_BYTES_MAX: usize = 128;
 pub(super) const KEY_BYTES_MAX: usize = START_BYTES_MAX + NUMBER_BYTES;
 const VALUE_BYTES_MAX: usize = 64;
-const CELL_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
+pub(super) const CELL_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 /// A page that grows by less than this and one more cell can be split in two.
 pub(super) const GROWTH_BYTES: usize = 400;
 

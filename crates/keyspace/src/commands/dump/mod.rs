@@ -255,7 +255,7 @@ fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
         }
         Value::SortedSet(members) => {
             let mut set = SortedSet::default();
-            let mut bulk = Bulk::new(&mut set, keys, slot_of(key), members.len());
+            let mut bulk = Bulk::new(&mut set, slot_of(key), members.len());
             for (member, score) in members {
                 refuse_twice(bulk.insert(keys, &member, score)?)?;
             }

@@ -93,6 +93,7 @@ fn distance_between(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
         _ => return Err(Failure::SYNTAX.into()),
     };
     let set = keys.read::<SortedSet>(args.get(1)?)?;
+    keys.look_ahead(&args.from(2)[..2], |member| set.score(keys, member))?;
     let scores = (set.score(keys, args.get(2)?)?, set.score(keys, args.get(3)?)?);
     match scores {
         (Some(from), Some(to)) => {
@@ -107,6 +108,7 @@ fn distance_between(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
 /// GEOHASH: the names that other programs give to places.
 fn names(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(1)?)?;
+    keys.look_ahead(args.from(2), |member| set.score(keys, member))?;
     reply.array(args.len() - 2);
     for member in args.from(2) {
         match set.score(keys, member)? {
@@ -120,6 +122,7 @@ fn names(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
 /// GEOPOS.
 fn places(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(1)?)?;
+    keys.look_ahead(args.from(2), |member| set.score(keys, member))?;
     reply.array(args.len() - 2);
     for member in args.from(2) {
         match set.score(keys, member)? {

@@ -202,7 +202,7 @@ impl Asked {
         found: Vec<Found>,
     ) -> Done {
         let mut stored = SortedSet::default();
-        let mut bulk = Bulk::new(&mut stored, keys, slot_of(target), found.len());
+        let mut bulk = Bulk::new(&mut stored, slot_of(target), found.len());
         for one in found {
             let score = if self.store_distances {
                 one.metres / self.unit

@@ -130,6 +130,7 @@ fn expire(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     let mut hash = keys.open_for_deadline(key, at_ms.as_ref().ok().copied())?;
     let (at_ms, (condition, fields)) = (at_ms?, condition_and_fields(args)?);
     let mut event = None;
+    hash.value.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
         if hash.value.get(keys, field)?.is_none() {
@@ -147,6 +148,7 @@ fn expire(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 fn tell(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let hash = keys.read_fields(args.get(1)?, args.from(4))?;
     let (fields, unit) = (only_fields(args)?, unit(args));
+    hash.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
         match hash.deadline_ms(keys, field)? {
@@ -162,6 +164,7 @@ fn persist(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let key = args.get(1)?;
     let mut hash = keys.open::<Hash>(key)?;
     let (fields, mut event) = (only_fields(args)?, None);
+    hash.value.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
         if hash.value.get(keys, field)?.is_none() {
@@ -181,6 +184,7 @@ fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let at_ms = options.as_ref().ok().and_then(|options| options.change.at_ms());
     let mut hash = keys.open_for_deadline(key, at_ms)?;
     let (Options { change, fields, .. }, mut event) = (options?, None);
+    hash.value.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
         let value = hash.value.get(keys, field)?;
@@ -197,6 +201,8 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let (key, options) = (args.get(1)?, Options::parse(args, keys.now_ms())?);
     let (pairs, _) = options.fields.as_chunks::<2>();
     let mut hash = keys.open_for_deadline(key, options.change.at_ms())?;
+    hash.value
+        .look_ahead(keys, pairs.iter().map(|[field, _]| field))?;
     if let Some(must_exist) = options.must_exist {
         for [field, _] in pairs {
             if hash.value.get(keys, field)?.is_some() != must_exist {

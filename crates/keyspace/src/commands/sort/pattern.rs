@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::across::absent_if_missed;
 use crate::collections::Hash;
 use crate::commands::Stop;
 use crate::keys::Keys;
@@ -71,7 +72,7 @@ impl Pattern {
             (Kind::String, None) => Ok(Some(keys.whole(&key, &stored)?)),
             (Kind::Hash, Some(field)) => {
                 let hash: Hash = keys.unpack(&key, &stored)?;
-                Ok(hash.get(keys, field)?)
+                Ok(absent_if_missed(hash.get(keys, field))?)
             }
             _ => Ok(None),
         }

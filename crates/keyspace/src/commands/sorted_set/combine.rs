@@ -7,6 +7,7 @@ use quorate_proto::ReplyWriter;
 
 use super::range::put;
 use super::{Args, Done, Failure, Function, Scored, SortedSet, Stop, commands, number};
+use crate::across::absent_if_missed;
 use crate::collections::{Members, Ordered, Set};
 use crate::key_events::Class;
 use crate::keys::Keys;
@@ -150,8 +151,8 @@ impl Source {
     /// The weighted score of a member.
     fn get(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<f64>, Stop> {
         let score = match &self.set {
-            Input::Plain(members) => members.get(keys, member)?.map(|_| 1.0),
-            Input::Sorted(set) => set.score(keys, member)?,
+            Input::Plain(members) => absent_if_missed(members.get(keys, member))?.map(|_| 1.0),
+            Input::Sorted(set) => absent_if_missed(set.score(keys, member))?,
         };
         Ok(score.map(|score| self.weigh(score)))
     }

@@ -160,6 +160,16 @@ impl Condition {
         (condition, at)
     }
 
+    /// The score that a member gets, unless the options leave it alone.
+    fn score_after(&self, before: Option<f64>, given: f64) -> Option<f64> {
+        let score = if self.increment {
+            before.unwrap_or(0.0) + given
+        } else {
+            given
+        };
+        self.allows(before, score).then_some(score)
+    }
+
     fn allows(&self, before: Option<f64>, score: f64) -> bool {
         match before {
             None => !self.if_present,
@@ -198,17 +208,16 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let key = args.get(1)?;
     let mut set = keys.open::<SortedSet>(key)?;
     let (mut added, mut changed, mut result) = (0, 0, None);
-    let mut bulk = Bulk::new(&mut set.value, keys, slot_of(key), pairs.len());
+    keys.look_ahead(scores.iter().zip(pairs), |(score, [_, member])| {
+        set.value
+            .read_for_insert(keys, member, |before| condition.score_after(before, *score))
+    })?;
+    let mut bulk = Bulk::new(&mut set.value, slot_of(key), pairs.len());
     for (score, [_, member]) in scores.into_iter().zip(pairs) {
         let before = bulk.score(keys, member)?;
-        let score = if condition.increment {
-            before.unwrap_or(0.0) + score
-        } else {
-            score
-        };
-        if !condition.allows(before, score) {
+        let Some(score) = condition.score_after(before, score) else {
             continue;
-        }
+        };
         if score.is_nan() {
             return Err(NAN.into());
         }
@@ -236,6 +245,10 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 fn increment(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (key, delta, member) = (args.get(1)?, number(args.get(2)?)?, args.get(3)?);
     let mut set = keys.open::<SortedSet>(key)?;
+    keys.look_ahead([member], |member| {
+        set.value
+            .read_for_insert(keys, member, |before| Some(before.unwrap_or(0.0) + delta))
+    })?;
     let before = set.value.score(keys, member)?;
     let score = before.unwrap_or(0.0) + delta;
     if score.is_nan() {
@@ -354,6 +367,7 @@ fn score(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
 fn scores(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(1)?)?;
     let members = args.from(2);
+    keys.look_ahead(members, |member| set.score(keys, member))?;
     reply.array(members.len());
     for member in members {
         put_score(reply, set.score(keys, member)?);

@@ -144,7 +144,9 @@ fn trim(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
 fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (key, mut removed) = (args.get(1)?, 0);
     if let Some(mut opened) = keys.stream(key)? {
-        for id in ids::sorted(args.from(2))? {
+        let ids = ids::sorted(args.from(2))?;
+        keys.look_ahead(&ids, |id| opened.value.entry(keys, *id))?;
+        for id in ids {
             removed += u64::from(opened.value.delete(keys, id)?);
         }
         if removed > 0 {

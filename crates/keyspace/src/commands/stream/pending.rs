@@ -216,7 +216,11 @@ fn claim(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
         .collect();
     let claim = Claim::parse(args, 5 + ids.len(), now_ms)?;
     let stream = &mut opened.value;
-    let mut consumer = consumer_or_new(keys, stream, &group, args.get(3)?)?;
+    let consumer = consumer_or_new(keys, stream, &group, args.get(3)?);
+    keys.look_ahead(&ids, |id| {
+        stream.entry(keys, *id).and(stream.delivery(keys, &group, *id))
+    })?;
+    let mut consumer = consumer?;
     let mut is_changed = claim.last_id > group.last_id;
     group.last_id = group.last_id.max(claim.last_id);
     let (array, mut claimed) = (reply.open_array(), 0);
@@ -256,6 +260,12 @@ fn claim_idle(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
     let mut consumer = consumer_or_new(keys, stream, &group, args.get(3)?)?;
     let (mut claimed, mut gone, mut next) = (Vec::new(), Vec::new(), Id::ZERO);
     let mut entries = ReplyWriter::default();
+    if keys.spans_shards {
+        let pending = stream.deliveries(keys, &group, None, start..=Id::MAX);
+        keys.look_ahead(pending.take(count as usize), |pending| {
+            stream.entry(keys, pending?.0)
+        })?;
+    }
     for (looked, pending) in (0..).zip(stream.deliveries(keys, &group, None, start..=Id::MAX)) {
         let (id, delivery) = pending?;
         if looked == count * LOOKS_PER_CLAIM || (claimed.len() + gone.len()) as u64 == count {

@@ -7,6 +7,7 @@ use quorate_proto::ReplyWriter;
 use super::{
     at_most, close_group, consumer_or_new, ids, open_group, put_all, put_entries, put_entry, put_id,
 };
+use crate::across::absent_if_missed;
 use crate::collections::stream::{Consumer, Group, Id, Stream};
 use crate::commands::limits::check_reply;
 use crate::commands::{Args, Done, Failure, Function, Stop, Words, commands, unmarked};
@@ -246,7 +247,7 @@ impl<'a> Asked<'a> {
         let mut delivered = Vec::new();
         let pending = stream.deliveries(keys, group, Some(consumer), start..=Id::MAX);
         put_all(reply, pending.take(self.count), |reply, (id, delivery)| {
-            if let Some(fields) = stream.entry(keys, id)? {
+            if let Some(fields) = absent_if_missed(stream.entry(keys, id))? {
                 delivered.push((id, delivery.count.wrapping_add(1)));
                 return put_entry(reply, id, fields);
             }

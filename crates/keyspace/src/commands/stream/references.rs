@@ -130,6 +130,8 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     }
     let stream = &mut opened.value;
     let (length, mut has_changed) = (stream.entries.len(), false);
+    let ids = listed.iter().filter_map(|id| ids::exact(id).ok());
+    keys.look_ahead(ids, |id| stream.entry(keys, id))?;
     for id in listed {
         let id = ids::exact(id)?;
         if acknowledges && let Some(mut group) = stream.group(keys, name)? {

@@ -1,0 +1,115 @@
+//! Random transactions and scripts over slots on large values, compared with one shard and with Redis 8.
+//!
+//! `QUORATE_COMMANDS` sets the number of commands, and `QUORATE_SEED` the first seed. Each seed has a thousand commands, and
+//! starts on an empty database.
+
+#[path = "../../../resp/tests/resp_parity_types/large.rs"]
+mod generator;
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Resp};
+use quorate_testing::RedisServer;
+
+use self::generator::Large;
+use super::shards::{Part, Shards};
+use super::{run_of, script_of};
+use crate::redis::peer::Redis;
+use crate::redis::reply::{Reply, is_alike};
+
+type Commands = Vec<Vec<Bytes>>;
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().unwrap())
+}
+
+fn bytes_of(reply: &quorate_proto::Reply) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    reply.write(Resp::Two, &mut bytes);
+    bytes
+}
+
+/// Tells where a panic has happened, be it one of the comparison or of the code under test.
+struct Progress {
+    seed: u64,
+    commands: u64,
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        println!(
+            "{} commands were alike; the last seed was {}",
+            self.commands, self.seed
+        );
+    }
+}
+
+/// `reference` returns a fresh database, as a function from commands to their replies.
+fn compare<R: FnMut(&Commands) -> Vec<u8>>(first_seed: u64, commands: u64, reference: impl Fn() -> R) {
+    let seed = setting("QUORATE_SEED").unwrap_or(first_seed);
+    println!("QUORATE_SEED={seed}");
+    let mut progress = Progress { seed, commands: 0 };
+    for seed in (seed..).take(
+        setting("QUORATE_COMMANDS")
+            .unwrap_or(commands)
+            .div_ceil(Large::COMMANDS) as usize,
+    ) {
+        progress.seed = seed;
+        compare_seed(&mut progress, reference());
+    }
+}
+
+fn compare_seed(progress: &mut Progress, mut reference: impl FnMut(&Commands) -> Vec<u8>) {
+    let (mut large, mut shards) = (Large::new(progress.seed, ""), Shards::new());
+    let (end, upgrades) = (progress.commands + Large::COMMANDS, large.rng.one_in(4));
+    while progress.commands < end {
+        // What is written before the upgrade keeps its old encoding.
+        shards.cluster_version = match upgrades && progress.commands + Large::COMMANDS / 2 < end {
+            true => Feature::LargeKeys.since() - 1,
+            false => CLUSTER_VERSION_MAX,
+        };
+        let to_bytes = |words: Vec<String>| Vec::from_iter(words.into_iter().map(Bytes::from));
+        let batch: Vec<Commands> = (0..=large.rng.below(3))
+            .map(|_| large.transaction().into_iter().map(to_bytes).collect())
+            .collect();
+        let runs = Vec::from_iter(batch.iter().map(|commands| match large.rng.one_in(3) {
+            true => script_of(commands, 1),
+            false => run_of(commands.clone(), progress.commands),
+        }));
+        for (commands, reply) in batch.iter().zip(shards.run(&runs)) {
+            let (ours, theirs) = (bytes_of(&reply), reference(commands));
+            let mut rests = [&ours[..], &theirs[..]];
+            for command in commands {
+                let [ours, theirs] = rests.each_mut().map(Reply::take);
+                let name = String::from_utf8_lossy(&command[0]);
+                assert!(
+                    is_alike(&name, &ours, &theirs, Duration::ZERO),
+                    "{:.600}\n     ours: {:.600}\n expected: {:.600}",
+                    format!("{command:?}"),
+                    format!("{ours:?}"),
+                    format!("{theirs:?}"),
+                );
+                progress.commands += 1;
+            }
+        }
+    }
+}
+
+#[test]
+fn large_values_over_slots_get_the_replies_of_one_shard() {
+    compare(1, 10_000, || {
+        let (mut one, now_ms) = (Part::new(0..1), Shards::new().now_ms);
+        move |commands: &Commands| bytes_of(&one.run(&run_of(commands.clone(), 1), now_ms))
+    });
+}
+
+#[test]
+#[ignore = "needs QUORATE_REDIS_8"]
+fn large_values_over_slots_get_the_replies_of_redis_8() {
+    let fresh_seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
+    compare(fresh_seed, 10_000, || {
+        let mut redis = Redis::of(RedisServer::named_by("QUORATE_REDIS_8"), Resp::Two);
+        move |commands: &Commands| commands.iter().flat_map(|command| redis.run(command)).collect()
+    });
+}
