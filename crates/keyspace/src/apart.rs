@@ -7,8 +7,7 @@ use bytes::Bytes;
 use quorate_proto::{Op, Query, RunIn, Whole, Wholes};
 use quorate_storage::engine::{EngineError, View};
 
-use crate::commands::functions::{FIND_FUNCTIONS, is_on_libraries};
-use crate::commands::{FIND_SCRIPT, FLUSH_THE_REST, FORGET_SCRIPTS, SCRIPTS_EXIST};
+use crate::commands::{self, functions::is_on_libraries};
 use crate::databases::Databases;
 use crate::layout::Space;
 use crate::scripts::{ScriptCall, ScriptMode};
@@ -52,19 +51,9 @@ fn whole_of_run(RunIn { database, run }: &RunIn) -> Option<Whole> {
 
 /// Whether a command is on what all databases share, whichever is selected.
 fn is_common(command: &[Bytes]) -> bool {
-    let names = [
-        FIND_SCRIPT,
-        SCRIPTS_EXIST,
-        FORGET_SCRIPTS,
-        FIND_FUNCTIONS,
-        FLUSH_THE_REST,
-        "swapdb",
-    ];
-    command.first().is_some_and(|name| {
-        names
-            .iter()
-            .any(|common| name.eq_ignore_ascii_case(common.as_bytes()))
-    }) || is_on_libraries(command)
+    let spec = command.first().and_then(|name| commands::find(name));
+    spec.is_some_and(|spec| spec.is_common_to_databases)
+        || is_on_libraries(command)
         || ScriptCall::of(command)
             .is_some_and(|call| matches!(call.mode, ScriptMode::Load | ScriptMode::Keep))
 }

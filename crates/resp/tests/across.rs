@@ -6,6 +6,7 @@ use quorate_proto::{
     Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, ForwardBody, Op, Query, Reply, UnknownReason,
 };
 use quorate_resp::client::PipelineOrder;
+use quorate_store::kv::commands::{self, Spec, spec::PipelineRole};
 use quorate_store::kv::slot_of;
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode, Target};
 
@@ -34,6 +35,8 @@ fn session(order: PipelineOrder) -> Harness {
 pub(crate) fn run(seed: u64) {
     let cases = [
         a_pipeline_waits_where_its_order_asks_for_it,
+        every_write_keeps_the_order_that_it_declares,
+        only_a_script_that_shows_its_keys_is_overtaken,
         work_is_not_announced_behind_a_write_that_failed,
         a_script_that_leaves_its_slot_is_sent_on_with_those_behind_it,
         a_script_is_not_sent_on_once_a_later_one_has_run,
@@ -113,6 +116,139 @@ fn a_pipeline_waits_where_its_order_asks_for_it() {
             send(&mut node, pipeline);
             expect_sent(&waves(&mut node, |_| OK), expected);
             assert!(node.session.has_answered());
+        }
+    }
+}
+
+fn writes() -> impl Iterator<Item = &'static Spec> {
+    commands::all().filter(|spec| spec.writes && spec.name != "xgroup")
+}
+
+/// A request that gets as far as a shard. All its keys are named `1`, which also serves as any number.
+fn example(spec: &Spec) -> String {
+    let arguments = match spec.name {
+        "blmove" => "1 1 LEFT LEFT 1".into(),
+        "blmpop" => "1 1 1 LEFT".into(),
+        "bzmpop" => "1 1 1 MIN".into(),
+        "xreadgroup" => "GROUP g c BLOCK 1 STREAMS 1 >".into(),
+        "getex" => "1 PERSIST".into(),
+        name => "1 ".repeat(spec.arity.unsigned_abs() as usize - name.split('|').count()),
+    };
+    format!("{} {arguments}", spec.name.replace('|', " "))
+}
+
+#[cfg_attr(test, test)]
+fn every_write_keeps_the_order_that_it_declares() {
+    for spec in writes().filter(|spec| !spec.alone) {
+        for order in [PipelineOrder::Work, PipelineOrder::Full] {
+            let mut node = session(order);
+            send(&mut node, &format!("LPOP a; {}", example(spec)));
+            let follows = spec.order == PipelineRole::Announces || order == PipelineOrder::Full;
+            let first = node.take();
+            expect_sent(
+                &format!("{} {}", spec.name, shown(&first)),
+                &format!("{} {}", spec.name, if follows { "a" } else { "a?" }),
+            );
+            if follows {
+                node.complete(&first[0], ClientOutcome::NotApplied(Refusal::Busy));
+                let output = node.output();
+                let is_refused = node.take().is_empty() && output.contains("-NOTAPPLIED an earlier write");
+                assert!(
+                    is_refused,
+                    "requests are sent in their order: {} behind {output}",
+                    spec.name
+                );
+            }
+        }
+    }
+}
+
+/// Redis marks the commands that can add data with `denyoom`, which is a second opinion on the declarations.
+#[test]
+fn what_can_add_an_element_announces_work_and_the_manual_lists_it() {
+    let mut names = BTreeSet::new();
+    for spec in writes() {
+        let is_on_records = ["string", "bitmap", "hash", "hyperloglog"].contains(&spec.group);
+        if spec.order == PipelineRole::Announces {
+            names.extend(spec.name.split('|').next().map(str::to_uppercase));
+        } else {
+            let adds = spec.has_flag("denyoom") && spec.name != "xsetid";
+            assert!(is_on_records || !adds, "{}", spec.name);
+        }
+    }
+    let list = Vec::from_iter(names).join(" ");
+    let page = include_str!("../../../docs/guarantees.md").replace('\n', " ");
+    assert!(
+        page.contains(&format!("```text {list} ```")),
+        "docs/guarantees.md lacks\n{list}"
+    );
+}
+
+#[cfg_attr(test, test)]
+fn only_a_script_that_shows_its_keys_is_overtaken() {
+    let shows_its_keys = [
+        "return 1",
+        "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call(\"pexpire\", KEYS[1], tonumber(ARGV[1])) end",
+        "local key, other = KEYS[1], KEYS[#KEYS] local seen = {} seen[key] = 1 redis.call('rename', key, other)",
+        "for _, key in ipairs(KEYS) do redis.pcall('del', key) end return redis.status_reply('OK')",
+        "redis.call('hset', KEYS[1], unpack(ARGV)) -- redis.call('get', 'b')\nredis.call('time')",
+        "--[==[ redis.call('get', 'b') ]==] redis.call('xgroup', 'create', KEYS[1], 'it\\'s, (', [[redis]])",
+    ];
+    let may_use_others = [
+        "redis.call('get', 'b')",
+        "redis.call('get', ARGV[1])",
+        "redis.call('get', KEYS[1] .. 'b')",
+        "redis.call(ARGV[1], KEYS[1])",
+        "redis.call('get' .. '', 'b')",
+        "redis.call('\\103et', 'b')",
+        "redis.call('rename', KEYS[1], 'b')",
+        "redis.call('del', KEYS[1], unpack(ARGV))",
+        "redis.call('mset', KEYS[1], unpack(ARGV))",
+        "redis.call('bitop', unpack(ARGV))",
+        "redis.call('zunionstore', KEYS[1], ARGV[1], 'b')",
+        "redis.call('sort', KEYS[1], 'by', '*')",
+        "redis.call('copy', KEYS[1], KEYS[1], 'db', 1)",
+        "redis.call('keys', '*')",
+        "redis.call('select', 1)",
+        "local key = KEYS[1] .. 'b' redis.call('get', key)",
+        "local key = KEYS[2] or 'b' redis.call('get', key)",
+        "local one, key = KEYS[1], 'b' redis.call('get', key)",
+        "local key = KEYS[1] key = 'b' redis.call('get', key)",
+        "local key, t = KEYS[1], {} key, t[1].x = 'b' redis.call('get', key)",
+        "local key, t = KEYS[1], {} key, (t).x = 'b' redis.call('get', key)",
+        "local key = KEYS[1] key, f'x'.y = 'b' redis.call('get', key)",
+        "local key = KEYS[1] key, t:f{}.y = 'b' redis.call('get', key)",
+        "local key = KEYS[1] local function f(key) redis.call('get', key) end f('b')",
+        "local key = KEYS[1] for _, key in ipairs(ARGV) do redis.call('get', key) end",
+        "for key in ipairs(KEYS) do redis.call('get', key) end",
+        "for key = KEYS[1], 9 do redis.call('get', key) end",
+        "KEYS[1] = 'b' redis.call('get', KEYS[1])",
+        "local KEYS = ARGV redis.call('get', KEYS[1])",
+        "table.insert(KEYS, 1, 'b') redis.call('get', KEYS[1])",
+        "local call = redis.call call('get', 'b')",
+        "local r = redis r.call('get', 'b')",
+        "redis['call']('get', 'b')",
+        "_G['red' .. 'is'].call('get', 'b')",
+        "loadstring(ARGV[1])()",
+        "local s = '\\\\' redis.call('get', 'b') --'",
+        "redis.call('get', KEYS[1]",
+        "redis.call(",
+        "redis.call()",
+        "local s = [[",
+    ];
+    for (scripts, expected) in [(&shows_its_keys[..], "abc"), (&may_use_others[..], "a bc")] {
+        for script in scripts {
+            let mut node = session(PipelineOrder::Slot);
+            let length = script.len();
+            node.send(
+                format!("*4\r\n$4\r\nEVAL\r\n${length}\r\n{script}\r\n$1\r\n1\r\n$1\r\na\r\n").as_bytes(),
+            );
+            send(&mut node, "EVAL x 1 b; GET c");
+            let found = Answer::Reply(Reply::of(|reply| reply.bulk(script.as_bytes())));
+            let sent = waves(&mut node, |_| ClientOutcome::Done(found.clone()));
+            // A script that is new to the node is first kept by the shard that has the texts.
+            let sent = sent.trim_start_matches(['?', ' ']);
+            expect_sent(&format!("{script}: {sent}"), &format!("{script}: {expected}"));
         }
     }
 }

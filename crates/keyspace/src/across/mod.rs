@@ -29,7 +29,7 @@ pub use fetched::{Fetched, Need};
 pub(crate) use misses::{Undone, absent_if_missed, is_missed_element};
 pub use transaction::{Transaction, home_slot, question_about, selected_by};
 
-use crate::commands::{self, Reach};
+use crate::commands::{self, spec::Reach};
 use crate::layout::slot_of;
 
 /// Whether commands that begin in a database need the coordinator. Scripts may still find out that they do.
@@ -44,7 +44,8 @@ pub fn is_needed(database: u8, run: &Run) -> bool {
 /// Whether a command needs more than the shard of the keys that it names.
 #[must_use]
 pub fn reaches_further(database: u8, args: &[Bytes]) -> bool {
-    match commands::reach_of(args) {
+    let reach = args.first().and_then(|name| commands::find(name)?.reach);
+    match reach.map_or(Reach::NamedKeys, |reach| reach(args)) {
         Reach::NamedKeys => false,
         Reach::OwnDatabase => database == 0,
         Reach::Database(other) => (database == 0) != (other == 0),

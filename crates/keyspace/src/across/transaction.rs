@@ -22,9 +22,6 @@ use crate::{apply_to, commands, home, integer};
 
 pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
 
-/// Commands that look at no string, which therefore need not be fetched.
-const BLIND_TO_STRINGS: [&str; 6] = ["del", "exists", "mset", "msetnx", "touch", "unlink"];
-
 /// A request, ready to be run as often as it takes.
 #[derive(Debug)]
 pub struct Transaction {
@@ -80,7 +77,7 @@ impl Transaction {
         });
         let is_blind = |args: &Vec<Bytes>| {
             let spec = args.first().and_then(|name| commands::find(name));
-            spec.is_some_and(|spec| BLIND_TO_STRINGS.contains(&spec.name))
+            spec.is_some_and(|spec| spec.ignores_strings)
         };
         Self {
             writes: writes.collect(),

@@ -19,13 +19,13 @@ commands! {
 
     /// Sets or clears the bit at offset in the string value stored at key
     "setbit" "key offset:int value:int" => set {
-        arity: 4, flags: "write denyoom", keys: &[key(1, "RW access update")],
+        arity: 4, flags: "write denyoom", keys: &[key(1, "RW access update")], order: Plain,
         feature: Databases, since: "2.2.0", complexity: "O(1)",
     }
 
     /// Perform bitwise operations between strings
     "bitop" "operation destkey:key key#1..." => combine {
-        arity: -4, flags: "write denyoom", keys: &[key(2, "OW update"), keys_from(3, "RO access")],
+        arity: -4, flags: "write denyoom", keys: &[key(2, "OW update"), keys_from(3, "RO access")], order: Plain,
         feature: Databases, since: "2.6.0", complexity: "O(N)",
     }
 

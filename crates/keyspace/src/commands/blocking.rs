@@ -17,6 +17,7 @@ commands! {
     /// Remove and get the first element in a list, or block until one is available
     "blpop" "key... timeout:float" => pop_element {
         arity: -3, flags: "write noscript blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
+        order: Plain,
         feature: Queues, since: "2.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -24,6 +25,7 @@ commands! {
     /// Remove and get the last element in a list, or block until one is available
     "brpop" "key... timeout:float" => pop_element {
         arity: -3, flags: "write noscript blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
+        order: Plain,
         feature: Queues, since: "2.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -31,18 +33,21 @@ commands! {
     /// Pop an element from a list, push it to another list and return it; or block until one is available
     "blmove" "source:key destination:key#1 wherefrom(LEFT | RIGHT) whereto(LEFT | RIGHT) timeout:float" => move_between {
         arity: 6, flags: "write denyoom noscript blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
+        order: Announces,
         feature: Queues, since: "6.2.0", complexity: "O(1)",
     }
 
     /// Pop an element from a list, push it to another list and return it; or block until one is available
     "brpoplpush" "source:key destination:key#1 timeout:float" => move_right_to_left {
         arity: 4, flags: "write denyoom noscript blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
+        order: Announces,
         feature: Queues, since: "2.2.0", complexity: "O(1)",
     }
 
     /// Pop elements from a list, or block until one is available
     "blmpop" "timeout:float numkeys:int key... where(LEFT | RIGHT) [COUNT count:int]" => pop_elements {
         arity: -5, flags: "write blocking movablekeys", keys: &[counted(2, "RW access delete")], frees: Always,
+        order: Plain,
         feature: Queues, since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -50,7 +55,7 @@ commands! {
     /// Remove and return the member with the lowest score from one or more sorted sets, or block until one is available
     "bzpopmin" "key... timeout:float" => pop_member {
         arity: -3, flags: "write noscript blocking fast", group: "sorted-set", acl: "sortedset",
-        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, has_correction: true,
+        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, has_correction: true, order: Plain,
         feature: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -59,7 +64,7 @@ commands! {
     /// available
     "bzpopmax" "key... timeout:float" => pop_member {
         arity: -3, flags: "write noscript blocking fast", group: "sorted-set", acl: "sortedset",
-        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, has_correction: true,
+        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, has_correction: true, order: Plain,
         feature: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -67,7 +72,7 @@ commands! {
     /// Remove and return members with scores in a sorted set or block until one is available
     "bzmpop" "timeout:float numkeys:int key... where(MIN | MAX) [COUNT count:int]" => pop_members {
         arity: -5, flags: "write blocking movablekeys", group: "sorted-set", acl: "sortedset",
-        keys: &[counted(2, "RW access delete")], frees: Always, has_correction: true,
+        keys: &[counted(2, "RW access delete")], frees: Always, has_correction: true, order: Plain,
         feature: Queues, since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }

@@ -15,13 +15,13 @@ commands! {
     /// Delete a key, optionally only if a comparison with its value or its digest holds
     "delex" "key [condition(IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest)]" => delete_if {
         arity: -2, flags: "write fast", keys: &[key(1, "RW delete variable_flags")], frees: Always,
-        key_flags: Some(|args| if args.count() > 2 { "RW access delete" } else { "RM delete" }),
+        key_flags: Some(|args| if args.count() > 2 { "RW access delete" } else { "RM delete" }), order: Plain,
         feature: NewerCommands, since: "8.4.0", complexity: "O(N), N being the length of the value",
     }
 
     /// Delete a key if it holds the given value
     "delifeq" "key value" => delete_if_equal {
-        arity: 3, flags: "write fast", keys: &[key(1, "RM delete")], frees: Always,
+        arity: 3, flags: "write fast", keys: &[key(1, "RM delete")], frees: Always, order: Plain,
         feature: NewerCommands, since: "9.0.0", complexity: "O(N), N being the length of the value",
     }
 

@@ -15,28 +15,33 @@ commands! {
     /// Remove all keys from the current database
     "flushdb" "[async(ASYNC@4.0.0 | SYNC@6.2.0)]" => flush {
         arity: -1, flags: "write", tips: "request_policy:all_shards response_policy:all_succeeded", route: FlushShards,
-        frees: Always, alone: true, is_audited: true,
+        frees: Always, alone: true, is_audited: true, order: Plain, replaces_databases: true,
+        reach: Some(|_| Reach::OwnDatabase),
         feature: Databases, since: "1.0.0", complexity: "O(S), S being the number of shards",
     }
 
     /// FLUSHALL at the coordinator
     "flushall" => flush_all {
-        arity: -1, flags: "write", frees: Always, is_inner: true, feature: CrossShard,
+        arity: -1, flags: "write", frees: Always, is_inner: true, feature: CrossShard, order: Plain,
+        replaces_databases: true, reach: Some(|_| Reach::Everything),
     }
 
     /// FLUSHALL of a node that sees to the databases with shards of their own
     FLUSH_THE_REST => flush_the_rest {
-        arity: 2, flags: "write", frees: Always, feature: CrossShard,
+        arity: 2, flags: "write", frees: Always, feature: CrossShard, order: Plain, replaces_databases: true,
+        is_common_to_databases: true,
     }
 
     /// SELECT in a transaction or a script
     "select" => select {
-        arity: 2, databases: Some(|_| 1..2), is_inner: true, feature: CrossShard,
+        arity: 2, databases: Some(|_| 1..2), is_inner: true, feature: CrossShard, reach: Some(|_| Reach::Everything),
     }
 
     /// Swaps two Redis databases
     "swapdb" "index1:int index2:int" => swap {
+        // It never swaps database 0, and the others lie together.
         arity: 3, flags: "write fast", route: ToDatabases, databases: Some(|_| 1..3), is_audited: true,
+        order: Announces, replaces_databases: true, is_common_to_databases: true, reach: Some(|_| Reach::Database(1)),
         feature: Databases, since: "4.0.0",
         complexity: "O(N) where N is the count of clients watching or blocking on keys from both databases.",
     }
@@ -44,7 +49,7 @@ commands! {
     /// Move a key to another database
     "move" "key db:int" => move_key {
         arity: 3, flags: "write fast", group: "generic", acl: "keyspace", keys: &[key(1, "RW access update")],
-        databases: Some(|_| 2..3),
+        databases: Some(|_| 2..3), order: Announces, reach: Some(|words| Reach::into_database(words, 2)),
         feature: Databases, since: "1.0.0", complexity: "O(1)",
     }
 }

@@ -19,7 +19,7 @@ commands! {
 
     /// Set the string value of a hash field
     "hset" "key field_value(field value)..." => set {
-        arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")],
+        arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Plain,
         feature: DataTypes, since: "2.0.0",
         complexity: "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is \
                      called with multiple field/value pairs",
@@ -27,37 +27,38 @@ commands! {
 
     /// Set multiple hash fields to multiple values
     "hmset" "key field_value(field value)..." => set {
-        arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")],
+        arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Plain,
         feature: DataTypes, since: "2.0.0", complexity: "O(N) where N is the number of fields being set",
     }
 
     /// Set the value of a hash field, only if the field does not exist
     "hsetnx" "key field value" => set_if_absent {
-        arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW insert")],
+        arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Plain,
         feature: DataTypes, since: "2.0.0", complexity: "O(1)",
     }
 
     /// Delete one or more hash fields
     "hdel" "key field..." => delete {
-        arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always,
+        arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
         feature: DataTypes, since: "2.0.0", complexity: "O(N) where N is the number of fields to be removed",
     }
 
     /// Get the values of hash fields and delete the fields
     "hgetdel" "key FIELDS fields(numfields:int field...)" => get_delete {
         arity: -5, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
+        order: Plain,
         feature: NewerCommands, since: "8.0.0", complexity: "O(N), N being the number of fields",
     }
 
     /// Increment the integer value of a hash field by the given number
     "hincrby" "key field increment:int" => increment {
-        arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")],
+        arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")], order: Plain,
         feature: DataTypes, since: "2.0.0", complexity: "O(1)",
     }
 
     /// Increment the float value of a hash field by the given amount
     "hincrbyfloat" "key field increment:float" => increment_float {
-        arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")],
+        arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")], order: Plain,
         feature: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 

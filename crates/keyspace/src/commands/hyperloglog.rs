@@ -20,13 +20,13 @@ commands! {
 
     /// Adds the specified elements to the specified HyperLogLog.
     "pfadd" "key [element...]" => add {
-        arity: -2, flags: "write denyoom fast", keys: &[key(1, "RW insert")],
+        arity: -2, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Plain,
         feature: Databases, since: "2.8.9", complexity: "O(1) to add every element.",
     }
 
     /// Merge N different HyperLogLogs into a single one.
     "pfmerge" "destkey:key sourcekey:key#1..." => merge {
-        arity: -2, flags: "write denyoom", keys: &[key(1, "RW access insert"), keys_from(2, "RO access")],
+        arity: -2, flags: "write denyoom", keys: &[key(1, "RW access insert"), keys_from(2, "RO access")], order: Plain,
         feature: Databases, since: "2.8.9", complexity: "O(N) to merge N HyperLogLogs, but with high constant times.",
     }
 

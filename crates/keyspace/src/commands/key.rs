@@ -23,14 +23,16 @@ commands! {
     /// Delete a key
     "del" "key..." => delete {
         arity: -2, flags: "write", keys: &[keys_from(1, "RM delete")],
-        tips: "request_policy:multi_shard response_policy:agg_sum", route: DeleteEach, frees: Always,
+        tips: "request_policy:multi_shard response_policy:agg_sum", route: DeleteEach, frees: Always, order: Plain,
+        ignores_strings: true,
         feature: DataTypes, since: "1.0.0", complexity: "O(N), N being the number of keys",
     }
 
     /// Delete a key asynchronously in another thread. Otherwise it is just as DEL, but non blocking.
     "unlink" "key..." => delete {
         arity: -2, flags: "write fast", keys: &[keys_from(1, "RM delete")],
-        tips: "request_policy:multi_shard response_policy:agg_sum", route: DeleteEach, frees: Always,
+        tips: "request_policy:multi_shard response_policy:agg_sum", route: DeleteEach, frees: Always, order: Plain,
+        ignores_strings: true,
         feature: DataTypes, since: "4.0.0", complexity: "O(N), N being the number of keys",
     }
 
@@ -38,7 +40,7 @@ commands! {
     "expire" "key seconds:int [condition(NX | XX | GT | LT)@7.0.0]" {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::EX, now_ms)),
-        frees: If(|args, now_ms| Unit::EX.has_passed(args, 2, now_ms)),
+        frees: If(|args, now_ms| Unit::EX.has_passed(args, 2, now_ms)), order: Plain,
         feature: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
@@ -46,7 +48,7 @@ commands! {
     "pexpire" "key milliseconds:int [condition(NX | XX | GT | LT)@7.0.0]" {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::PX, now_ms)),
-        frees: If(|args, now_ms| Unit::PX.has_passed(args, 2, now_ms)),
+        frees: If(|args, now_ms| Unit::PX.has_passed(args, 2, now_ms)), order: Plain,
         feature: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
@@ -54,7 +56,7 @@ commands! {
     "expireat" "key unix-time-seconds:time [condition(NX | XX | GT | LT)@7.0.0]" {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::EXAT, now_ms)),
-        frees: If(|args, now_ms| Unit::EXAT.has_passed(args, 2, now_ms)),
+        frees: If(|args, now_ms| Unit::EXAT.has_passed(args, 2, now_ms)), order: Plain,
         feature: DataTypes, since: "1.2.0", complexity: "O(1)",
     }
 
@@ -62,32 +64,33 @@ commands! {
     "pexpireat" "key unix-time-milliseconds:time [condition(NX | XX | GT | LT)@7.0.0]" {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::PXAT, now_ms)),
-        frees: If(|args, now_ms| Unit::PXAT.has_passed(args, 2, now_ms)),
+        frees: If(|args, now_ms| Unit::PXAT.has_passed(args, 2, now_ms)), order: Plain,
         feature: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
     /// Remove the expiration from a key
     "persist" "key" {
-        arity: 2, flags: "write fast", keys: &[key(1, "RW update")], route: Short(persist),
+        arity: 2, flags: "write fast", keys: &[key(1, "RW update")], route: Short(persist), order: Plain,
         feature: DataTypes, since: "2.2.0", complexity: "O(1)",
     }
 
     /// Rename a key
     "rename" "key newkey:key#1" => rename {
-        arity: 3, flags: "write", keys: &[key(1, "RW access delete"), key(2, "OW update")],
+        arity: 3, flags: "write", keys: &[key(1, "RW access delete"), key(2, "OW update")], order: Announces,
         feature: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Rename a key, only if the new key does not exist
     "renamenx" "key newkey:key#1" => rename_if_free {
-        arity: 3, flags: "write fast", keys: &[key(1, "RW access delete"), key(2, "OW insert")],
+        arity: 3, flags: "write fast", keys: &[key(1, "RW access delete"), key(2, "OW insert")], order: Announces,
         feature: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Copy a key
     "copy" "source:key destination:key#1 [DB destination-db:int] [REPLACE]" => copy {
         arity: -3, flags: "write denyoom", keys: &[key(1, "RO access"), key(2, "OW update")],
-        databases: Some(database_of_copy),
+        databases: Some(database_of_copy), order: Announces,
+        reach: Some(|words| Reach::into_database(words, database_of_copy(&Args(words)).start)),
         feature: DataTypes, since: "6.2.0",
         complexity: "O(N) worst case for collections, where N is the number of nested items. O(1) for string values",
     }
@@ -95,14 +98,14 @@ commands! {
     /// Determine if a key exists
     "exists" "key..." => exists {
         arity: -2, flags: "readonly fast", keys: &[keys_from(1, "RO")],
-        tips: "request_policy:multi_shard response_policy:agg_sum", route: CountEach,
+        tips: "request_policy:multi_shard response_policy:agg_sum", route: CountEach, ignores_strings: true,
         feature: DataTypes, since: "1.0.0", complexity: "O(N), N being the number of keys",
     }
 
     /// Alters the last access time of a key(s). Returns the number of existing keys specified.
     "touch" "key..." => exists {
         arity: -2, flags: "readonly fast", keys: &[keys_from(1, "RO")],
-        tips: "request_policy:multi_shard response_policy:agg_sum", route: CountEach,
+        tips: "request_policy:multi_shard response_policy:agg_sum", route: CountEach, ignores_strings: true,
         feature: DataTypes, since: "3.2.1", complexity: "O(N), N being the number of keys",
     }
 

@@ -19,7 +19,7 @@ commands! {
 
     /// Prepend one or multiple elements to a list
     "lpush" "key element..." => push {
-        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")],
+        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
@@ -27,7 +27,7 @@ commands! {
 
     /// Append one or multiple elements to a list
     "rpush" "key element..." => push {
-        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")],
+        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
@@ -35,7 +35,7 @@ commands! {
 
     /// Prepend an element to a list, only if the list exists
     "lpushx" "key element..." => push_if_there {
-        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")],
+        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
         feature: DataTypes, since: "2.2.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
@@ -43,7 +43,7 @@ commands! {
 
     /// Append an element to a list, only if the list exists
     "rpushx" "key element..." => push_if_there {
-        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")],
+        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
         feature: DataTypes, since: "2.2.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
@@ -52,19 +52,21 @@ commands! {
     /// Remove and get the first elements in a list
     "lpop" "key [count:int@6.2.0]" => pop {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
+        order: Plain,
         feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of elements returned",
     }
 
     /// Remove and get the last elements in a list
     "rpop" "key [count:int@6.2.0]" => pop {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
+        order: Plain,
         feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of elements returned",
     }
 
     /// Pop elements from a list
     "lmpop" "numkeys:int key... where(LEFT | RIGHT) [COUNT count:int]" => pop_first {
         arity: -4, flags: "write movablekeys", keys: &[counted(1, "RW access delete")], frees: Always,
-        returns_data: Always,
+        returns_data: Always, order: Plain,
         feature: DataTypes, since: "7.0.0",
         complexity: "O(N+M) where N is the number of provided keys and M is the number of elements returned",
     }
@@ -72,20 +74,20 @@ commands! {
     /// Pop an element from a list, push it to another list and return it
     "lmove" "source:key destination:key#1 wherefrom(LEFT | RIGHT) whereto(LEFT | RIGHT)" => move_between {
         arity: 5, flags: "write denyoom", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
-        returns_data: Always,
+        returns_data: Always, order: Announces,
         feature: DataTypes, since: "6.2.0", complexity: "O(1)",
     }
 
     /// Remove the last element in a list, prepend it to another list and return it
     "rpoplpush" "source:key destination:key#1" => move_right_to_left {
         arity: 3, flags: "write denyoom", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
-        returns_data: Always,
+        returns_data: Always, order: Announces,
         feature: DataTypes, since: "1.2.0", complexity: "O(1)",
     }
 
     /// Set the value of an element in a list by its index
     "lset" "key index:int element" => set {
-        arity: 4, flags: "write denyoom", keys: &[key(1, "RW update")],
+        arity: 4, flags: "write denyoom", keys: &[key(1, "RW update")], order: Announces,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the length of the list. Setting either the first or the last element of the \
                      list is O(1)",
@@ -93,7 +95,7 @@ commands! {
 
     /// Insert an element before or after another element in a list
     "linsert" "key where(BEFORE | AFTER) pivot element" => insert {
-        arity: 5, flags: "write denyoom", keys: &[key(1, "RW insert")],
+        arity: 5, flags: "write denyoom", keys: &[key(1, "RW insert")], order: Announces,
         feature: DataTypes, since: "2.2.0",
         complexity: "O(N) where N is the number of elements to traverse before seeing the value pivot. This means \
                      that inserting somewhere on the left end on the list (head) can be considered O(1) and \
@@ -102,14 +104,14 @@ commands! {
 
     /// Remove elements from a list
     "lrem" "key count:int element" => remove {
-        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always,
+        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N+M) where N is the length of the list and M is the number of elements removed",
     }
 
     /// Trim a list to the specified range
     "ltrim" "key start:int stop:int" => trim {
-        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always,
+        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the number of elements to be removed by the operation",
     }

@@ -14,22 +14,22 @@ commands! {
 
     /// DBSIZE in a transaction or a script
     "dbsize" => dbsize {
-        arity: 1,
+        arity: 1, reach: Some(|_| Reach::OwnDatabase),
     }
 
     /// KEYS in a transaction or a script
     "keys" => all_keys {
-        arity: 2,
+        arity: 2, reach: Some(|_| Reach::OwnDatabase),
     }
 
     /// RANDOMKEY in a transaction or a script
     "randomkey" => random_key {
-        arity: 1,
+        arity: 1, reach: Some(|_| Reach::OwnDatabase),
     }
 
     /// SCAN in a transaction or a script
     "scan" => scan {
-        arity: -2,
+        arity: -2, reach: Some(|_| Reach::OwnDatabase),
     }
 }
 

@@ -16,22 +16,22 @@ commands! {
 
     /// Run a script
     RUN_SCRIPT => refuse {
-        arity: -6, writes: true, feature: Queues,
+        arity: -6, writes: true, feature: Queues, order: Announces,
     }
 
     /// Get a script's text
     FIND_SCRIPT => find_script {
-        arity: 2, feature: Queues,
+        arity: 2, feature: Queues, is_common_to_databases: true,
     }
 
     /// Tell which scripts are kept
     SCRIPTS_EXIST => exist {
-        arity: -2, feature: Queues,
+        arity: -2, feature: Queues, is_common_to_databases: true,
     }
 
     /// Forget all scripts
     FORGET_SCRIPTS => forget {
-        arity: 1, writes: true, frees: Always, feature: Queues,
+        arity: 1, writes: true, frees: Always, feature: Queues, order: Plain, is_common_to_databases: true,
     }
 
     /// Reply with an error

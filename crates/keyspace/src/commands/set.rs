@@ -16,7 +16,7 @@ commands! {
 
     /// Add one or more members to a set
     "sadd" "key member..." => add {
-        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")],
+        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW insert")], order: Announces,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(1) for each element added, so O(N) to add N elements when the command is called with multiple \
                      arguments",
@@ -24,41 +24,41 @@ commands! {
 
     /// Remove one or more members from a set
     "srem" "key member..." => remove {
-        arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always,
+        arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
         feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the number of members to be removed",
     }
 
     /// Move a member from one set to another
     "smove" "source:key destination:key#1 member" => move_member {
-        arity: 4, flags: "write fast", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
+        arity: 4, flags: "write fast", keys: &[key(1, "RW access delete"), key(2, "RW insert")], order: Announces,
         feature: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
     /// Remove and return one or multiple random members from a set
     "spop" "key [count:int@3.2.0]" => pop {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], tips: "nondeterministic_output",
-        frees: Always, returns_data: Always,
+        frees: Always, returns_data: Always, order: Plain,
         feature: DataTypes, since: "1.0.0",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the value of the passed count",
     }
 
     /// Intersect multiple sets and store the resulting set in a key
     "sinterstore" "destination:key key#1..." => store_intersection {
-        arity: -3, flags: "write denyoom", keys: &[key(1, "RW update"), keys_from(2, "RO access")],
+        arity: -3, flags: "write denyoom", keys: &[key(1, "RW update"), keys_from(2, "RO access")], order: Announces,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets",
     }
 
     /// Add multiple sets and store the resulting set in a key
     "sunionstore" "destination:key key#1..." => store_union {
-        arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")],
+        arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")], order: Announces,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
 
     /// Subtract multiple sets and store the resulting set in a key
     "sdiffstore" "destination:key key#1..." => store_difference {
-        arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")],
+        arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")], order: Announces,
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }

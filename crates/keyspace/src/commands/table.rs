@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use quorate_proto::Feature;
 
-use super::spec::{Command, Index, Spec};
+use super::spec::{Command, Index, PipelineRole, Spec};
 use super::{
     Function, bits, blocking, compare, connection, database, dump, functions, geo, hash, hyperloglog, key,
     lcs, list, listing, memory, publish, scripts, set, sort, sorted_set, stream, string, unmarked,
@@ -82,7 +82,28 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
     command(name).map(|command| &command.spec)
 }
 
-/// The same with its function.
+/// If the command of this name [announces](PipelineRole::Announces) work, a number that no other such command has.
+///
+/// # Panics
+///
+/// If more than 256 commands are declared so.
+#[must_use]
+pub fn announcer_number(name: &[u8]) -> Option<u8> {
+    static INDEX: LazyLock<Index<u8>> = LazyLock::new(|| {
+        let announcing = COMMANDS
+            .iter()
+            .filter(|command| command.order == PipelineRole::Announces);
+        let number = |nth| u8::try_from(nth).expect("the commands that announce work are numbered in a byte");
+        Index::new(
+            announcing
+                .enumerate()
+                .map(|(nth, command)| (command.name, number(nth))),
+        )
+    });
+    INDEX.get(unmarked(name))
+}
+
+/// The command of this name, with its function.
 pub(super) fn command(name: &[u8]) -> Option<&'static Command<Function>> {
     static INDEXES: LazyLock<[Index<&Command<Function>>; 2]> = LazyLock::new(|| {
         [&*COMMANDS, &*CORRECTED].map(|commands| {

@@ -10,7 +10,8 @@ use quorate_random::mix;
 use quorate_storage::ShardId;
 use quorate_store::kv::{DATABASES_SLOT, slot_of};
 use quorate_store::{
-    Blocked, BlockedStep, ClientOutcome, ReadFrom, Standing, Target, hold_timeout_ms, is_worth_repeating,
+    Blocked, BlockedStep, ClientOutcome, ReadFrom, Refusal, Standing, Target, hold_timeout_ms,
+    is_worth_repeating,
 };
 
 use super::failure::{self, Failure};
@@ -128,7 +129,8 @@ impl ClientSession {
         };
         let (mut blocked, mut step) = Blocked::begin(wait, first_slot, timeout_ms, self.executing.now_us);
         // Waits at several slots have no place in the pipeline, and could be over before an earlier push is sent.
-        if slot.is_none() && !self.ring.is_empty() && blocked.is_waiting() {
+        let follows_others = !self.ring.is_empty() || self.pipeline.has_failure();
+        if slot.is_none() && follows_others && blocked.is_waiting() {
             step = blocked.take(ClientOutcome::Done(Answer::Ok), self.executing.now_us);
         }
         self.begin_blocking(args, What::Keys(blocked));
@@ -343,8 +345,10 @@ impl ClientSession {
         let Some(&mut Entry::Blocked(protocol)) = self.ring.get_mut(blocking.number) else {
             return;
         };
+        // The pipeline refuses a wait in place of the write that would follow it.
+        let is_refused_write = outcome == ClientOutcome::NotApplied(Refusal::EarlierFailed);
         // Q1: the write of a command that was woken has left no trace in the pipeline.
-        if is_write && !matches!(outcome, ClientOutcome::Done(_)) {
+        if is_write && !is_refused_write && !matches!(outcome, ClientOutcome::Done(_)) {
             self.pipeline
                 .note_failure(blocking.number, Trace::ANY_WRITE, &outcome);
         }
@@ -356,7 +360,7 @@ impl ClientSession {
         };
         self.complete_single(
             blocking.number,
-            (Shape::Plain, protocol, slot, is_write),
+            (Shape::Plain, protocol, slot, is_write || is_refused_write),
             outcome,
             ctx,
         );

@@ -27,6 +27,7 @@ commands! {
                 .notes("We cannot tell how the keys will be used so we assume the worst, RW and UPDATE"),
         ],
         returns_data: Always, writes: true, may_be_put_off: true, complexity: "Depends on the function.",
+        order: Announces,
     }
 
     /// Invoke a read-only function
@@ -46,7 +47,7 @@ commands! {
 
     /// Delete a library with its functions
     "function|delete" "library-name" => eval {
-        arity: 3, flags: "write noscript", tips: TO_ALL, writes: true, is_audited: true,
+        arity: 3, flags: "write noscript", tips: TO_ALL, writes: true, is_audited: true, order: Plain,
         complexity: "O(N), N being the number of its functions",
     }
 
@@ -58,6 +59,7 @@ commands! {
     /// Delete all libraries
     "function|flush" "[async(ASYNC | SYNC)]" => eval {
         arity: -2, flags: "write noscript", tips: TO_ALL, writes: true, is_audited: true, complexity: "O(1)",
+        order: Plain,
     }
 
     /// Show helpful text about the different subcommands
@@ -79,13 +81,13 @@ commands! {
 
     /// Create or replace a library
     "function|load" "[replace:REPLACE] function-code" => eval {
-        arity: -3, flags: "write denyoom noscript", tips: TO_ALL, writes: true,
+        arity: -3, flags: "write denyoom noscript", tips: TO_ALL, writes: true, order: Plain,
         complexity: "O(N), N being the length of the code",
     }
 
     /// Restore libraries from a payload of FUNCTION DUMP
     "function|restore" "serialized-value [policy(FLUSH | APPEND | REPLACE)]" => eval {
-        arity: -3, flags: "write denyoom noscript", tips: TO_ALL, writes: true,
+        arity: -3, flags: "write denyoom noscript", tips: TO_ALL, writes: true, order: Plain,
         complexity: "O(N), N being the length of the payload",
     }
 

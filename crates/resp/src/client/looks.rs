@@ -177,8 +177,7 @@ impl ClientSession {
             self.looked_at.slots.clear();
             return false;
         }
-        let names_its_keys =
-            spec.handler.is_none() && !spec.keys.is_empty() && !spec.name.starts_with("sort");
+        let names_its_keys = spec.handler.is_none() && !spec.keys.is_empty() && spec.reach.is_none();
         let mut waits = !names_its_keys || self.pipeline_order(ctx) == PipelineOrder::Full;
         spec.each_key(args, |at, _| {
             waits |= self.looked_at.slots.contains(&slot_of(args.get(at)))

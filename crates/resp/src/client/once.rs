@@ -23,7 +23,7 @@ commands! {
     /// Open a session, run a write in it at most once, or tell whether one ran
     "once" "what(open(OPEN [RAW]) | status(STATUS session seq:int key...) | run(session seq:int [ACK lowest:int] command \
             [arg...]))" => once {
-        arity: -2, flags: "write denyoom movablekeys", may_be_put_off: true,
+        arity: -2, flags: "write denyoom movablekeys", may_be_put_off: true, order: Plain,
         since: "1.0.0", complexity: "That of the command",
     }
 }

@@ -5,8 +5,9 @@
 //! of HSET and LPUSH takes two commits, not two for each pair.
 //!
 //! A script that leaves its slot comes back from its shard, and so do the scripts that were sent behind it. They are held
-//! again, now for the coordinator.
+//! again, now for the coordinator. So commands for other slots wait for a script, unless its text shows that it stays.
 
+mod declared_keys;
 mod trace;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,11 +19,15 @@ use quorate_store::kv::scripts::{self, ScriptCall};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 
 use super::ring::Ring;
+use declared_keys::uses_only_declared_keys;
 pub use trace::PipelineOrder;
 pub(super) use trace::Trace;
 
 /// The most scripts of which a connection remembers that they leave their slot.
 const LEAVING_MAX: usize = 64;
+
+/// The most scripts of which a connection remembers what their text has shown.
+const EXAMINED_MAX: usize = 64;
 
 /// Invariants: `held` is sorted by place, and `held_slots` counts its traces' slots.
 #[derive(Debug, Default)]
@@ -43,6 +48,8 @@ pub(super) struct Pipeline {
     /// What their chains are derived from.
     chain: u64,
     leaving: BTreeSet<ScriptName>,
+    /// By digest, whether a script provably uses only its declared keys.
+    examined: BTreeMap<Bytes, bool>,
 }
 
 /// A digest, and a function of that library.
@@ -132,6 +139,10 @@ impl Pipeline {
             request = for_coordinator(request);
             trace = Trace::of(&request, self.crosses);
         }
+        // In the other orders everything waits for a script anyway.
+        trace.uses_declared_keys = trace.may_leave
+            && self.order == PipelineOrder::Slot
+            && calls_of(&request).all(|call| self.uses_declared_keys(&call));
         let goes = self.is_free(trace) || self.held.is_empty() && self.obstacle(ring, place, trace).is_none();
         self.begin(ring, place, trace);
         if goes {
@@ -143,6 +154,28 @@ impl Pipeline {
 
     pub(super) fn is_known_to_leave(&self, request: &ClientRequest) -> bool {
         scripts_of(request).any(|name| self.leaving.contains(&name))
+    }
+
+    fn uses_declared_keys(&mut self, call: &ScriptCall<'_>) -> bool {
+        // A function gets its keys as a parameter, which the proof does not follow.
+        let (Some(source), None) = (call.source, call.function) else {
+            return false;
+        };
+        if let Some(known) = self.examined.get(call.digest) {
+            return *known;
+        }
+        if self.examined.len() >= EXAMINED_MAX {
+            self.examined.clear();
+        }
+        let is_proved = uses_only_declared_keys(source);
+        self.examined
+            .insert(Bytes::copy_from_slice(call.digest), is_proved);
+        is_proved
+    }
+
+    /// Whether a write has failed of which the client may not know yet.
+    pub(super) fn has_failure(&self) -> bool {
+        self.failed.is_some()
     }
 
     pub(super) fn held_request(&self, id: RequestId) -> Option<&ClientRequest> {
@@ -192,7 +225,7 @@ impl Pipeline {
         {
             return Some(last);
         }
-        // In this order only the requests of a script's own slot wait for it, so those of other slots prove nothing.
+        // In this order requests of other slots may pass a script that uses only its declared keys, so they prove nothing.
         let trusts_other_slots = self.order != PipelineOrder::Slot || self.barriers == 0;
         let mut alike_at = None;
         for (at, earlier) in ring.traces_before(place) {
@@ -369,13 +402,16 @@ impl Pipeline {
     }
 }
 
-fn scripts_of(request: &ClientRequest) -> impl Iterator<Item = ScriptName> {
+fn calls_of(request: &ClientRequest) -> impl Iterator<Item = ScriptCall<'_>> {
     let commands = match &request.body {
         ForwardBody::Write(Op::Run(run)) => &run.commands[..],
         _ => &[],
     };
-    let calls = commands.iter().filter_map(|command| ScriptCall::of(command));
-    calls.map(|call| (call.digest.clone(), call.function.cloned()))
+    commands.iter().filter_map(|command| ScriptCall::of(command))
+}
+
+fn scripts_of(request: &ClientRequest) -> impl Iterator<Item = ScriptName> {
+    calls_of(request).map(|call| (call.digest.clone(), call.function.cloned()))
 }
 
 fn for_coordinator(request: ClientRequest) -> ClientRequest {

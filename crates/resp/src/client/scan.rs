@@ -31,7 +31,7 @@ commands! {
     /// Remove all keys from all databases
     "flushall" "[async(ASYNC@4.0.0 | SYNC@6.2.0)]" => flush {
         arity: -1, flags: "write", group: "server", acl: "keyspace dangerous",
-        tips: "request_policy:all_shards response_policy:all_succeeded", alone: true, is_audited: true,
+        tips: "request_policy:all_shards response_policy:all_succeeded", alone: true, is_audited: true, order: Plain,
         since: "1.0.0", complexity: "O(S), S being the number of shards",
     }
 

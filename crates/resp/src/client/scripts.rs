@@ -26,7 +26,7 @@ commands! {
             counted(2, "RW access update")
                 .notes("We cannot tell how the keys will be used so we assume the worst, RW and UPDATE"),
         ],
-        returns_data: Always, writes: true, may_be_put_off: true,
+        returns_data: Always, writes: true, may_be_put_off: true, order: Announces,
         since: "2.6.0", complexity: "Depends on the script.",
     }
 
@@ -45,6 +45,7 @@ commands! {
     "evalsha" "sha1 numkeys:int [key...] [arg...]" => eval {
         arity: -3, flags: "noscript stale skip_monitor no_mandatory_keys movablekeys",
         keys: &[counted(2, "RW access update")], returns_data: Always, writes: true, may_be_put_off: true,
+        order: Announces,
         since: "2.6.0", complexity: "Depends on the script.",
     }
 

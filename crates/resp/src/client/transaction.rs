@@ -38,7 +38,7 @@ commands! {
     /// Execute all commands issued after MULTI
     "exec" => exec {
         arity: 1, flags: "noscript loading stale skip_slowlog", returns_data: Always, skips_queue: true, writes: true,
-        may_be_put_off: true,
+        may_be_put_off: true, order: Announces,
         since: "1.2.0", complexity: "Depends on commands in the transaction",
     }
 

@@ -270,7 +270,8 @@ impl Client {
 
 /// Whether two commands of a pipeline are promised to take effect in their order.
 fn keeps_order(order: PipelineOrder, earlier: &Command, later: &Command) -> bool {
-    share_a_slot(earlier, later)
+    // What an earlier script may use counts, since nobody knows it when the later command arrives.
+    have_a_common_slot(&earlier.possible_keys(), &later.used_keys())
         || match order {
             PipelineOrder::Slot => false,
             PipelineOrder::Work => announces(later, earlier),
@@ -279,9 +280,11 @@ fn keeps_order(order: PipelineOrder, earlier: &Command, later: &Command) -> bool
 }
 
 fn share_a_slot(one: &Command, other: &Command) -> bool {
-    one.keys()
-        .iter()
-        .any(|a| other.keys().iter().any(|b| a % TAGS == b % TAGS))
+    have_a_common_slot(&one.keys(), &other.keys())
+}
+
+fn have_a_common_slot(one: &[Key], other: &[Key]) -> bool {
+    one.iter().any(|a| other.iter().any(|b| a % TAGS == b % TAGS))
 }
 
 /// Whether a command may tell a worker of what an earlier one has written.
@@ -290,6 +293,9 @@ fn announces(later: &Command, earlier: &Command) -> bool {
     earlier.writes()
         && match later {
             Command::Add(key, _) => *key >= LISTS.start && name(later) != name(earlier),
+            Command::Copy(..) | Command::Rename(..) | Command::Move(..) | Command::Unite(..) => {
+                name(later) != name(earlier)
+            }
             Command::Follow(..) | Command::Script(..) | Command::Multi(_) => later.writes(),
             _ => false,
         }

@@ -134,6 +134,25 @@ impl Command {
         }
     }
 
+    /// The keys that it uses in any state, declared or not.
+    pub(super) fn used_keys(&self) -> Vec<Key> {
+        match self {
+            Self::Script(_, commands) | Self::Multi(commands) => {
+                commands.iter().flat_map(Self::used_keys).collect()
+            }
+            Self::Find(key) => vec![*key],
+            _ => self.keys(),
+        }
+    }
+
+    /// The keys that it uses in some state.
+    pub(super) fn possible_keys(&self) -> Vec<Key> {
+        match self {
+            Self::Follow(..) => STRINGS.collect(),
+            _ => self.used_keys(),
+        }
+    }
+
     pub(super) fn writes(&self) -> bool {
         match self {
             Self::Read(_) | Self::MGet(_) | Self::Exists(_) | Self::Find(_) => false,

@@ -90,6 +90,11 @@ impl Draw {
         (0..count).map(command).collect()
     }
 
+    /// A script that may declare too few of its keys.
+    pub(super) fn script(&mut self) -> Command {
+        Command::Script(self.key(0..4), self.body())
+    }
+
     pub(super) fn any(&mut self) -> Command {
         match self.rng.below(24) {
             0..3 => self.read(),
@@ -97,7 +102,7 @@ impl Draw {
             10..14 => self.several(),
             14..19 => Command::Multi(self.body()),
             19 => Command::Multi(vec![self.single(), Command::Script(0, self.body())]),
-            20 | 21 => Command::Script(self.key(0..4), self.body()),
+            20 | 21 => self.script(),
             22 => Command::Follow(self.key(STRINGS), self.token()),
             _ => Command::Pop(self.keys(LISTS)),
         }

@@ -44,6 +44,10 @@ pub(super) async fn writer(desk: Desk) -> Result<(), Violation> {
                     .pipeline(set, &[Draw::single, Draw::any].map(|command| desk.draw(command)))
                     .await?
             }
+            8 => {
+                let commands = [Draw::script, Draw::read, Draw::single].map(|command| desk.draw(command));
+                client.pipeline(set, &commands).await?;
+            }
             _ => _ = client.pipeline(set, &[desk.draw(Draw::any)]).await?,
         }
     }

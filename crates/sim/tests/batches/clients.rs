@@ -1,5 +1,6 @@
 //! ONCE, WATCH, MGET and pipelines over shards.
 
+use quorate_resp::client::PipelineOrder;
 use quorate_sim::Setup;
 use quorate_sim::script::BatchStep::{Hold, Look};
 use quorate_sim::script::MessageKind;
@@ -17,6 +18,8 @@ scenes! {
     a_watch_sees_a_key_that_a_batch_has_made_and_flushed
     a_repeat_carries_its_watch
     work_is_announced_after_it_is_written
+    a_blocking_move_announces_work_after_it_is_written
+    nothing_overtakes_a_script_with_an_undeclared_key
     work_is_not_announced_after_a_failure
     work_is_not_announced_after_a_pop_that_has_failed
 }
@@ -174,6 +177,49 @@ fn work_is_announced_after_it_is_written(seed: u64) -> Played {
             stage.deliver(slow);
             stage.reply(sent)?;
             stage.check(A, "del a b", "2")?;
+        }
+    }
+    stage.end()
+}
+
+/// Its first request is a wait, which the pipeline took for a plain read.
+fn a_blocking_move_announces_work_after_it_is_written(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    for command in ["blmove {a}from a left left 1", "brpoplpush {a}from a 1"] {
+        stage.check(A, "del a b; rpush {a}from 1", "1")?;
+        let slow = stage
+            .detain(|passing| (passing.from, passing.to, passing.kind()) == (A, B, MessageKind::Request));
+        let sent = stage.send(A, &format!("hset b field 1; {command}"));
+        stage.pass(20)?;
+        expect(
+            &(stage.ask(A, "llen a")? + &stage.ask(B, "exists b")?),
+            "00 | 01 | 11",
+        )?;
+        stage.deliver(slow);
+        expect(&stage.reply(sent)?, "1")?;
+    }
+    stage.end()
+}
+
+fn nothing_overtakes_a_script_with_an_undeclared_key(seed: u64) -> Played {
+    let mut setup = Setup::new(3);
+    setup
+        .plan
+        .transactions
+        .get_or_insert_default()
+        .limits
+        .pipeline_order = PipelineOrder::Slot;
+    let mut stage = Stage::of(setup, seed)?;
+    let script = "eval redis.call('set',ARGV[1],1) 1 a b";
+    for earlier in [script.to_owned(), format!("multi; {script}; exec")] {
+        for (later, reply) in [
+            ("get b", "1"),
+            ("incr b", "2"),
+            ("mget b f", "[1 nil]"),
+            ("eval return~redis.call('get',KEYS[1]) 1 b", "1"),
+        ] {
+            stage.ask(A, "del b")?;
+            stage.check(A, &format!("{earlier}; {later}"), reply)?;
         }
     }
     stage.end()

@@ -20,7 +20,7 @@ commands! {
             key(1, "RW access update variable_flags")
                 .notes("This command allows both access and modification of the key"),
         ],
-        key_flags: Some(key_flags),
+        key_flags: Some(key_flags), order: Plain,
         feature: Databases, since: "3.2.0", complexity: "O(1) for each subcommand specified",
     }
 

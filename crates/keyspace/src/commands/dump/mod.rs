@@ -51,6 +51,7 @@ commands! {
                [FREQ frequency:int@5.0.0]" => restore {
         arity: -4, flags: "write denyoom", acl: "keyspace dangerous", keys: &[key(1, "OW update")],
         later_options: Some((FieldDeadlines, |args| args.count() > 3 && timed_hash::is_one(args.word(3)))),
+        order: Announces,
         feature: Databases, since: "2.6.0",
         complexity: "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N \
                      is the number of Redis objects composing the value and M their average size. For small string \
@@ -61,7 +62,7 @@ commands! {
 
     /// RESTORE of a stream
     RESTORE_STREAM => restore {
-        arity: -4, writes: true, feature: Queues,
+        arity: -4, writes: true, feature: Queues, order: Announces,
     }
 }
 

@@ -22,22 +22,22 @@ commands! {
 
     /// Run a function
     RUN_FUNCTION => refuse {
-        arity: -7, writes: true,
+        arity: -7, writes: true, order: Announces,
     }
 
     /// Get the libraries of functions
     FIND_FUNCTIONS => find {
-        arity: -2,
+        arity: -2, is_common_to_databases: true,
     }
 
     /// Add libraries
     ADD_LIBRARIES => refuse {
-        arity: -4, writes: true,
+        arity: -4, writes: true, order: Plain,
     }
 
     /// Remove libraries
     REMOVE_LIBRARIES => remove {
-        arity: -3, writes: true, frees: Always,
+        arity: -3, writes: true, frees: Always, order: Plain,
     }
 
     /// Tell of libraries

@@ -21,7 +21,7 @@ commands! {
     /// Add one or more geospatial items in the geospatial index represented using a sorted set
     "geoadd" "key [condition(NX | XX)@6.2.0] [change:CH@6.2.0] longitude_latitude_member(longitude:float \
               latitude:float member)..." => add {
-        arity: -5, flags: "write denyoom", keys: &[key(1, "RW update")],
+        arity: -5, flags: "write denyoom", keys: &[key(1, "RW update")], order: Announces,
         feature: Databases, since: "3.2.0",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
     }

@@ -24,7 +24,7 @@ commands! {
     => around_place {
         arity: -6, flags: "write denyoom movablekeys",
         keys: &[key(1, "RO access"), behind("STORE", 6, "OW update"), behind("STOREDIST", 6, "OW update")],
-        returns_data: Always,
+        returns_data: Always, order: Announces,
         feature: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
@@ -37,7 +37,7 @@ commands! {
     => around_member {
         arity: -5, flags: "write denyoom movablekeys",
         keys: &[key(1, "RO access"), behind("STORE", 5, "OW update"), behind("STOREDIST", 5, "OW update")],
-        returns_data: Always,
+        returns_data: Always, order: Announces,
         feature: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
@@ -49,7 +49,7 @@ commands! {
                       FROMLONLAT longitude_latitude(longitude:float latitude:float)) by(circle(BYRADIUS radius:float \
                       unit(M | KM | FT | MI)) | box(BYBOX width:float height:float unit(M | KM | FT | MI))) \
                       [order(ASC | DESC)] [count(COUNT count:int [ANY])] [STOREDIST]" => store {
-        arity: -8, flags: "write denyoom", keys: &[key(1, "OW update"), key(2, "RO access")],
+        arity: -8, flags: "write denyoom", keys: &[key(1, "OW update"), key(2, "RO access")], order: Announces,
         feature: Databases, since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the \
                      shape provided as the filter and M is the number of items inside the shape",

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::limits::{check_reply, check_sources};
+use super::spec::Reach;
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{End, List, Set, SortedSet};
 use crate::decimal;
@@ -34,7 +35,7 @@ commands! {
                 .notes("For the optional STORE keyword. It is marked 'unknown' because the keyword can appear \
                         anywhere in the argument array"),
         ],
-        returns_data: Always, has_correction: true,
+        returns_data: Always, has_correction: true, order: Announces, reach: Some(reach),
         feature: Databases, since: "1.0.0",
         complexity: "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of \
                      returned elements. When the elements are not sorted, complexity is O(N).",
@@ -50,7 +51,7 @@ commands! {
                 .notes("For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from \
                         the content of the key we sort"),
         ],
-        has_correction: true,
+        has_correction: true, reach: Some(reach),
         feature: Databases, since: "7.0.0",
         complexity: "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of \
                      returned elements. When the elements are not sorted, complexity is O(N).",
@@ -104,10 +105,14 @@ fn sort(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     }
 }
 
-/// Whether a pattern may name keys outside the slot of the sorted key.
-pub(super) fn names_other_slots(args: &Args<'_>) -> bool {
-    let slot = args.get(1).ok().map(|key| slot_of(key));
-    Asked::parse(args, slot).err() != Asked::parse(args, None).err()
+/// A pattern may name keys outside the slot of the sorted key.
+fn reach(words: &[Bytes]) -> Reach {
+    let (args, slot) = (Args(words), words.get(1).map(|key| slot_of(key)));
+    if Asked::parse(&args, slot).err() == Asked::parse(&args, None).err() {
+        Reach::NamedKeys
+    } else {
+        Reach::OwnDatabase
+    }
 }
 
 /// Stores results as a list. What is missing becomes empty.

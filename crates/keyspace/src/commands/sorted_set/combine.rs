@@ -22,6 +22,7 @@ commands! {
     "zunionstore" "destination:key numkeys:int key#1... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | \
                    MAX)]" => store_union {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
+        order: Announces,
         feature: DataTypes, since: "2.0.0",
         complexity: "O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the \
                      number of elements in the resulting sorted set",
@@ -31,6 +32,7 @@ commands! {
     "zinterstore" "destination:key numkeys:int key#1... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | \
                    MAX)]" => store_intersection {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
+        order: Announces,
         feature: DataTypes, since: "2.0.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of \
                      input sorted sets and M being the number of elements in the resulting sorted set",
@@ -39,6 +41,7 @@ commands! {
     /// Subtract multiple sorted sets and store the resulting sorted set in a new key
     "zdiffstore" "destination:key numkeys:int key#1..." => store_difference {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
+        order: Announces,
         feature: DataTypes, since: "6.2.0",
         complexity: "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the \
                      size of the first set, and K is the size of the result set",

@@ -21,21 +21,21 @@ commands! {
     /// Add one or more members to a sorted set, or update its score if it already exists
     "zadd" "key [condition(NX | XX)@3.0.2] [comparison(GT | LT)@6.2.0] [change:CH@3.0.2] [increment:INCR@3.0.2] \
             score_member(score:float member)..." => add {
-        arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")],
+        arity: -4, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Announces,
         feature: DataTypes, since: "1.2.0",
         complexity: "O(log(N)) for each item added, where N is the number of elements in the sorted set",
     }
 
     /// Increment the score of a member in a sorted set
     "zincrby" "key increment:int member" => increment {
-        arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")],
+        arity: 4, flags: "write denyoom fast", keys: &[key(1, "RW access update")], order: Announces,
         feature: DataTypes, since: "1.2.0",
         complexity: "O(log(N)) where N is the number of elements in the sorted set",
     }
 
     /// Remove one or more members from a sorted set
     "zrem" "key member..." => remove {
-        arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always,
+        arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
         feature: DataTypes, since: "1.2.0",
         complexity: "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements \
                      to be removed",
@@ -44,7 +44,7 @@ commands! {
     /// Remove and return members with the lowest scores in a sorted set
     "zpopmin" "key [count:int]" => pop_lowest {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
-        has_correction: true,
+        has_correction: true, order: Plain,
         feature: DataTypes, since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of \
                      elements popped",
@@ -53,7 +53,7 @@ commands! {
     /// Remove and return members with the highest scores in a sorted set
     "zpopmax" "key [count:int]" => pop_highest {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
-        has_correction: true,
+        has_correction: true, order: Plain,
         feature: DataTypes, since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of \
                      elements popped",
@@ -62,7 +62,7 @@ commands! {
     /// Remove and return members with scores in a sorted set
     "zmpop" "numkeys:int key... where(MIN | MAX) [COUNT count:int]" => pop_first {
         arity: -4, flags: "write movablekeys", keys: &[counted(1, "RW access delete")], frees: Always,
-        returns_data: Always, has_correction: true,
+        returns_data: Always, has_correction: true, order: Plain,
         feature: DataTypes, since: "7.0.0",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in \
                      the sorted set, and M being the number of elements popped",

@@ -19,6 +19,7 @@ commands! {
     "zrangestore" "dst:key src:key#1 min max [sortby(BYSCORE | BYLEX)] [REV] [LIMIT offset_count(offset:int \
                    count:int)]" => store {
         arity: -5, flags: "write denyoom", keys: &[key(1, "OW update"), key(2, "RO access")], has_correction: true,
+        order: Announces,
         feature: DataTypes, since: "6.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      stored into the destination key",
@@ -26,7 +27,7 @@ commands! {
 
     /// Remove all members in a sorted set within the given indexes
     "zremrangebyrank" "key start:int stop:int" => remove_by_rank {
-        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true,
+        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true, order: Plain,
         feature: DataTypes, since: "2.0.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",
@@ -34,7 +35,7 @@ commands! {
 
     /// Remove all members in a sorted set within the given scores
     "zremrangebyscore" "key min:float max:float" => remove_by_score {
-        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true,
+        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true, order: Plain,
         feature: DataTypes, since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",
@@ -42,7 +43,7 @@ commands! {
 
     /// Remove all members in a sorted set between the given lexicographical range
     "zremrangebylex" "key min max" => remove_by_member {
-        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true,
+        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true, order: Plain,
         feature: DataTypes, since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",

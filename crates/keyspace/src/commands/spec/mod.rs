@@ -4,14 +4,17 @@
 
 mod index;
 mod keys;
+mod reach;
 mod words;
 
 use std::ops::{Deref, Range};
 
+use bytes::Bytes;
 use quorate_proto::Feature;
 
 pub use index::Index;
 pub use keys::{Find, KeySpec};
+pub use reach::Reach;
 pub use words::Words;
 
 use super::{Failure, Form, Parser};
@@ -24,7 +27,7 @@ use super::{Failure, Form, Parser};
 ///
 ///     /// Delete one or more hash fields
 ///     "hdel" "key field..." => delete {
-///         arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always,
+///         arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
 ///         feature: DataTypes, since: "2.0.0", complexity: "O(N), N being the number of fields",
 ///     }
 /// }
@@ -49,7 +52,7 @@ macro_rules! declare_commands {
                     summary: concat!($($summary),+).trim_ascii(),
                     $($fields)*
                     ..SHARED
-                ),
+                ).checked(),
                 function: $crate::declare_commands!(@option $($function as $type)?),
             }),+]
         };
@@ -68,6 +71,8 @@ pub use declare_commands as commands;
 pub mod terms {
     pub use quorate_proto::Feature::*;
 
+    pub use super::PipelineRole::{Announces, Plain};
+    pub use super::Reach;
     pub use super::Route::*;
     pub use super::When::*;
     pub use super::keys::{behind, counted, key, key_range, keys_from, streams, unknown};
@@ -136,6 +141,14 @@ pub struct Spec {
     pub writes: bool,
     /// When it can only make what is stored smaller, so that a full disk takes it.
     pub frees: When,
+    /// Which keys a request may use, if it can be more than those that it names.
+    pub reach: Option<fn(&[Bytes]) -> Reach>,
+    /// Whether it empties or swaps whole databases, and so changes keys that it does not name.
+    pub replaces_databases: bool,
+    /// Whether it works on what the databases from 1 on share, so that it never goes to a database's own shard.
+    pub is_common_to_databases: bool,
+    /// Whether it never looks at the string that a key holds, so that the coordinator need not fetch it.
+    pub ignores_strings: bool,
     /// Whether a long reply is [read in parts](super::part).
     pub has_parts: bool,
     /// Whether the leader appends arguments to those of the client.
@@ -146,6 +159,8 @@ pub struct Spec {
     // How a connection sends it.
     /// How it reaches its keys in database 0.
     pub route: Route,
+    /// Whether it waits for the earlier writes of its pipeline. A write that does not say so fails to compile.
+    pub order: PipelineRole,
     /// How the answer to its short form becomes its reply.
     pub form: Form,
     /// The positions of arguments that are numbers of databases.
@@ -164,6 +179,18 @@ pub struct Spec {
     pub sets_context: bool,
     /// Whether a subscribed connection may send it in RESP2.
     pub while_subscribed: bool,
+}
+
+/// How a write is ordered against the earlier writes of its pipeline that go to other slots (Q1).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PipelineRole {
+    /// The command does not write.
+    Unstated,
+    /// It need not wait: it only removes something, or writes strings, hashes or deadlines.
+    Plain,
+    /// It may hand work to another client, who must then find what was written before: it can publish, put an element into
+    /// a list, set, sorted set or stream, give entries to a consumer, or make a whole key appear under a new name.
+    Announces,
 }
 
 /// When something is true of a command.
@@ -234,10 +261,15 @@ impl Spec {
         has_correction: false,
         writes: false,
         frees: When::Never,
+        reach: None,
+        replaces_databases: false,
+        is_common_to_databases: false,
+        ignores_strings: false,
         has_parts: false,
         is_extended: false,
         is_inner: false,
         route: Route::Whole,
+        order: PipelineRole::Unstated,
         form: Form::Plain,
         databases: None,
         returns_data: When::Never,
@@ -248,6 +280,25 @@ impl Spec {
         sets_context: false,
         while_subscribed: false,
     };
+
+    /// The declaration itself. The macro calls this at compile time.
+    ///
+    /// # Panics
+    ///
+    /// If it is a write that does not state its [`order`](Self::order).
+    #[must_use]
+    pub const fn checked(self) -> Self {
+        let (mut writes, mut flags) = (self.writes, self.flags.as_bytes());
+        while let [_, rest @ ..] = flags {
+            writes |= matches!(flags, [b'w', b'r', b'i', b't', b'e', ..]);
+            flags = rest;
+        }
+        assert!(
+            !writes || !matches!(self.order, PipelineRole::Unstated),
+            "a write must declare `order: Plain` or `order: Announces`"
+        );
+        self
+    }
 
     /// Whether Redis gives the command this flag.
     #[must_use]

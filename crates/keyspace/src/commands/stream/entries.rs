@@ -23,14 +23,14 @@ commands! {
         arity: -5, flags: "write denyoom fast",
         keys: &[key(1, "RW update").notes("UPDATE instead of INSERT because of the optional trimming feature")],
         tips: "nondeterministic_output",
-        later_options: Some((NewerCommands, has_references)),
+        later_options: Some((NewerCommands, has_references)), order: Announces,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// Removes the specified entries from the stream. Returns the number of items actually deleted, that may be
     /// different from the number of IDs passed in case certain IDs do not exist.
     "xdel" "key id..." => delete {
-        arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always,
+        arity: -3, flags: "write fast", keys: &[key(1, "RW delete")], frees: Always, order: Plain,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
@@ -38,13 +38,13 @@ commands! {
     "xtrim" "key trim(strategy(MAXLEN | MINID@6.2.0) [operator(equal:= | approximately:~)] threshold \
              [LIMIT count:int@6.2.0]) [condition(KEEPREF | DELREF | ACKED)@8.2.0]" => trim {
         arity: -4, flags: "write", keys: &[key(1, "RW delete")], tips: "nondeterministic_output", frees: Always,
-        later_options: Some((NewerCommands, has_references)),
+        later_options: Some((NewerCommands, has_references)), order: Plain,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// An internal command for replicating stream values
     "xsetid" "key last-id [ENTRIESADDED entries_added:int@7.0.0] [MAXDELETEDID max_deleted_entry_id@7.0.0]" => set_id {
-        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW update")],
+        arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Plain,
         feature: Queues, since: "5.0.0", complexity: "O(1)",
     }
 

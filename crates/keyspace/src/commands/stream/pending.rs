@@ -16,7 +16,7 @@ commands! {
     /// consumer group. Return value of the command is the number of messages successfully acknowledged, that is, the
     /// IDs we were actually able to resolve in the PEL.
     "xack" "key group id..." => acknowledge {
-        arity: -4, flags: "write fast", keys: &[key(1, "RW update")], frees: Always,
+        arity: -4, flags: "write fast", keys: &[key(1, "RW update")], frees: Always, order: Plain,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
@@ -32,7 +32,7 @@ commands! {
     "xclaim" "key group consumer min-idle-time id... [IDLE ms:int] [TIME unix-time-milliseconds:time] \
               [RETRYCOUNT count:int] [FORCE] [JUSTID] [LASTID id]" => claim {
         arity: -6, flags: "write fast", keys: &[key(1, "RW update")], tips: "nondeterministic_output",
-        returns_data: Always,
+        returns_data: Always, order: Announces,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
@@ -40,7 +40,7 @@ commands! {
     /// specified consumer.
     "xautoclaim" "key group consumer min-idle-time start [COUNT count:int] [JUSTID]" => claim_idle {
         arity: -6, flags: "write fast", keys: &[key(1, "RW delete")], tips: "nondeterministic_output",
-        returns_data: Always,
+        returns_data: Always, order: Announces,
         feature: Queues, since: "6.2.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 }

@@ -31,7 +31,7 @@ commands! {
     "xreadgroup" "GROUP group_consumer(group consumer) [COUNT count:int] [BLOCK milliseconds:int] [NOACK] \
                   STREAMS streams(key... id...)" => read {
         arity: -7, flags: "write blocking movablekeys", keys: &[streams(4, "RO access")], returns_data: Always,
-        has_correction: true,
+        has_correction: true, order: Plain,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 

@@ -15,13 +15,13 @@ commands! {
 
     /// Delete entries of a stream, and say what that means for its groups
     "xdelex" "key [condition(KEEPREF | DELREF | ACKED)] IDS ids(numids:int id...)" => delete {
-        arity: -5, keys: &[key(1, "RW delete")],
+        arity: -5, keys: &[key(1, "RW delete")], order: Plain,
         since: "8.2.0", complexity: "O(N*G) for N ids and G groups; O(N) with KEEPREF",
     }
 
     /// Acknowledge entries for a group, and delete them from the stream
     "xackdel" "key group [condition(KEEPREF | DELREF | ACKED)] IDS ids(numids:int id...)" => delete {
-        arity: -6, keys: &[key(1, "RW update delete")],
+        arity: -6, keys: &[key(1, "RW update delete")], order: Plain,
         since: "8.2.0", complexity: "O(N*G) for N ids and G groups; O(N) with KEEPREF",
     }
 }

@@ -35,7 +35,7 @@ commands! {
 
     /// Delete an ordered key
     "raw|del" "name [CF family]" => run {
-        arity: -3, flags: "write noscript", since: "1.0.0", complexity: "O(log N)",
+        arity: -3, flags: "write noscript", since: "1.0.0", complexity: "O(log N)", order: Plain,
     }
 
     /// Get the value of an ordered key
@@ -50,7 +50,7 @@ commands! {
 
     /// Set an ordered key to a value
     "raw|put" "name value [CF family]" => run {
-        arity: -4, flags: "write noscript", since: "1.0.0", complexity: "O(log N)",
+        arity: -4, flags: "write noscript", since: "1.0.0", complexity: "O(log N)", order: Plain,
     }
 
     /// Get a page of pairs in order, behind the key at which the rest begins
@@ -60,7 +60,7 @@ commands! {
 
     /// Turn the locks of a transaction into versions
     "txn|commit" "start:int commit:int name..." => run {
-        arity: -5, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys",
+        arity: -5, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys", order: Plain,
     }
 
     /// Get the value that a key had at a timestamp
@@ -70,7 +70,7 @@ commands! {
 
     /// Prolong the lock of a transaction's primary key
     "txn|heartbeat" "start:int milliseconds:int primary" => run {
-        arity: 5, flags: "write noscript", since: "1.0.0", complexity: "O(log N)",
+        arity: 5, flags: "write noscript", since: "1.0.0", complexity: "O(log N)", order: Plain,
     }
 
     /// Show helpful text about the different subcommands
@@ -85,17 +85,17 @@ commands! {
 
     /// Lock keys, and put their new values aside
     "txn|prewrite" "start:int milliseconds:int primary change(put(PUT name value) | DEL deleted | LOCK locked)..." => run {
-        arity: -7, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys",
+        arity: -7, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys", order: Plain,
     }
 
     /// Finish the locks that an ended transaction has left
     "txn|resolve" "start:int commit:int name..." => run {
-        arity: -5, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys",
+        arity: -5, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys", order: Plain,
     }
 
     /// Give up keys of a transaction for good
     "txn|rollback" "start:int name..." => run {
-        arity: -4, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys",
+        arity: -4, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys", order: Plain,
     }
 
     /// Get or raise the timestamp below which old versions are collected
@@ -110,7 +110,7 @@ commands! {
 
     /// Ask how the transaction of a lock stands, and end it if it has expired
     "txn|status" "start:int milliseconds:int now:int primary [PESSIMISTIC]" => run {
-        arity: -6, flags: "write noscript", since: "1.0.0", complexity: "O(log N)",
+        arity: -6, flags: "write noscript", since: "1.0.0", complexity: "O(log N)", order: Plain,
     }
 
     /// Get a timestamp for a transaction
@@ -120,7 +120,7 @@ commands! {
 
     /// Remove pessimistic locks
     "txn|unlock" "start:int update:int name..." => run {
-        arity: -5, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys",
+        arity: -5, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys", order: Plain,
     }
 }
 

@@ -2,10 +2,12 @@
 
 use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, Work};
 use quorate_store::kv::across::home_slot;
+use quorate_store::kv::commands::{self, announcer_number};
 use quorate_store::kv::scripts::ScriptCall;
 use quorate_store::{ClientRequest, Target};
 
-/// How far the commands of a pipeline keep their order across slots. Those that go through the coordinator always do.
+/// How far the commands of a pipeline keep their order across slots. A command that goes through the coordinator always
+/// does, and so does a script that may use undeclared keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum PipelineOrder {
     /// Only within each slot.
@@ -16,22 +18,6 @@ pub enum PipelineOrder {
     /// All of them.
     Full,
 }
-
-/// The commands by which applications tell each other of work.
-const ANNOUNCING: [&str; 12] = [
-    "lpush",
-    "rpush",
-    "sadd",
-    "zadd",
-    "xadd",
-    "publish",
-    "spublish",
-    "lpushx",
-    "rpushx",
-    "linsert",
-    "lmove",
-    "rpoplpush",
-];
 
 /// Stands for the slot of requests that have none. No two of them count as being in the same slot.
 const NO_SLOT: u16 = u16::MAX;
@@ -45,6 +31,8 @@ pub(in crate::client) struct Trace {
     pub(super) writes: bool,
     /// It has a script that may turn out to need other slots.
     pub(super) may_leave: bool,
+    /// The texts of its scripts show that they use only their declared keys. Only the order `Slot` finds that out.
+    pub(super) uses_declared_keys: bool,
     role: Role,
 }
 
@@ -53,7 +41,9 @@ enum Role {
     Plain,
     /// A part of an MGET or an EXISTS.
     Look,
-    /// This one of [`ANNOUNCING`].
+    /// The wait of a blocking pop, which writes when it is woken.
+    Pop,
+    /// The command that has this [`announcer_number`], or its wait if it blocks.
     Announces(u8),
     /// A script or a transaction, which may do anything.
     Program,
@@ -65,6 +55,7 @@ impl Trace {
         home: NO_SLOT,
         writes: true,
         may_leave: false,
+        uses_declared_keys: false,
         role: Role::Plain,
     };
 
@@ -81,6 +72,8 @@ impl Trace {
         let mut home = NO_SLOT;
         let (role, may_leave) = match &request.body {
             ForwardBody::Read(Query::Look(_)) => (Role::Look, false),
+            // The write of a blocking command follows its wait without passing the pipeline, so the wait stands for it.
+            ForwardBody::Read(Query::Wait(wait)) => (role_of_wait(&wait.run), false),
             ForwardBody::Write(Op::Run(run)) => (role_of(run), crosses && has_script(run)),
             ForwardBody::Write(Op::RunIn(run_in)) => (role_of(&run_in.run), false),
             ForwardBody::Write(Op::Across(across)) => match &across.work {
@@ -102,6 +95,7 @@ impl Trace {
             },
             writes: matches!(request.body, ForwardBody::Write(_)),
             may_leave,
+            uses_declared_keys: false,
             home,
             role,
         }
@@ -116,7 +110,7 @@ impl Trace {
     /// Whether it waits only for barriers, unless the order is full.
     #[inline]
     pub(super) fn is_plain(self) -> bool {
-        matches!(self.role, Role::Plain | Role::Look) && self.slot != COORDINATOR_SLOT
+        matches!(self.role, Role::Plain | Role::Look | Role::Pop) && self.slot != COORDINATOR_SLOT
     }
 
     /// Whether they differ at most in their slots.
@@ -149,7 +143,8 @@ impl Trace {
         let is_across = [self.slot, earlier.slot].contains(&COORDINATOR_SLOT);
         is_across
             || match order {
-                PipelineOrder::Slot => false,
+                // Q5
+                PipelineOrder::Slot => earlier.may_leave && !earlier.uses_declared_keys,
                 PipelineOrder::Work => self.may_leave || earlier.may_leave || self.builds_on(earlier, order),
                 PipelineOrder::Full => (self.role, earlier.role) != (Role::Look, Role::Look),
             }
@@ -158,8 +153,9 @@ impl Trace {
     /// Q1: whether it must not take effect without an earlier write on another slot.
     pub(super) fn builds_on(self, earlier: Self, order: PipelineOrder) -> bool {
         let announces = match (order, self.role) {
+            (PipelineOrder::Full, Role::Pop | Role::Announces(_)) => true,
             (PipelineOrder::Full, _) => self.writes,
-            (PipelineOrder::Slot, _) | (_, Role::Plain | Role::Look) => false,
+            (PipelineOrder::Slot, _) | (_, Role::Plain | Role::Look | Role::Pop) => false,
             (_, Role::Announces(_)) => self.role != earlier.role,
             (_, Role::Program) => true,
         };
@@ -173,14 +169,25 @@ fn has_script(run: &Run) -> bool {
         .any(|command| ScriptCall::of(command).is_some())
 }
 
+fn role_of_wait(run: &Run) -> Role {
+    let name = run.commands.first().and_then(|command| command.first());
+    match role_of(run) {
+        Role::Plain
+            if name
+                .and_then(|name| commands::find(name))
+                .is_some_and(|spec| spec.writes) =>
+        {
+            Role::Pop
+        }
+        role => role,
+    }
+}
+
 fn role_of(run: &Run) -> Role {
     if run.is_transaction || has_script(run) {
         return Role::Program;
     }
     let name = run.commands.first().and_then(|command| command.first());
-    let name = name.map_or(&[][..], |name| quorate_store::kv::commands::unmarked(name));
-    let at = ANNOUNCING
-        .iter()
-        .position(|known| name.eq_ignore_ascii_case(known.as_bytes()));
-    at.map_or(Role::Plain, |at| Role::Announces(at as u8))
+    name.and_then(|name| announcer_number(name))
+        .map_or(Role::Plain, Role::Announces)
 }

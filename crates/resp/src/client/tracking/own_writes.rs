@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_proto::{ForwardBody, Op, Run, Work};
 use quorate_store::RequestId;
-use quorate_store::kv::commands::{self, FLUSH_THE_REST};
+use quorate_store::kv::commands;
 use quorate_store::kv::scripts::{ScriptCall, ScriptMode};
 
 use super::Invalidation;
@@ -14,8 +14,6 @@ use crate::client::{ClientContext, ClientSession};
 
 /// A write of more keys drops the whole cache.
 const KEYS_MAX: usize = 1024;
-
-const ON_DATABASES: [&str; 4] = ["flushall", "flushdb", "swapdb", FLUSH_THE_REST];
 
 impl ClientSession {
     /// Takes note of a request that was just made, or has come back from its slot.
@@ -56,7 +54,7 @@ fn changed_by(run: &Run) -> Option<Invalidation> {
         ) {
             // It need not declare its keys.
             (Some(call), _) if call.mode == ScriptMode::Run => return Some(Invalidation::All),
-            (None, Some(spec)) if ON_DATABASES.contains(&spec.name) => return Some(Invalidation::All),
+            (None, Some(spec)) if spec.replaces_databases => return Some(Invalidation::All),
             (None, Some(spec)) => writes |= spec.writes,
             _ => {}
         }

@@ -1,0 +1,30 @@
+//! Which keys a command may use besides those that it names.
+
+use bytes::Bytes;
+
+use crate::databases::DATABASES;
+use crate::integer;
+
+/// The keys that a request may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reach {
+    /// Only the keys that it names, in the selected database.
+    NamedKeys,
+    /// Any key of the selected database.
+    OwnDatabase,
+    /// The keys that it names, also in this database.
+    Database(u8),
+    /// Any key of any database.
+    Everything,
+}
+
+impl Reach {
+    /// The reach of a request that may have the number of another database as its argument `at`.
+    pub(crate) fn into_database(words: &[Bytes], at: usize) -> Self {
+        let number = words.get(at).and_then(|word| integer::parse(word));
+        number
+            .and_then(|number| u8::try_from(number).ok())
+            .filter(|other| *other < DATABASES)
+            .map_or(Self::NamedKeys, Self::Database)
+    }
+}
