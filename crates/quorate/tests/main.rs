@@ -49,6 +49,7 @@ mod output;
 mod pipelines;
 mod place;
 mod queues;
+mod quiet;
 mod recover;
 mod redis_py;
 mod roles;

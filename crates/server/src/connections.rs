@@ -326,9 +326,9 @@ impl Connections {
         }
     }
 
-    /// Whether a connection can go on without a further event.
+    /// Whether a connection can go on without a further event, or a closed one still has subscriptions to end.
     pub(crate) fn unfinished(&self) -> bool {
-        !self.queued.is_empty() || !self.dirty.is_empty()
+        !self.queued.is_empty() || !self.dirty.is_empty() || !self.unsubscribed.is_empty()
     }
 
     /// Frees the buffers of idle connections.

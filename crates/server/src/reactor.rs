@@ -185,13 +185,7 @@ impl Reactor {
         self.adopt_users()?;
         self.look_at_locks();
         loop {
-            // Do not block while there is work that no event will announce.
-            let has_work = self.connections.unfinished()
-                || self.ports.has_more()
-                || self.store.has_backlog()
-                || self.links.as_ref().is_some_and(Links::has_events)
-                || !self.strands.events().is_empty()
-                || self.exchange.has_postponed();
+            let has_work = self.has_work();
             let look = self.look_for_letters(!has_work);
             if look == Look::Closed {
                 // Another worker has failed, and returns why.
@@ -211,6 +205,21 @@ impl Reactor {
                 return Ok(());
             }
         }
+    }
+
+    /// Whether there is work that no event will announce, so that the reactor must not block. Every queue that a turn
+    /// empties belongs here. On a quiet node, what is left in any other would wait for the next tick.
+    #[inline]
+    fn has_work(&mut self) -> bool {
+        self.connections.unfinished()
+            || self.ports.has_more()
+            || self.store.has_backlog()
+            || self.store.has_work()
+            || !self.store.effects().is_empty()
+            || self.links.as_ref().is_some_and(Links::has_events)
+            || !self.strands.events().is_empty()
+            || self.exchange.has_postponed()
+            || self.exchange.has_unsubmitted()
     }
 
     /// Reads everything that is ready, and hands it to the store.
@@ -271,6 +280,9 @@ impl Reactor {
     fn turn(&mut self) -> Result<(), RunError> {
         self.counters.turns += 1;
         self.store.begin_turn();
+        if self.exchange.has_unsubmitted() {
+            self.submit_requests()?;
+        }
         loop {
             self.work()?;
             self.gather()?;
@@ -314,7 +326,8 @@ impl Reactor {
         self.deliver()?;
         self.reply(&mut slice)?;
         self.update_addresses()?;
-        self.post();
+        // A session that got a reply may have made its next request, which must not wait for this node's sync.
+        self.send();
         // Before the sync, because finished replies need not wait for it.
         self.connections.flush(self.poller.registry());
         self.unsubscribe_closed()?;

@@ -175,17 +175,31 @@ pub struct Effects {
 impl Effects {
     /// Whether there is nothing to do.
     #[must_use]
+    #[inline]
     pub fn is_empty(&self) -> bool {
-        self.sends.is_empty()
-            && self.log.is_empty()
-            && self.replies.is_empty()
-            && self.deferred.is_empty()
-            && self.make_durable.is_none()
-            && self.stores.is_none()
-            && self.rounds.is_empty()
-            && self.jobs.is_empty()
-            && self.notices.is_empty()
-            && self.published.is_empty()
+        // A driver sleeps when this is true, so the pattern names every field: a new one cannot be forgotten.
+        let Self {
+            sends,
+            log,
+            replies,
+            deferred,
+            make_durable,
+            stores,
+            rounds,
+            jobs,
+            notices,
+            published,
+        } = self;
+        sends.is_empty()
+            && log.is_empty()
+            && replies.is_empty()
+            && deferred.is_empty()
+            && make_durable.is_none()
+            && stores.is_none()
+            && rounds.is_empty()
+            && jobs.is_empty()
+            && notices.is_empty()
+            && published.is_empty()
     }
 }
 

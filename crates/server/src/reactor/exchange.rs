@@ -88,6 +88,12 @@ impl Exchange {
         Ok(())
     }
 
+    /// Whether sessions have left anything that the store or the node has not been given yet.
+    #[inline]
+    pub(super) fn has_unsubmitted(&self) -> bool {
+        !self.requests.is_empty() || self.has_errands() || self.has_node_commands()
+    }
+
     pub(super) fn has_errands(&self) -> bool {
         !self.errands.is_empty()
     }
