@@ -93,10 +93,9 @@ impl Requests {
             }
             Outcome::Working(_) => unreachable!("it ends no attempt"),
             Outcome::TooLong(bytes) => self.defer(host, routed, bytes),
-            Outcome::Done(answer) if self.follows_deferred(&routed) => {
-                self.defer(host, routed, answer.bytes() as u32)
+            Outcome::Done(answer) if self.is_premature(&routed) => {
+                self.return_premature(host, routed, answer.bytes() as u32)
             }
-            Outcome::Done(_) if self.is_premature(&routed) => self.lanes.returned(routed, None),
             Outcome::Done(answer) => self.conclude(host, &routed, ClientOutcome::Done(answer)),
             // Certainly not proposed, so it is tried again: at once if the answer names another leader.
             Outcome::NotLeader { leader } => {

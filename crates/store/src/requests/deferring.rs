@@ -26,11 +26,21 @@ impl Requests {
 
     /// Whether a read under way is behind one that was deferred. Then it is deferred too. If it only came back, a
     /// pipeline would be sent anew behind each of its long answers.
-    pub(crate) fn follows_deferred(&self, routed: &Routed) -> bool {
+    pub(super) fn follows_deferred(&self, routed: &Routed) -> bool {
         let was_deferred = |first: &Routed| matches!(first.room, Room::Deferred | Room::Resumed(_));
         routed.room != Room::Any
             && self.is_premature(routed)
             && self.lanes.first(routed.ticket().lane).is_some_and(was_deferred)
+    }
+
+    /// Takes back a read that must not be answered yet, because an earlier request of its lane has come back (rule 5).
+    /// It goes on as soon as that request does.
+    pub(crate) fn return_premature<E: Engine>(&mut self, host: &mut Host<E>, routed: Routed, bytes: u32) {
+        if self.follows_deferred(&routed) {
+            self.defer(host, routed, bytes);
+        } else {
+            self.lanes.wait_again(routed);
+        }
     }
 
     /// Takes a response. A long one may have overtaken the news that an earlier read is deferred, which rule 2 would then

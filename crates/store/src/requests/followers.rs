@@ -72,8 +72,6 @@ impl Requests {
         host.counters.reads_left_to_leader += 1;
         // A cluster client has asked a right node. A redirect would make it read the map again.
         (routed.request.read_from, routed.request.mode) = (ReadFrom::Leader, RouteMode::Proxy);
-        let ticket = routed.ticket();
-        self.lanes.wait(routed);
-        self.lanes.ended(&ticket, false);
+        self.lanes.wait_again(routed);
     }
 }

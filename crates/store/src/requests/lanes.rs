@@ -287,12 +287,19 @@ impl Lanes {
         self.take_back(routed, hint, has_company);
     }
 
+    /// Takes back a request that was under way and has had no effect. Nothing speaks against another attempt, so unlike
+    /// [`Lanes::returned`] this does not make the lane wait for a tick.
+    pub(crate) fn wait_again(&mut self, routed: Routed) {
+        let ticket = routed.ticket();
+        self.wait(routed);
+        self.ended(&ticket, false);
+    }
+
     /// Takes back a read that was under way, until it is resumed (rule 6).
     pub(crate) fn defer(&mut self, mut routed: Routed) {
         let ticket = routed.ticket();
         routed.room = Room::Deferred;
-        self.wait(routed);
-        self.ended(&ticket, false);
+        self.wait_again(routed);
         if let Some(lane) = self.lanes.get_mut(&ticket.lane) {
             lane.deferred_from = Some(ticket.order.min(lane.deferred_from.unwrap_or(u64::MAX)));
         }

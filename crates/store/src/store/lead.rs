@@ -265,12 +265,10 @@ impl<E: Engine> Store<E> {
     }
 
     pub(super) fn return_premature(&mut self, read: PendingRead) {
-        let request = read.request.as_deref();
-        if request.is_some_and(|routed| self.requests.follows_deferred(routed)) {
-            self.defer_read(read, 0);
-        } else {
-            self.return_read(read);
-        }
+        let routed = read
+            .request
+            .expect("only a read of a client of this worker can be premature");
+        self.requests.return_premature(&mut self.host, *routed, 0);
     }
 
     /// Has a read made again.
