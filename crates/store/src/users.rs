@@ -332,11 +332,13 @@ impl UserCopy {
         }
     }
 
-    pub(crate) fn became_durable<E: Engine>(&mut self, host: &mut Host<E>, edition: Edition) {
+    pub(crate) fn became_durable<E: Engine>(&mut self, host: &mut Host<E>, now_us: u64, edition: Edition) {
         self.durable = edition;
         for store in host.peers.all_up().collect::<Vec<_>>() {
             self.tell(host, store, None);
         }
+        // This store's disk may be the last one that a change has waited for.
+        self.answer_changes(host, now_us);
     }
 
     /// The controller has answered a change.

@@ -200,7 +200,7 @@ impl<E: Engine> Store<E> {
     fn drain_queues(&mut self, times: Times) -> Result<(), StoreError> {
         loop {
             if let Some((shard, next)) = self.host.durability.next_after_batch() {
-                self.take_step(shard, next)?;
+                self.take_step(times, shard, next)?;
             } else if let Some(event) = self.host.errands.next_request_event() {
                 self.take_request_event(event);
             } else if let Some(shard) = self.host.errands.next_obsolete_snapshot() {
@@ -275,7 +275,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Takes a step that waited until something was durable.
-    fn take_step(&mut self, shard: ShardId, next: Next) -> Result<(), StoreError> {
+    fn take_step(&mut self, times: Times, shard: ShardId, next: Next) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
         let own = match &next {
             Next::Drop(_) | Next::Erase(..) | Next::UseVersion(_) | Next::TellOfUsers(_) => None,
@@ -294,7 +294,7 @@ impl<E: Engine> Store<E> {
             (Next::Drop(garbage), _) => host.spaces.drop_data(garbage),
             (Next::Erase(replica, garbage), _) => lifecycle::erase(host, shard, replica, garbage),
             (Next::UseVersion(version), _) => host.version.record_is_durable(version),
-            (Next::TellOfUsers(edition), _) => self.users.became_durable(host, edition),
+            (Next::TellOfUsers(edition), _) => self.users.became_durable(host, times.mono_us, edition),
             (_, None) => {} // it was removed
             (Next::WriteFirstRecords(_), Some(at)) => lifecycle::created(host, shards, at)?,
             (Next::FinishCreation(_), Some(at)) => first_records_written(host, &mut shards[at])?,

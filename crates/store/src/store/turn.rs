@@ -146,7 +146,7 @@ impl<E: Engine> Store<E> {
         }
         if self.host.durability.awaits_log() {
             for (shard, next) in self.host.durability.log_reached(token, None) {
-                self.take_step(shard, next)?;
+                self.take_step(times, shard, next)?;
             }
         }
         Ok(())
@@ -166,7 +166,7 @@ impl<E: Engine> Store<E> {
                 self.log_written_of(times, at, token)?;
             }
             for (shard, next) in self.host.durability.log_reached(token, Some(*shard)) {
-                self.take_step(shard, next)?;
+                self.take_step(times, shard, next)?;
             }
         }
         Ok(())
