@@ -88,15 +88,24 @@ impl Runner for Worker {
         // Only a script that has come through a session has a caller.
         let caller = (!call.caller.is_empty())
             .then(|| Caller::decode(call, &Access::default().users, call.mode == ScriptMode::Read));
-        let ran = self.interpreter.run(&script, &mut |args| match &caller {
+        let mut command = |args| match &caller {
             Some(caller) => caller.call(args, shard),
             None => shard.call(args),
-        });
+        };
+        let ran = match call.function {
+            Some(name) => self
+                .interpreter
+                .run_function(&script, name, |_| Ok(()), &mut command),
+            None => self.interpreter.run(&script, &mut command),
+        };
         ran.map_err(|why| format!("{CUT_OFF} {why:?}").into_bytes())
     }
 
-    fn describe(&mut self, _code: &[u8]) -> Result<quorate_proto::Library, Vec<u8>> {
-        unreachable!("no simulated client loads a library")
+    fn describe(&mut self, code: &[u8]) -> Result<quorate_proto::Library, Vec<u8>> {
+        self.polls.set(0);
+        self.interpreter
+            .describe(code)
+            .map_err(|why| format!("{CUT_OFF} {why:?}").into_bytes())?
     }
 
     fn has_time(&self) -> bool {

@@ -141,14 +141,9 @@ impl Worker {
             self.store.job_ended(times, done)?;
         }
         for _ in 0..ROUNDS_MAX {
-            self.store.advance(times)?;
-            turn.sends.append(&mut self.store.effects().sends);
-            let mut observe = |shard, entry: &Entry| turn.applied.push((shard, entry.clone()));
-            if let Err(error) = self.store.apply_observed(times, &mut observe) {
-                self.store
-                    .entries_to_apply()
-                    .for_each(|(shard, entry)| observe(shard, entry));
-                return Err(error.into());
+            // Like the server, only if the store asks for it. So work that it does not announce is left until a tick.
+            if self.store.has_work() {
+                self.advance_and_apply(times, turn)?;
             }
             for read in std::mem::take(&mut self.store.effects().deferred) {
                 self.store.resume(read, u32::MAX);
@@ -159,6 +154,18 @@ impl Worker {
             }
         }
         Err(Stop::Broken(format!("a turn does not end: {ROUNDS_MAX} rounds")))
+    }
+
+    fn advance_and_apply(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
+        self.store.advance(times)?;
+        turn.sends.append(&mut self.store.effects().sends);
+        let mut observe = |shard, entry: &Entry| turn.applied.push((shard, entry.clone()));
+        self.store.apply_observed(times, &mut observe).map_err(|error| {
+            self.store
+                .entries_to_apply()
+                .for_each(|(shard, entry)| observe(shard, entry));
+            error.into()
+        })
     }
 
     fn take_effects(&mut self, turn: &mut Turn) -> Result<(), Stop> {

@@ -79,6 +79,17 @@ impl World {
         Some(dependents.into_keys().map(str::to_owned).collect())
     }
 
+    /// A node proposes the change of the users with this number, which leaves them as they are. [`World::told`] has the outcome.
+    pub fn change_users(&mut self, node: usize, change: u64) -> RequestId {
+        let (id, table) = (
+            self.operators.shards.next_id(),
+            quorate_access::Table::default().encode().into(),
+        );
+        self.cluster
+            .input(node, quorate_store::Input::ChangeUsers { id, change, table });
+        id
+    }
+
     /// Asks the controller, once, to drain a node's store.
     pub fn drain(&mut self, node: usize) {
         let store = self.cluster.nodes[node].identity.store;

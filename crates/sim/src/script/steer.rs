@@ -94,6 +94,24 @@ impl World {
         self.cluster.nodes[node].pause(&mut self.cluster.sim, for_us);
     }
 
+    /// Runs `scene` while no node ticks. Clocks, network, disks and threads go on, so whatever does not end meanwhile
+    /// waits for a timer.
+    pub fn without_ticks<T>(&mut self, scene: impl FnOnce(&mut Self) -> T) -> T {
+        let mut planned = Vec::new();
+        for node in &mut self.cluster.nodes {
+            let process = node.process.as_mut();
+            planned.push(process.map(|process| std::mem::replace(&mut process.next_tick_us, u64::MAX)));
+        }
+        let result = scene(self);
+        for (node, planned_us) in self.cluster.nodes.iter_mut().zip(planned) {
+            if let (Some(process), Some(planned_us)) = (&mut node.process, planned_us) {
+                process.next_tick_us = planned_us;
+                node.plan_tick(&mut self.cluster.sim, 0);
+            }
+        }
+        result
+    }
+
     /// Power fails on every node at this instant; they come back by themselves.
     pub fn power_loss_everywhere(&mut self) {
         self.faults.power_loss_everywhere(&mut self.cluster);

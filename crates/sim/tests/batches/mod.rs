@@ -26,6 +26,7 @@ mod clients;
 mod decisions;
 mod holds;
 mod progress;
+mod quiet;
 mod stage;
 
 /// Plays one scene after the other as the seed grows.
@@ -36,6 +37,7 @@ pub(crate) fn run(seed: u64) -> Played {
         decisions::SCENES,
         clients::SCENES,
         progress::SCENES,
+        quiet::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;
