@@ -69,8 +69,8 @@ groups:
         annotations:
           summary: "{{ $value }} shards of {{ $labels.job }} have too few replicas."
           description: >-
-            One more failure may stop them, so restart no other node. `quorate ctl status` says why. Start the node that
-            is down, or add one with --join; see "A lost store" in docs/repair.md.
+            One more failure may stop them, so restart no other node. `quorate ctl status` says why. A replica that is behind or
+            damaged counts as missing. Start the node that is down, or add one with --join; see "A lost store" in docs/repair.md.
 
       # Only the controller's leader has the figure. The range bridges an election.
       - alert: QuorateShardsDependOnZone
@@ -139,8 +139,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} runs, but is not ready."
           description: >-
-            Its /readyz gives the reason: it is partitioned from leaders, a replica is being rebuilt ("Quarantine" in
-            docs/repair.md), or its state engine is stalled (look at the disk, then restart it).
+            Its /readyz gives the reason: it is partitioned from leaders, it is catching up, a replica is being rebuilt
+            ("Quarantine" in docs/repair.md), or its state engine is stalled (look at the disk, then restart it).
 
       - alert: QuorateDiskFull
         expr: quorate_disk_full_bool == 1

@@ -23,7 +23,7 @@ use crate::survey::survey_right;
 pub enum Request {
     /// Whether the caller may see the node's state and figures.
     Observe,
-    /// What all nodes have seen of their clients. The nodes are asked, not the store.
+    /// What all nodes have seen of their clients, or whether this one may stop. The nodes are asked, not the store.
     Survey(Subject),
     /// The stores, or one of them.
     Stores(Option<StoreId>),

@@ -1,11 +1,11 @@
-//! Hot keys and slow commands of the whole cluster, put together from what each node has seen of its own clients.
+//! Answers that are put together from a report of each node: hot keys, slow commands, and whether a node may stop.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::{HotKey, SAMPLED_ONE_IN, Seen, SlowCommand, Subject};
-use quorate_storage::StoreId;
-use quorate_store::ShardRoute;
+use quorate_proto::{HotKey, SAMPLED_ONE_IN, Seen, SlowCommand, StopReport, Subject};
+use quorate_storage::{ShardId, StoreId};
+use quorate_store::{ShardRoute, obstacles_to_stop};
 
 use crate::listing::{Field, Row};
 
@@ -20,6 +20,7 @@ pub struct Survey {
     heard: BTreeSet<StoreId>,
     slow: Vec<(StoreId, SlowCommand)>,
     hot: BTreeMap<(u8, u64), HotKey>,
+    stop: BTreeMap<StoreId, StopReport>,
 }
 
 impl Survey {
@@ -28,6 +29,9 @@ impl Survey {
         self.heard.insert(from);
         match seen {
             Seen::SlowCommands(all) => self.slow.extend(all.into_iter().map(|command| (from, command))),
+            Seen::Stop(report) => {
+                self.stop.insert(from, *report);
+            }
             Seen::HotKeys(all) => {
                 for key in all {
                     let sum = self.hot.entry((key.database, key.digest));
@@ -38,15 +42,31 @@ impl Survey {
         }
     }
 
-    /// The hottest keys or the newest commands, and those of `stores` that have not reported.
+    /// Whether the reports allow the node that has asked to stop. Without its own, its shards are not known.
+    #[must_use]
+    pub fn allows_stop(&self, asker: StoreId) -> bool {
+        self.stop.contains_key(&asker) && obstacles_to_stop(asker, &self.stop).is_empty()
+    }
+
+    /// The answer for the node `asker`, with those of `stores` that have not reported.
     #[must_use]
     pub fn list(
         mut self,
         subject: Subject,
+        asker: StoreId,
         stores: impl Iterator<Item = StoreId>,
         routes: &[ShardRoute],
     ) -> Field {
+        let mut row = Row::new();
         let (name, rows) = match subject {
+            Subject::Stop { .. } => {
+                row.extend([
+                    ("store", Field::Number(Some(asker.0))),
+                    ("may-stop", Field::Number(Some(self.allows_stop(asker).into()))),
+                ]);
+                let obstacles = obstacles_to_stop(asker, &self.stop).into_iter();
+                ("shards", obstacles.map(obstacle).collect())
+            }
             Subject::SlowCommands => {
                 self.slow.sort_by_key(|(_, command)| Reverse(command.wall_ms));
                 (
@@ -70,20 +90,31 @@ impl Survey {
         let missing = stores
             .filter(|store| !self.heard.contains(store))
             .map(|store| store.0);
-        Field::Row(vec![
+        row.extend([
             (name, Field::Rows(rows)),
             ("missing", Field::Numbers(missing.collect())),
-        ])
+        ]);
+        Field::Row(row)
     }
 }
 
-/// What a user's rules must allow: the command of Redis that shows as much.
+/// What a user's rules must allow: the command that shows or does as much.
 #[must_use]
 pub fn survey_right(subject: Subject) -> (&'static str, &'static str) {
     match subject {
         Subject::SlowCommands => ("slowlog|get", "get"),
         Subject::HotKeys => ("monitor", ""),
+        Subject::Stop { reserves: false } => ("quorate|status", ""),
+        // A reservation holds up the restarts of other nodes.
+        Subject::Stop { reserves: true } => ("quorate|store", ""),
     }
+}
+
+fn obstacle((shard, reason): (ShardId, String)) -> Row {
+    vec![
+        ("shard", Field::Number(Some(shard.0))),
+        ("reason", Field::Text(reason.into())),
+    ]
 }
 
 fn slow((store, command): (StoreId, SlowCommand)) -> Row {

@@ -183,6 +183,7 @@ fn has_databases(link: &mut Link) -> Result<(), Trouble> {
             "the cluster has no data types and databases until all nodes are newer than version 0.1"
                 .to_owned(),
         )),
+        Reply::Error(why) if why.starts_with("LOADING") => Err(Trouble::Passing(why)),
         _ => Ok(()),
     }
 }

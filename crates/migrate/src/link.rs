@@ -39,6 +39,7 @@ impl Trouble {
             "NOTAPPLIED",
             "UNKNOWN",
             "CLUSTERDOWN",
+            "LOADING",
             "ERR max number of clients",
             "ERR the session was opened in the future",
         ];

@@ -1,7 +1,8 @@
-//! What nodes ask each other about their clients' connections. Stores take no part in it.
+//! What nodes ask each other about their clients' connections, and their surveys. Stores neither send nor take these messages.
 
 use bytes::Bytes;
 
+use crate::StopReport;
 use crate::codec::wire;
 
 /// One command of so many is a sample for the hot keys.
@@ -94,6 +95,11 @@ wire! {
         SlowCommands = 1,
         /// The keys that were used most in the last minute.
         HotKeys = 2,
+        /// Whether the asking node may stop. Only for nodes that know [`Feature::ReplicaHealth`](crate::Feature::ReplicaHealth).
+        Stop {
+            /// After a yes, the answers to other nodes count the asking one as stopped.
+            reserves: bool,
+        } = 150,
     }
 
     /// What a node has seen of a [`Subject`].
@@ -103,6 +109,8 @@ wire! {
         SlowCommands(Vec<SlowCommand>) = 1,
         /// The hottest first.
         HotKeys(Vec<HotKey>) = 2,
+        /// The shards that it shares with the asking node.
+        Stop(Box<StopReport>) = 150,
     }
 
     /// An entry of a slow log. Its texts are printable ASCII.

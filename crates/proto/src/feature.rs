@@ -63,7 +63,7 @@ pub enum Feature {
     Strands,
     /// A quarantined replica learns the members of its shard from the replicas that it asks for their terms.
     RepairAfterChanges,
-    /// Leaders report which replicas can vote and have caught up.
+    /// A node can ask the others whether it may stop. It holds between two stores that know it, also before the switch.
     ReplicaHealth,
     /// Requests reach a store through a third one while the direct link is cut.
     Relays,

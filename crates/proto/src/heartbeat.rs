@@ -3,6 +3,8 @@
 //! A heartbeat may be old, and its sender may have been deposed without knowing. So no decision that affects safety
 //! uses it. It tells schedulers and operators where to look.
 
+use std::collections::BTreeMap;
+
 use quorate_raft::{ReplicaId, Term};
 use quorate_request::Span;
 use quorate_storage::{Incarnation, ShardId, StoreId};
@@ -71,6 +73,22 @@ wire! {
         pub bytes: Option<u64>,
         /// Reads and writes per second, lately. None until the leader has led for long enough to know.
         pub load: Option<u64>,
+    }
+
+    /// The state of a store at this moment, for a node that asks whether it may stop. It names only the shards of which
+    /// that node has a replica.
+    #[derive(Clone, PartialEq, Eq, Default, Debug)]
+    pub struct StopReport {
+        /// The store is shutting down, has reserved its stop, or is asking for a reservation.
+        pub is_stopping: bool,
+        /// Its disk is too slow (H2).
+        pub is_slow: bool,
+        /// The stores that it is connected to.
+        pub peers: Vec<StoreId>,
+        /// For each of its replicas, whether it can vote. One that is being rebuilt cannot (P3).
+        pub can_vote: BTreeMap<ShardId, bool>,
+        /// The shards that it leads. A member is pending here unless it has just been seen to keep up.
+        pub led: Vec<ShardHeartbeat>,
     }
 }
 

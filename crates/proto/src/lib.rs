@@ -62,7 +62,7 @@ pub use controller_answers::{
 pub use feature::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, RedisVersion};
 pub use heartbeat::{
     HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, Order, ShardHeartbeat, ShardRow,
-    StoreCounts, StoreHeartbeat, StoreRow, StoreState,
+    StopReport, StoreCounts, StoreHeartbeat, StoreRow, StoreState,
 };
 pub use holds::{
     BatchId, FetchedRange, Finish, Held, Hold, HoldTicket, Look, LookMark, Looked, Prepare, PreparedAnswer,

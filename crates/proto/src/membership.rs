@@ -25,8 +25,7 @@ wire! {
         pub store: StoreId,
         /// Its role in the configuration.
         pub role: MemberRole,
-        /// It lacks committed entries, and the leader does not replicate to it: it is unreachable, new, or receives a
-        /// snapshot.
+        /// The leader cannot count on it: it is unreachable, new, silent or far behind, or receives a snapshot.
         pub is_pending: bool,
     }
 

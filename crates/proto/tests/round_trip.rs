@@ -374,6 +374,26 @@ fn commands_on_data_types_survive() {
 }
 
 #[test]
+fn the_question_whether_a_node_may_stop_comes_back_as_it_was() {
+    use quorate_proto::{ClientsMessage, ClientsQuery, Seen, StopReport, Subject};
+    use quorate_storage::{ShardId, StoreId};
+    let query = ClientsQuery::Survey(Subject::Stop { reserves: true });
+    let seen = Seen::Stop(Box::new(StopReport {
+        is_stopping: true,
+        peers: vec![StoreId(2)],
+        can_vote: [(ShardId(0), true), (ShardId(7), false)].into(),
+        ..StopReport::default()
+    }));
+    let number = 1;
+    for message in [
+        ClientsMessage::Ask { number, query },
+        ClientsMessage::Report { number, seen },
+    ] {
+        peer_round_trip(&PeerMessage::Clients(Box::new(message)));
+    }
+}
+
+#[test]
 fn questions_about_clients_come_back_as_they_were() {
     use quorate_proto::{ClientsMessage, ClientsQuery};
     let queries = [

@@ -61,7 +61,7 @@ Exit codes (`check` has its own):
   1  the command failed, the key does not exist, or a condition does not hold
   2  the command line or the configuration is invalid
   3  it is unknown whether a write was applied, or a restore was cut off
-  4  no answer to get, scan, ping, shell or a conditional write; it changed nothing
+  4  no answer to get, scan, ping, shell, ctl may-stop or a conditional write; it changed nothing
   5  import, export or restore has left something out"
 )]
 pub struct Cli {

@@ -11,6 +11,7 @@ use crate::kv::{Effect, Target, text_of, unexpected};
 mod atomic;
 mod database;
 pub(crate) mod losses;
+mod may_stop;
 mod moves;
 mod place;
 mod recover;
@@ -42,6 +43,7 @@ const LISTED: &str = "The list comes from the controller, which learns it from h
   see whether all is well              status
   see what moves, or lacks replicas    moves
   find what makes clients wait         slowlog, hotkeys
+  restart or upgrade a node            may-stop
   take a machine out of the cluster    drain, then remove
   choose the machines of a shard       join, move, leave, group
   repair after machines were lost      recover
@@ -64,12 +66,15 @@ pub struct CtlArgs {
 enum Command {
     /// Say whether all is well, and what to do if not
     #[command(
-        after_help = "Problems are a controller that does not answer, stores that are down, shards without a leader or with \
-                      too few replicas, full or slow disks, and nodes that differ in their numbering of databases or their \
+        after_help = "Problems are a controller that does not answer, stores that are down or not connected to each other, shards \
+                      without a leader or with too few current replicas, slots that are held for long, full or slow disks, a \
+                      pending switch of the cluster's version, and nodes that differ in their numbering of databases or their \
                       timing. They make the exit code 1. A zone whose loss would stop shards, mixed versions, \
                       open ports and certificates that expire are warnings, which do not."
     )]
     Status,
+    /// Say whether a node may stop now, without any shard losing its majority
+    MayStop(may_stop::MayStop),
     /// Print a token with which nodes can join a cluster that has a secret or an authority
     #[command(
         after_help = "Give it to `quorate serve --join-token`. The part before its dot is a user: ACL DELUSER revokes it."
@@ -188,6 +193,7 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
     let json = format == Format::Json;
     match command {
         Command::Status => status::run(target, format),
+        Command::MayStop(args) => may_stop::run(target, &args, format),
         Command::Token { ttl } => token(target, ttl, json),
         Command::Shards(which) => shards::run(target, &which, format),
         Command::Stores { store: None } => stores::print_all(target, format),

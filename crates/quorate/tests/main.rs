@@ -25,6 +25,7 @@ mod flushes;
 mod follower_reads;
 mod functions;
 mod grpc;
+mod health;
 mod http_rights;
 mod joins;
 mod key_counts;

@@ -1,6 +1,6 @@
 //! SLOWLOG, LATENCY, MONITOR, MEMORY USAGE, CLIENT REPLY and hot keys, by a clock that the tests set.
 
-use quorate_proto::{CLUSTER_VERSION_MAX, SAMPLED_ONE_IN, Seen, Subject};
+use quorate_proto::{CLUSTER_VERSION_MAX, SAMPLED_ONE_IN};
 use quorate_resp::client::{ClientSession, LatencyEvent, SUBSCRIBER_BYTES_MAX};
 use quorate_resp::latency::{Latencies, Throttle};
 use quorate_store::{ClientOutcome, RouteMode};
@@ -185,14 +185,7 @@ fn samples_miss_neither_loops_nor_short_connections() {
         node.client.session = ClientSession::new(1, String::new(), RouteMode::Proxy, 0).with_number(number);
         node.say("GET short");
     }
-    let Seen::HotKeys(keys) = node
-        .client
-        .view
-        .diagnosis
-        .report(Subject::HotKeys, node.client.wall_ms)
-    else {
-        panic!("another subject");
-    };
+    let keys = node.client.view.diagnosis.hot_keys(node.client.wall_ms);
     assert_eq!(keys.len(), 3);
     assert!(
         keys.iter()

@@ -46,6 +46,36 @@ fn connect() -> (Harness, FakeStore) {
 }
 
 #[test]
+fn a_new_node_that_expects_the_newest_version_says_loading_to_what_the_first_one_lacks() {
+    for (command, with_older_nodes) in [
+        ("HSET k a 1", "-ERR unknown command"),
+        ("HGETDEL k FIELDS 1 a", "-ERR HGETDEL needs version 8"),
+        ("SET k 2 IFEQ 1", "-ERR"),
+        ("EVAL return 0", "-ERR unknown command"),
+        ("SUBSCRIBE news", "-ERR unknown command"),
+        ("WATCH k", "-ERR unknown command"),
+        ("SELECT 1", "-ERR DB index is out of range"),
+        ("MSETNX a 1 b 2", "-CROSSSLOT"),
+        ("ACL SETUSER ann", "-ERR the cluster cannot keep users yet"),
+        ("MULTI\r\nSET k 1", "+OK\r\n-ERR"),
+    ] {
+        let ask = |awaits_version| {
+            let (mut client, mut store) = connect();
+            client.view.cluster_version = quorate_proto::CLUSTER_VERSION_MIN;
+            client.view.stats.awaits_version = awaits_version;
+            assert_eq!(client.ask(&mut store, "SET k 1"), "+OK\r\n");
+            client.ask(&mut store, command)
+        };
+        let (early, late) = (ask(true), ask(false));
+        assert!(
+            early.trim_start_matches("+OK\r\n").starts_with("-LOADING "),
+            "{command}: {early}"
+        );
+        assert!(late.starts_with(with_older_nodes), "{command}: {late}");
+    }
+}
+
+#[test]
 fn they_reach_no_shard_until_the_cluster_has_switched() {
     for (before, command, expected) in CASES {
         for database in [0, 1] {

@@ -770,6 +770,7 @@ fn fields_are_those_of_redis() {
     let is_own = |name: &str| {
         [
             "quorate_version",
+            "quorate_cluster_version",
             "commands_across_shards",
             "held_slots",
             "cmdstat_",

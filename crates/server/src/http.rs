@@ -143,6 +143,7 @@ mod tests {
                 log_bytes: 0,
                 lease_held: true,
                 rebuild: None,
+                catching_up: false,
             }],
             ..NodeStatus::default()
         });

@@ -301,7 +301,7 @@ impl Exposition {
     fn cluster(&mut self, status: &NodeStatus) {
         self.if_known(
             "quorate_cluster_shards_under_replicated",
-            "Shards with fewer replicas than configured on nodes that are connected here.",
+            "Shards with fewer replicas than configured on nodes that are connected here; in shards led here, only current ones count.",
             status.shards_under_replicated,
         );
         self.value(
@@ -318,6 +318,11 @@ impl Exposition {
                 .filter(|route| route.span.key_space().is_some())
                 .count() as f64,
         );
+        self.value(
+            "quorate_cluster_version_number",
+            "The version that the cluster has switched to, as far as is known here.",
+            f64::from(status.cluster_version),
+        );
         // Labels of stores have no characters that would need an escape.
         let zones = status.shards_depending_on_zone.iter();
         self.family(
@@ -332,7 +337,7 @@ impl Exposition {
         );
         self.value(
             "quorate_store_shards_behind",
-            "Shards led here in which a connected voter lacks what was committed a second ago.",
+            "Shards led here in which a connected voter is far behind, is silent or gets a snapshot.",
             status.shards_behind as f64,
         );
     }

@@ -94,6 +94,8 @@ fn row(status: &ReplicaStatus) -> RespValue {
                 .as_ref()
                 .map_or(RespValue::Null, |rebuild| RespValue::text(rebuild.to_string())),
         ),
+        ("catching-up", RespValue::Bool(status.catching_up)),
+        ("held-ms", number(status.held_ms)),
     ];
     RespValue::Map(
         fields

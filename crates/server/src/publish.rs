@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_proto::{CLUSTER_VERSION_MAX, OnDemand};
-use quorate_raft::{Index, Role};
+use quorate_proto::OnDemand;
+use quorate_raft::Role;
 use quorate_resp::client::NodeView;
-use quorate_storage::ShardId;
 use quorate_storage::engine::LsmEngine;
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReplicaStatus, Standing, Store, Times};
@@ -29,17 +28,14 @@ const EVERY_US_PER_REPLICA: u64 = 100;
 /// What each sleeping replica adds, and all of them, while none wakes and no route changes.
 const EVERY_US_PER_SLEEPER: u64 = 150;
 const SLEEPERS_US_MAX: u64 = 1_500_000;
-/// A cluster that has had leaders for so long and has not switched its version waits for a store that is older or away.
+/// For how long a new store that knows all leaders waits for an absent store, without which the version cannot switch.
 const VERSION_PATIENCE_US: u64 = 5_000_000;
-/// A follower is behind if it lacks what was committed so long ago.
-const BEHIND_US: u64 = 1_000_000;
 
 /// Gathers a worker's account from time to time. That of the first worker publishes the sum.
 pub(crate) struct Publisher {
     shared: Arc<Shared>,
     /// The newest account of each of the other workers, at the first.
     accounts: BTreeMap<usize, Account>,
-    lag: Lag,
     serving: Serving,
     moves: Option<Moves>,
     dependents: Dependents,
@@ -63,15 +59,6 @@ pub(crate) struct Sources<'a> {
     pub(crate) peers: Option<&'a Peers>,
     pub(crate) strands: &'a Strands,
     pub(crate) latencies: &'a Latencies,
-}
-
-/// What it takes to count the shards with a follower that is behind.
-#[derive(Default)]
-struct Lag {
-    /// What was committed at `at_us`, in the shards that were led here.
-    committed: BTreeMap<ShardId, Index>,
-    at_us: u64,
-    shards_behind: u64,
 }
 
 /// A worker's part of the node's account.
@@ -104,16 +91,14 @@ impl Account {
 }
 
 impl Publisher {
-    /// `new_since_us` is set if this process has formatted the store.
-    pub(crate) fn new(shared: Arc<Shared>, new_since_us: Option<u64>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, now_us: u64) -> Self {
         Self {
             shared,
             accounts: BTreeMap::new(),
-            lag: Lag::default(),
             serving: Serving::default(),
             moves: None,
             dependents: Dependents::default(),
-            awaits_version_since_us: new_since_us,
+            awaits_version_since_us: Some(now_us),
             next_us: 0,
             slack_us: 0,
             changes: (0, 0),
@@ -150,7 +135,6 @@ impl Publisher {
         take_over(counters, from, &replicas);
         self.changes = changes;
         self.slack_us = SLEEPERS_US_MAX.min(EVERY_US_PER_SLEEPER * counters.replicas_asleep);
-        self.measure_lag(from, &replicas);
         let mut account = Account {
             worker: worker.number,
             at_us: now_us,
@@ -158,7 +142,7 @@ impl Publisher {
             counters: *counters,
             latencies: from.latencies.clone(),
             sync_times: from.log.sync_times(),
-            shards_behind: self.lag.shards_behind,
+            shards_behind: from.store.shards_behind(),
             engine_stalled_us: from.store.engine_stalled_us(),
         };
         if !worker.is_first() {
@@ -191,6 +175,7 @@ impl Publisher {
             peers: peers(view),
             disagreements: view.settings.faults.clone(),
             warnings: [&view.settings.warnings[..], &view.access.warnings].concat(),
+            cluster_version: from.store.version(),
             awaits_version,
             not_serving_because,
             awaits_users: view.access.standing != Standing::Current,
@@ -220,33 +205,18 @@ impl Publisher {
         });
     }
 
-    fn measure_lag(&mut self, from: &Sources<'_>, replicas: &[ReplicaStatus]) {
-        let at_us = from.times.mono_us;
-        if at_us < self.lag.at_us + BEHIND_US {
-            return;
-        }
-        let before = &self.lag.committed;
-        let is_behind =
-            |(shard, matched): &(ShardId, Index)| before.get(shard).is_some_and(|commit| matched < commit);
-        let led = replicas.iter().filter(|row| row.role == Role::Leader);
-        self.lag = Lag {
-            shards_behind: from.store.matched_by_voters().filter(is_behind).count() as u64,
-            committed: led.map(|row| (row.shard, row.commit)).collect(),
-            at_us,
-        };
-    }
-
     /// A new store begins with the oldest version, which has strings only. Applications that start as soon as it is ready must
-    /// not be told that their commands are unknown.
+    /// get all commands. Only a cluster that lacks one of its first nodes becomes ready without them.
     fn awaits_version(&mut self, from: &Sources<'_>) -> bool {
         let now_us = from.times.mono_us;
         let Some(since_us) = &mut self.awaits_version_since_us else {
             return false;
         };
-        if from.view.slots_without_leader() > 0 {
+        let are_all_connected = from.view.view().stores.iter().all(|store| store.up);
+        if are_all_connected || from.view.slots_without_leader() > 0 {
             *since_us = now_us;
         }
-        if from.store.version() == CLUSTER_VERSION_MAX || now_us >= *since_us + VERSION_PATIENCE_US {
+        if !from.store.awaits_version() || now_us >= *since_us + VERSION_PATIENCE_US {
             self.awaits_version_since_us = None;
         }
         self.awaits_version_since_us.is_some()
@@ -298,6 +268,7 @@ fn shard(row: &ReplicaStatus) -> ShardRow {
         log_bytes: row.log_bytes,
         lease_held: row.lease,
         rebuild: row.rebuild.as_ref().map(ToString::to_string),
+        catching_up: row.catching_up,
     }
 }
 

@@ -98,8 +98,6 @@ pub(crate) struct Parts {
     pub(crate) shutdown: Arc<AtomicBool>,
     pub(crate) view: ViewKeeper,
     pub(crate) grpc_map: Option<MapKeeper>,
-    /// Whether this process has formatted the store.
-    pub(crate) is_new: bool,
 }
 
 /// The parts keep their state to themselves. The reactor's methods only carry things between them, in the order of a turn.
@@ -165,7 +163,7 @@ impl Reactor {
             view: parts.view,
             grpc_map: parts.grpc_map,
             counters: Counters::default(),
-            publisher: Publisher::new(parts.shared, parts.is_new.then_some(times.mono_us)),
+            publisher: Publisher::new(parts.shared, times.mono_us),
         }
     }
 

@@ -196,7 +196,6 @@ pub fn run_and_tell(
         shutdown,
         book,
         locked_us,
-        is_new: found.is_none(),
         awaits_numbering: remembered.numbering == Inherited::Pending,
     };
     node.run(opened, started)

@@ -36,8 +36,6 @@ pub(crate) struct Node {
     pub(crate) book: AddressBook,
     /// When it has locked its directory.
     pub(crate) locked_us: u64,
-    /// Whether this process has formatted the store.
-    pub(crate) is_new: bool,
     /// Whether it has yet to learn from a peer how to number the databases.
     pub(crate) awaits_numbering: bool,
 }
@@ -136,7 +134,6 @@ impl Node {
                 store,
                 shared: Arc::clone(&shared),
                 shutdown: Arc::clone(&self.shutdown),
-                is_new: self.is_new,
             });
         }
         tracing::info!(

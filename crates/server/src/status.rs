@@ -70,6 +70,8 @@ pub struct ShardRow {
     pub lease_held: bool,
     /// Why the local replica does not vote, if its log was damaged (P3).
     pub rebuild: Option<String>,
+    /// Whether the local replica is a voter that gets a snapshot, or has not reached its leader since the node started.
+    pub catching_up: bool,
 }
 
 counters! {
@@ -185,6 +187,8 @@ pub struct NodeStatus {
     pub disk_low_space_bytes: u64,
     /// Slots whose shard is not known here, or whose leader is not: 0 when this node can serve every key.
     pub slots_without_leader: u32,
+    /// The version that the cluster has switched to, as far as is known here.
+    pub cluster_version: u16,
     /// Whether the store is new, and waits until its cluster takes all commands.
     pub awaits_version: bool,
     /// Whether it serves nobody, because it may not have the newest users.
@@ -194,10 +198,11 @@ pub struct NodeStatus {
     /// Replicas that each shard of the cluster is to have; none before the controller has said so.
     pub replicas_wanted: Option<u8>,
     /// Shards of the cluster that have fewer on this node and those that are connected to it, as far as is known here.
+    /// In shards led here, replicas that are behind do not count.
     pub shards_under_replicated: Option<u64>,
     /// Shards of the cluster for which no leader is known on this node or one that is connected to it.
     pub shards_without_leader: u64,
-    /// Shards led here in which a connected voter lacks what was committed a second ago.
+    /// Shards led here in which a connected voter is far behind, is silent or gets a snapshot.
     pub shards_behind: u64,
     /// How many shards the loss of each zone would stop. Empty unless this node leads the controller.
     #[serde(skip)]
@@ -306,7 +311,8 @@ impl Shared {
             .map_or(Ok(()), |reason| Err(reason.to_owned()))
     }
 
-    /// Whether the node can serve every key: every shard with a local replica knows a leader. Otherwise the reason.
+    /// Whether the node can serve every key: every shard has a leader, and the local replicas have caught up. Otherwise
+    /// the reason.
     pub fn ready(&self) -> Result<(), String> {
         let status = self.running()?;
         if let Some(seconds) = status.engine_stalled_s {
@@ -319,37 +325,22 @@ impl Shared {
         if let Some(reason) = status.shards.iter().find_map(rebuilding) {
             return Err(reason);
         }
-        let waiting: Vec<String> = status
-            .shards
-            .iter()
-            .filter(|row| row.leader.is_none())
-            .map(|row| row.shard.to_string())
-            .collect();
-        if waiting.is_empty() {
-            return match status.slots_without_leader {
-                0 if status.awaits_version => Err("the new store waits for its cluster's version".into()),
-                0 if status.awaits_users => {
-                    Err("neither the controller nor half of the stores have confirmed the users".into())
-                }
-                0 => Ok(()),
-                slots => Err(format!(
-                    "no leader is known for {slots} slots of shards on other nodes"
-                )),
-            };
+        if let Some(shards) = some_of(&status.shards, |row| row.leader.is_none()) {
+            return Err(format!("no leader is known for {shards}"));
         }
-        // A node may hold thousands of shards; a few of them tell the story.
-        let shown = waiting
-            .iter()
-            .take(10)
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .join(", ");
-        let more = if waiting.len() > 10 { ", …" } else { "" };
-        Err(format!(
-            "no leader is known for {} of {} shards: {shown}{more}",
-            waiting.len(),
-            status.shards.len()
-        ))
+        if let Some(shards) = some_of(&status.shards, |row| row.catching_up) {
+            return Err(format!("the node is catching up in {shards}"));
+        }
+        match status.slots_without_leader {
+            0 if status.awaits_version => Err("the new store waits for its cluster's version".into()),
+            0 if status.awaits_users => {
+                Err("neither the controller nor half of the stores have confirmed the users".into())
+            }
+            0 => Ok(()),
+            slots => Err(format!(
+                "no leader is known for {slots} slots of shards on other nodes"
+            )),
+        }
     }
 
     /// Seconds since the process started.
@@ -361,6 +352,14 @@ impl Shared {
         // Nothing under the lock can leave it half done, so a panic elsewhere does not spoil it.
         self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// `2 of 9 shards: 3, 7`, unless no row matches. A node may hold thousands of shards, so only ten are named.
+fn some_of(rows: &[ShardRow], matches: impl Fn(&ShardRow) -> bool) -> Option<String> {
+    let found = Vec::from_iter(rows.iter().filter(|row| matches(row)));
+    let shown = Vec::from_iter(found.iter().take(10).map(|row| row.shard.to_string())).join(", ");
+    let more = if found.len() > 10 { ", …" } else { "" };
+    (!found.is_empty()).then(|| format!("{} of {} shards: {shown}{more}", found.len(), rows.len()))
 }
 
 #[cfg(test)]
@@ -384,6 +383,7 @@ pub(crate) mod tests {
             log_bytes: 4096,
             lease_held: false,
             rebuild: None,
+            catching_up: false,
         }
     }
 

@@ -94,6 +94,7 @@ impl ViewKeeper {
             stores: stores.collect(),
             stats: NodeStats {
                 replicas_wanted: store.replicas(),
+                awaits_version: store.awaits_version(),
                 ..NodeStats::default()
             },
             routes,
@@ -253,6 +254,7 @@ impl ViewKeeper {
     pub(crate) fn update_routes<E: Engine>(&mut self, store: &Store<E>) {
         self.view.stats.replicas_wanted = store.replicas();
         self.view.cluster_version = store.version();
+        self.view.stats.awaits_version = store.awaits_version();
         self.view.key_events = store.key_events();
         self.view.is_atomic = store.is_atomic();
         if store.routes_version() != self.routes_version {

@@ -81,6 +81,7 @@ mod store {
     pub(crate) mod converting;
     #[allow(unused_imports, reason = "its other tests are not compiled here")]
     pub(crate) mod followers;
+    pub(crate) mod health;
     pub(crate) mod holds;
     pub(crate) mod jobs;
     pub(crate) mod scene;
@@ -130,6 +131,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             cluster.heal();
         }),
         "follower-scenes" => store::followers::run(seed),
+        "health" => store::scene::run(store::health::SCENES, seed),
         "holds" => {
             let scenes = [
                 &store::holds::SCENES.concat()[..],
@@ -215,6 +217,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
     options.seeds.unwrap_or(match suite {
         "core" | "log" | "sessions" => 8000,
         "follower-scenes" => 2,
+        "health" => store::health::SCENES.len() as u64,
         "timing" => 3,
         "workers" => 5,
         "databases" | "zones" => 20,

@@ -8,6 +8,7 @@ mod consensus;
 mod counts;
 mod fields;
 mod followers;
+mod health;
 mod holds;
 mod key_spaces;
 mod listeners;
@@ -33,6 +34,7 @@ mod zones;
 ///
 /// - `batches`: races of transactions over shards, `crates/sim/tests/batches`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
+/// - `health`: which replicas count as current, and whether a node may stop, `crates/store/tests/store/health.rs`
 /// - `holds`: the scenes of holds, jobs and the shortcut, `crates/store/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/sim/tests/lab/databases.rs`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/sim/tests/lab/key_spaces.rs`
@@ -44,11 +46,12 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/sim/tests/workers.rs` and `crates/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 14] = [
+pub const COMPONENT_SUITES: [&str; 15] = [
     "batches",
     "core",
     "databases",
     "follower-scenes",
+    "health",
     "holds",
     "key-spaces",
     "log",
@@ -111,6 +114,7 @@ pub fn mutants() -> Vec<Mutant> {
         followers::MUTANTS,
         read_jobs::MUTANTS,
         holds::MUTANTS,
+        health::MUTANTS,
         batches::MUTANTS,
         workers::MUTANTS,
         sleep::MUTANTS,

@@ -131,7 +131,7 @@ pub(super) fn absent(stores: &[Row]) -> BTreeSet<u64> {
     })
 }
 
-/// The stores that lack entries, without learners, which always do at first.
+/// The stores whose voter the leader cannot count on, though they are up: it is behind, silent or being rebuilt.
 pub(super) fn behind(shard: &Row, absent: &BTreeSet<u64>) -> BTreeSet<u64> {
     &(&shard.numbers("pending") - &shard.numbers("learners")) - absent
 }

@@ -248,10 +248,11 @@ pub(super) fn has_leader(shard: &Row, absent: &BTreeSet<u64>) -> bool {
     is_up && 2 * silent_voters(shard, absent) < voters
 }
 
-/// How many replicas a shard has and how many are wanted, if it has too few. Those on absent stores do not count.
+/// How many replicas a shard has and how many are wanted, if it has too few. Those on absent stores do not count, nor do
+/// those that are behind.
 pub(super) fn lack(shard: &Row, absent: &BTreeSet<u64>) -> Option<(u64, u64)> {
     let (has, wanted) = shard.number("replicas").zip(shard.number("replicas-wanted"))?;
-    let has = has.saturating_sub(silent_voters(shard, absent) as u64);
+    let has = has.saturating_sub((silent_voters(shard, absent) + rows::behind(shard, absent).len()) as u64);
     (has < wanted).then_some((has, wanted))
 }
 
@@ -291,10 +292,17 @@ pub(super) fn current(target: &Target) -> Option<String> {
 
 /// The shortage of these shards, with the reason if it is known.
 pub(super) fn explained(target: &Target, shards: &[Row], stores: &[Row]) -> Option<String> {
-    let lacking = lacking(shards, &rows::absent(stores))?;
+    let absent = rows::absent(stores);
+    let lacking = lacking(shards, &absent)?;
     let down = &down(stores);
+    let behind = BTreeSet::from_iter(shards.iter().flat_map(|shard| rows::behind(shard, &absent)));
     Some(if !down.is_empty() {
         format!("{lacking}: {} down", are(down))
+    } else if !behind.is_empty() {
+        format!(
+            "{lacking}: {} behind or damaged; stop no other node",
+            are(&behind)
+        )
     } else if Capacity::ask(target).is_some_and(|capacity| capacity.are_too_few()) {
         format!("{lacking}: there are too few stores (`quorate serve --join` adds one)")
     } else {

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_server::agreement::DISAGREEMENT;
+use quorate_server::json;
 use serde_json::json;
 
 use super::rows::{self, Fields as _, Row, ids, rows, unknown_slots};
 use super::shortage::{self, Capacity, has_leader};
-use super::table::{Format, named, size, subject};
+use super::table::{Format, counted, named, size, subject};
 use super::zones::Risks;
 use crate::cli::Failure;
 use crate::client::Reply;
@@ -17,6 +18,8 @@ use crate::kv::{Target, text_of};
 const FINDINGS_MAX: usize = 6;
 /// So many stores are asked at a time, each by a thread.
 const ASKED_AT_ONCE: usize = 64;
+/// Slots that a transaction over shards has held for longer are a problem, as for the alert and the status page.
+const HELD_MS_MAX: u64 = 10_000;
 
 /// What is known of the cluster.
 #[derive(Default)]
@@ -36,10 +39,23 @@ struct Seen {
     answers: BTreeMap<u64, Result<Answer, String>>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Answer {
     version: String,
+    /// The version of the cluster as the store knows it, and the newest that it supports. Older releases tell neither.
+    cluster_versions: Option<(u64, u64)>,
     warnings: Vec<String>,
+    /// The stores to which it has no connection.
+    unconnected: BTreeSet<u64>,
+    /// The shards whose replica there is being rebuilt, and cannot vote.
+    rebuilding: BTreeSet<u64>,
+    /// The shards in which slots have been held there for too long.
+    held: BTreeSet<u64>,
+}
+
+/// The problems that `ctl status` would list.
+pub(super) fn problems(target: &Target) -> Result<Vec<String>, Failure> {
+    Ok(Seen::ask(target)?.problems())
 }
 
 pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
@@ -50,10 +66,13 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
             "stores": seen.stores.len(),
             "stores-up": seen.stores.len() - seen.down.len(),
             "stores-down": seen.down,
+            "stores-not-connected": seen.cut_links(),
+            "cluster-version": seen.cluster_version(),
             "controller-answers": !seen.is_one_view,
             "shards": seen.data_shards(),
             "shards-without-leader": seen.leaderless(),
             "shards-under-replicated": ids(&seen.shards, "shard", |row| shortage::lack(row, &seen.absent).is_some()),
+            "shards-with-held-slots": seen.held(),
             "shards-moving": seen.moving,
             "shards-depending-on-zone": seen.zones.shards,
             "disks-full": seen.stores_with("full"),
@@ -85,7 +104,7 @@ impl Seen {
             ))
         });
         let is_one_view = listed.is_none();
-        let (stores, shards, moving) = match listed {
+        let (stores, mut shards, moving) = match listed {
             Some(listed) => listed,
             None => (Vec::new(), rows::shards_of_node(target)?, 0),
         };
@@ -100,6 +119,7 @@ impl Seen {
         {
             row.insert("state".into(), "down".into());
         }
+        add_rebuilding(&mut shards, &answers);
         Ok(Self {
             is_one_view,
             down: rows::down(&stores),
@@ -144,12 +164,49 @@ impl Seen {
         versions
     }
 
+    /// The version of the cluster that all stores which answer have reached.
+    fn cluster_version(&self) -> Option<u64> {
+        let versions = self.answers.values().flatten();
+        versions
+            .filter_map(|answer| Some(answer.cluster_versions?.0))
+            .min()
+    }
+
+    /// The version that all stores support, if some do not use it yet. Then they refuse its commands.
+    fn awaited_version(&self) -> Option<u64> {
+        let supported = |store: &Row| {
+            let answer = self.answers.get(&store.number("store")?)?.as_ref().ok()?;
+            Some(answer.cluster_versions?.1)
+        };
+        let by_all = self.stores.iter().map(supported).min()??;
+        (self.cluster_version()? < by_all).then_some(by_all)
+    }
+
+    /// The pairs of stores that are both up, and have no connection.
+    fn cut_links(&self) -> BTreeSet<(u64, u64)> {
+        let up = &ids(&self.stores, "store", |_| true) - &self.down;
+        let mut links = BTreeSet::new();
+        for (&id, answer) in self.answers.iter().filter(|(id, _)| up.contains(id)) {
+            let others = answer
+                .iter()
+                .flat_map(|answer| answer.unconnected.intersection(&up));
+            links.extend(others.map(|&other| (id.min(other), id.max(other))));
+        }
+        links
+    }
+
+    fn held(&self) -> BTreeSet<u64> {
+        let answers = self.answers.values().flatten();
+        answers.flat_map(|answer| &answer.held).copied().collect()
+    }
+
     /// The worst comes first.
     fn problems(&self) -> Vec<String> {
         let of = |noun: &str, ids: &BTreeSet<u64>, one: &str, several: &str, rest: &str| {
             (!ids.is_empty()).then(|| format!("{} {rest}", subject(noun, ids, one, several)))
         };
         let unknown = unknown_slots(&self.shards);
+        let links = self.cut_links();
         let all = [
             self.is_one_view.then(|| {
                 "the controller does not answer, so this is one node's view; see docs/repair.md".to_owned()
@@ -171,7 +228,24 @@ impl Seen {
             (unknown > 0).then(|| {
                 format!("no leader has reported for {unknown} slots; if that lasts, see docs/repair.md")
             }),
+            of(
+                "shard",
+                &self.held(),
+                "has",
+                "have",
+                "had slots held by a transaction for over 10 s; see docs/repair.md",
+            ),
+            links.first().map(|(one, other)| {
+                let more = match links.len() - 1 {
+                    0 => String::new(),
+                    more => format!(", like {}", counted(more, "more pair", "more pairs")),
+                };
+                format!("stores {one} and {other} are up but not connected{more}; check the network")
+            }),
             self.shortage.clone(),
+            self.awaited_version().map(|version| {
+                format!("not all stores have switched to cluster version {version} yet; that takes seconds")
+            }),
             of(
                 "store",
                 &self.stores_with("full"),
@@ -284,6 +358,9 @@ impl Seen {
         if let [version] = Vec::from_iter(self.versions().into_keys())[..] {
             stores += &format!(", version {version}");
         }
+        if let Some(version) = self.cluster_version() {
+            stores += &format!(", cluster version {version}");
+        }
         let mut shards = format!("shards: {}", self.data_shards());
         let is_behind = |row: &Row| !rows::behind(row, &self.absent).is_empty();
         // The controller is not among the shards that this line counts.
@@ -310,6 +387,22 @@ impl Seen {
             )
         });
         [stores, shards].into_iter().chain(disks).collect()
+    }
+}
+
+/// Lists the replicas that are being rebuilt as pending. Their leader does too, but not while they follow it without a vote.
+fn add_rebuilding(shards: &mut [Row], answers: &BTreeMap<u64, Result<Answer, String>>) {
+    for row in shards {
+        let Some(shard) = row.number("shard") else {
+            continue;
+        };
+        let is_rebuilding = |store: &u64| {
+            let answer = answers.get(store).and_then(|answer| answer.as_ref().ok());
+            answer.is_some_and(|answer| answer.rebuilding.contains(&shard))
+        };
+        let mut pending = row.numbers("pending");
+        pending.extend(row.numbers("stores").into_iter().filter(is_rebuilding));
+        row.insert("pending".into(), json!(pending));
     }
 }
 
@@ -342,10 +435,12 @@ impl Answer {
         let mut client = target.node(address).map_err(|failure| failure.message)?;
         let mut ask = |words: &[&[u8]]| client.command(words).map_err(|error| error.to_string());
         let info = text_of(&ask(&[b"INFO", b"server"])?);
-        let version = info
-            .lines()
-            .find_map(|line| line.strip_prefix("quorate_version:"));
-        let mut version = version.unwrap_or("unknown").to_owned();
+        let field = |name: &str| {
+            info.lines()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+        };
+        let number = |name: &str| field(name)?.parse::<u64>().ok();
+        let mut version = field("quorate_version").unwrap_or("unknown").to_owned();
         let warnings = match ask(&[b"QUORATE", b"WARNINGS"])? {
             Reply::Array(warnings) => warnings.iter().map(text_of).collect(),
             // The first release has the same number as some later builds.
@@ -356,7 +451,19 @@ impl Answer {
             Reply::Error(why) => return Err(why),
             other => return Err(crate::kv::unexpected(&other).message),
         };
-        Ok(Self { version, warnings })
+        let mut list =
+            |what: &[u8]| ask(&[b"QUORATE", what]).map(|reply| json::rows(&reply).unwrap_or_default());
+        let (stores, replicas) = (list(b"STORES")?, list(b"STATUS")?);
+        Ok(Self {
+            version,
+            cluster_versions: number("quorate_cluster_version").zip(number("quorate_cluster_version_max")),
+            warnings,
+            unconnected: ids(&stores, "store", |row| row.number("up") == Some(0)),
+            rebuilding: ids(&replicas, "shard", |row| !row.text("rebuild").is_empty()),
+            held: ids(&replicas, "shard", |row| {
+                row.number("held-ms") > Some(HELD_MS_MAX)
+            }),
+        })
     }
 }
 
@@ -387,7 +494,35 @@ mod tests {
         Ok(Answer {
             version: version.to_owned(),
             warnings: warnings.iter().map(ToString::to_string).collect(),
+            ..Answer::default()
         })
+    }
+
+    #[test]
+    fn what_only_the_stores_themselves_know_is_a_problem_too() {
+        let mut seen = cluster(3, 3);
+        for (id, answer) in &mut seen.answers {
+            let answer = answer.as_mut().unwrap();
+            answer.cluster_versions = Some((if *id == 2 { 1 } else { 12 }, 12));
+            match id {
+                1 => answer.unconnected = [3].into(),
+                2 => answer.rebuilding = [1].into(),
+                _ => (answer.unconnected, answer.held) = ([1].into(), [2].into()),
+            }
+        }
+        assert_eq!(
+            seen.problems(),
+            [
+                "shard 2 has had slots held by a transaction for over 10 s; see docs/repair.md",
+                "stores 1 and 3 are up but not connected; check the network",
+                "not all stores have switched to cluster version 12 yet; that takes seconds",
+            ]
+        );
+        add_rebuilding(&mut seen.shards, &seen.answers);
+        let lacks = seen.shards.iter().map(|row| shortage::lack(row, &seen.absent));
+        assert_eq!(Vec::from_iter(lacks), [Some((2, 3)), None, None]);
+        seen.answers.insert(3, answer("0.1.0", &[]));
+        assert_eq!(seen.awaited_version(), None, "an older store prevents the switch");
     }
 
     #[test]

@@ -146,6 +146,11 @@ impl Proxy {
         });
     }
 
+    /// Blocks one direction between two nodes.
+    pub fn block(&self, from: usize, to: usize) {
+        self.change(|rules| _ = rules.blocked.insert((End::Node(from), End::Node(to))));
+    }
+
     /// From now on, every connection that was blocked breaks.
     pub fn lose_held(&self) {
         self.change(|rules| rules.lose_held = true);

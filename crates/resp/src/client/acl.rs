@@ -120,6 +120,7 @@ fn change(
     ctx: &ClientContext<'_>,
 ) -> Handled {
     if !ctx.node.knows(Feature::Users) {
+        Failure::if_loading(ctx.node)?;
         return Err(Failure::Fixed(
             "ERR the cluster cannot keep users yet: a new one can in a moment, and an older one when all nodes are upgraded",
         ));

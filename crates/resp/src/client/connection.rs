@@ -193,6 +193,9 @@ fn select(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     let databases = if ctx.node.knows(Feature::Databases) {
         DATABASES
     } else {
+        if index != 0 {
+            Failure::if_loading(ctx.node)?;
+        }
         1
     };
     let shown = u8::try_from(index).ok().filter(|shown| *shown < databases);

@@ -168,6 +168,7 @@ fn send_short(
             session.write(ctx, args.get(1), op, spec.form.into())
         }
         Ok(Request::Whole(_)) if is_known(spec, ctx) => send_whole(session, spec, args, ctx),
+        Ok(Request::Whole(_)) if ctx.node.stats.awaits_version => Err(Failure::Loading),
         Ok(Request::Whole(failure)) | Err(failure) => refuse(session, failure.text()),
     }
 }
@@ -179,10 +180,11 @@ pub(super) fn send_whole(
     ctx: &mut ClientContext<'_>,
 ) -> Handled {
     if let Some(failure) = spec.too_new(args, ctx.node.cluster_version) {
+        Failure::if_loading(ctx.node)?;
         return refuse(session, failure.text());
     }
     if !is_known(spec, ctx) {
-        return unknown(session, args);
+        return unknown(session, args, ctx);
     }
     let command = Prepared::new(spec, args);
     if spec.databases.is_some()
@@ -203,7 +205,8 @@ pub(super) fn send_whole(
 }
 
 /// Replies to a command that comes with a version to which the cluster has not switched.
-pub(super) fn unknown(session: &mut ClientSession, args: &Args) -> Handled {
+pub(super) fn unknown(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+    Failure::if_loading(ctx.node)?;
     refuse(
         session,
         &failure::unknown_command(args.get(0), args.iter().skip(1)),

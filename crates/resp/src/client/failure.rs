@@ -4,6 +4,8 @@ use quorate_api::arguments::Invalid;
 use quorate_store::RouteMode;
 pub(super) use quorate_store::error_replies::{not_applied, not_read, unavailable, unknown, unknown_reason};
 
+use super::NodeView;
+
 /// What helps a client that needs keys of several slots together. It is true of either numbering.
 pub(super) const USE_DATABASE_1: &str =
     "end the URL in /1 (SELECT 1): that database keeps all its keys together";
@@ -24,12 +26,30 @@ pub(super) enum Failure {
         "CROSSSLOT Keys in request don't hash to the same slot; nothing was run. Give them a common {{tag}}, or {USE_DATABASE_1}"
     )]
     CrossSlotExplained,
+    #[error("LOADING the new cluster takes this command as soon as all its first nodes have connected")]
+    Loading,
     /// The whole text, code included.
     #[error("{0}")]
     Fixed(&'static str),
 }
 
 impl Failure {
+    /// For a command that the cluster's version lacks. A new node expects the newest version in a moment, so it must not
+    /// give the permanent refusal of a cluster with older nodes.
+    pub(super) fn if_loading(node: &NodeView) -> Result<(), Self> {
+        if node.stats.awaits_version {
+            return Err(Self::Loading);
+        }
+        Ok(())
+    }
+
+    /// The error reply. Commands over several slots are among those that a new node expects in a moment.
+    pub(super) fn text(self, node: &NodeView) -> Text {
+        let is_early = self == Self::CrossSlotExplained && node.stats.awaits_version;
+        let failure = if is_early { Self::Loading } else { self };
+        failure.to_string().into_bytes()
+    }
+
     /// Cluster clients have no other database, and get Redis's words alone.
     pub(super) fn cross_slot(mode: RouteMode) -> Self {
         match mode {

@@ -87,6 +87,7 @@ pub(super) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         && let Some(space) = arguments::key_space(args.get(2))
     {
         if !ctx.node.knows(Feature::OrderedKeys) {
+            Failure::if_loading(ctx.node)?;
             return Err(Failure::Fixed(
                 "ERR there are no ordered key spaces until all nodes are upgraded",
             ));
@@ -100,6 +101,7 @@ pub(super) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"database") {
         let body = ForwardBody::Manage(Manage::SplitAt(database(args.get(3))?.address()));
         if !ctx.node.knows(Feature::CrossShard) {
+            Failure::if_loading(ctx.node)?;
             return Err(NOT_UPGRADED);
         }
         forward(
@@ -133,6 +135,7 @@ pub(super) fn atomic(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         _ => return Err(Failure::Fixed("ERR usage: QUORATE ATOMIC [ON|OFF]")),
     };
     if !ctx.node.knows(Feature::CrossShard) {
+        Failure::if_loading(ctx.node)?;
         return Err(NOT_UPGRADED);
     }
     session.audit(args);

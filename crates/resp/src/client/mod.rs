@@ -469,7 +469,7 @@ impl ClientSession {
         let outcome = match spec {
             Ok(spec) => self
                 .dispatch(spec, args, ctx)
-                .map_err(|failure| failure.to_string().into_bytes()),
+                .map_err(|failure| failure.text(ctx.node)),
             Err(text) => Err(text),
         };
         sending::allow_time(&mut ctx.requests[sent..], bytes);

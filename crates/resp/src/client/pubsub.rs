@@ -358,7 +358,7 @@ fn topics(args: &Args, kind: TopicKind) -> impl Iterator<Item = Topic> {
 /// `SUBSCRIBE channel [channel ...]`, PSUBSCRIBE and SSUBSCRIBE
 fn subscribe(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !ctx.node.has_queues() {
-        return data::unknown(session, args);
+        return data::unknown(session, args, ctx);
     }
     let (command, kind) = kind_of(args);
     let (bytes_max, too_long) = match kind {

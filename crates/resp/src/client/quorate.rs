@@ -51,6 +51,10 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "List the shards as the controller knows them.",
     ),
     (
+        "MAYSTOP [RESERVE]",
+        "Say whether every shard keeps a majority if this node stops now.",
+    ),
+    (
         "MODE [proxy|cluster|direct|single]",
         "Show or set how this connection is served.",
     ),
@@ -148,6 +152,10 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         b"warnings" => acl::warnings(session, ctx),
         b"hotkeys" => diagnosis::survey(session, args, Subject::HotKeys),
         b"slowlog" => diagnosis::survey(session, args, Subject::SlowCommands),
+        b"maystop" => {
+            let reserves = args.len() > 2 && args.get(2).eq_ignore_ascii_case(b"reserve");
+            diagnosis::survey(session, args, Subject::Stop { reserves })
+        }
         b"mode" => mode(session, args),
         b"reads" => reads(session, args),
         b"shards" => shards(session, args, ctx),

@@ -71,6 +71,11 @@ pub(super) fn judge(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
             let (command, argument) = survey_right(subject);
             (request.command, request.first_argument) = (command, argument.as_bytes());
         }
+        "quorate" if is(args, 1, "maystop") => {
+            let reserves = args.len() > 2;
+            let (command, argument) = survey_right(Subject::Stop { reserves });
+            (request.command, request.first_argument) = (command, argument.as_bytes());
+        }
         "quorate" => {
             subcommand = format!(
                 "quorate|{}",

@@ -240,7 +240,7 @@ fn prepare_management(spec: &CommandSpec, args: &Args, ctx: &ClientContext<'_>) 
 /// `EVAL script numkeys [key ...] [arg ...]`, EVALSHA, FCALL, their read-only forms, and FUNCTION
 pub(super) fn eval(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !ctx.node.has_queues() {
-        return data::unknown(session, args);
+        return data::unknown(session, args, ctx);
     }
     let spec = table::look_up(args).map_err(|_| Failure::Syntax)?;
     let prepared = match spec.too_new(args, ctx.node.cluster_version) {
@@ -266,7 +266,7 @@ fn manage(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
 /// SCRIPT KILL and FUNCTION KILL
 pub(super) fn kill(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !ctx.node.has_queues() {
-        return data::unknown(session, args);
+        return data::unknown(session, args, ctx);
     }
     let ask = |route: &ShardRoute| Part {
         target: Target::Shard(route.shard),

@@ -245,6 +245,7 @@ fn tracking(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_
         }
     };
     if !ctx.node.knows(Feature::Probes) {
+        Failure::if_loading(ctx.node)?;
         return Err(Failure::Fixed(
             "ERR CLIENT TRACKING needs version 8 of the cluster; upgrade all nodes",
         ));

@@ -212,7 +212,9 @@ impl ClientSession {
                 || spec.alone && self.routing.database() == 0 && !crosses
                 || spec.name == "select" && self.routing.mode() == RouteMode::Redirect
         };
-        let queued = if !ctx.node.knows(Feature::DataTypes) {
+        let queued = if let Err(loading) = Failure::if_loading(ctx.node) {
+            Err(loading.to_string().into_bytes())
+        } else if !ctx.node.knows(Feature::DataTypes) {
             Err(REFUSED.to_string().into_bytes())
         } else if let Some(failure) = spec
             .ok()
@@ -373,6 +375,7 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
         ..
     } = std::mem::take(&mut session.watched);
     if !ctx.node.knows(Feature::DataTypes) {
+        Failure::if_loading(ctx.node)?;
         return Err(Failure::Fixed(
             "EXECABORT transactions (MULTI) are not supported; nothing was run",
         ));
@@ -452,10 +455,7 @@ fn watch(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
         return Err(Failure::Fixed("ERR WATCH inside MULTI is not allowed"));
     }
     if !ctx.node.knows(Feature::DataTypes) {
-        let rest = args.iter().skip(1);
-        let text = super::failure::unknown_command(args.get(0), rest);
-        session.reply(|writer| writer.error(&text));
-        return Ok(());
+        return data::unknown(session, args, ctx);
     }
     let watched = &mut session.watched;
     let failed = std::mem::replace(
@@ -477,6 +477,7 @@ fn watch(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
 /// `WATCHMARK key [key ...]`
 fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !ctx.node.knows(Feature::Watches) {
+        Failure::if_loading(ctx.node)?;
         return Err(Failure::Fixed(
             "ERR WATCHMARK needs version 8 of the cluster; upgrade all nodes",
         ));

@@ -145,6 +145,8 @@ pub struct NodeStats {
     pub memory_bytes: u64,
     /// Replicas that each shard of the cluster should have. `None` until the controller has reported it.
     pub replicas_wanted: Option<u8>,
+    /// Whether the store is new and expects the newest version of the cluster, because it has met no older node.
+    pub awaits_version: bool,
 }
 
 /// Limits for clients.

@@ -42,6 +42,7 @@ impl Worker {
             routes: &[],
             replicas: None,
             knows_ordered_keys: true,
+            awaits_version: false,
             timeout_ms: 1,
             wall_ms: 0,
         })

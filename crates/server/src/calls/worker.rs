@@ -19,6 +19,8 @@ use crate::users::logins::Guess;
 /// No connection has the ids from here on. Those of calls have a worker in the low bits, and above it a number that wraps.
 pub(crate) const FIRST_ID: RequestId = RequestId(RequestId::DRIVER_MAX.0 - u32::MAX as u64);
 const OLD_NODES: &str = "NOTAPPLIED ordered keys are served once all nodes run a version that has them";
+const NEW_CLUSTER: &str =
+    "LOADING a new cluster serves ordered keys as soon as all its first nodes have connected";
 const WORKER_BITS: u32 = 8;
 const NUMBERS: u64 = 1 << (31 - WORKER_BITS);
 
@@ -32,7 +34,7 @@ pub(crate) fn worker_of(id: RequestId) -> Option<usize> {
 pub(crate) struct Calls {
     queue: Receiver<Call>,
     is_woken: Arc<AtomicBool>,
-    /// They can go on, or wait for the users to be confirmed or for their caller to take an outcome.
+    /// They can go on, or wait for the users to be confirmed, for the cluster's version or for their caller to take an outcome.
     waiting: Vec<Taken>,
     hashing: BTreeMap<RequestId, Taken>,
     in_store: BTreeMap<RequestId, (Taken, Expected)>,
@@ -47,6 +49,8 @@ pub(crate) struct Scene<'a> {
     pub(crate) routes: &'a [ShardRoute],
     pub(crate) replicas: Option<u8>,
     pub(crate) knows_ordered_keys: bool,
+    /// Whether the store is new, and expects the newest version of the cluster in a moment.
+    pub(crate) awaits_version: bool,
     pub(crate) timeout_ms: u32,
     pub(crate) wall_ms: u64,
 }
@@ -104,6 +108,7 @@ impl Calls {
                 call,
                 hash: None,
                 audit: None,
+                awaits_version_since_ms: None,
             });
         }
     }
@@ -129,6 +134,14 @@ impl Calls {
             if taken.call.outcomes.capacity() == 0 {
                 self.waiting.push(taken);
                 continue;
+            }
+            if scene.awaits_version && matches!(request, Request::Ordered(_)) {
+                // Half of the time is left for the request itself, or for the refusal to reach its caller.
+                let since_ms = *taken.awaits_version_since_ms.get_or_insert(scene.wall_ms);
+                if scene.wall_ms.abs_diff(since_ms) < u64::from(scene.timeout_ms / 2) {
+                    self.waiting.push(taken);
+                    continue;
+                }
             }
             match taken.examine(request, scene, &mut steps) {
                 Ok(Verdict::Waits) => self.waiting.push(taken),
@@ -165,6 +178,8 @@ impl Calls {
         if let Request::Ordered(call) = &request {
             let checked = if scene.knows_ordered_keys {
                 call.check()
+            } else if scene.awaits_version {
+                Err(Fault::Unavailable.because(NEW_CLUSTER))
             } else {
                 Err(Fault::Unavailable.because(OLD_NODES))
             };
@@ -276,6 +291,8 @@ struct Taken {
     hash: Option<SlowHash>,
     /// Of the request that has begun.
     audit: Option<Audit>,
+    /// When it first waited for the cluster's version.
+    awaits_version_since_ms: Option<u64>,
 }
 
 enum Verdict {

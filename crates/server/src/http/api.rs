@@ -1,13 +1,14 @@
 //! `GET /v1/…`: what the controller and the nodes know, as JSON.
 
 use axum::extract::{Extension, RawQuery};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
-use quorate_api::Request;
 use quorate_api::arguments::{self, Invalid};
+use quorate_api::{Done, Field, Request};
 use quorate_client::slots::slot_of;
 use quorate_proto::{ShardLookup, Subject};
 
-use super::node::{ApiError, Node};
+use super::node::{ApiError, Node, response_to};
 
 /// The request with an argument that may not have been readable.
 fn with<T>(request: fn(Option<T>) -> Request, argument: Result<T, Invalid>) -> Request {
@@ -27,6 +28,26 @@ pub(super) async fn hot_keys(Extension(node): Extension<Node>) -> Result<Respons
 
 pub(super) async fn slow_commands(Extension(node): Extension<Node>) -> Result<Response, ApiError> {
     node.answer(Request::Survey(Subject::SlowCommands)).await
+}
+
+/// A `POST` also reserves the stop. A no has the status 503, so that `curl -f` fails.
+pub(super) async fn may_stop(
+    Extension(node): Extension<Node>,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let reserves = method == Method::POST;
+    if reserves {
+        super::changes::check_json(&headers)?;
+    }
+    let done = node.ask(Request::Survey(Subject::Stop { reserves })).await?;
+    let yes = ("may-stop", Field::Number(Some(1)));
+    let is_yes = matches!(&done, Done::Listed(Field::Row(row)) if row.contains(&yes));
+    let mut response = response_to(done);
+    if !is_yes {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    Ok(response)
 }
 
 pub(super) async fn stores(

@@ -41,16 +41,8 @@ pub(super) const CHANGES: [(&str, &str); 12] = [
 const LOOKS: usize = 40;
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Carries out a change. With `dry_run`, lists what it would do.
-pub(super) async fn change(
-    State(shared): State<Arc<Shared>>,
-    Extension(node): Extension<Node>,
-    uri: Uri,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-    body: Result<Bytes, BytesRejection>,
-) -> Result<Response, ApiError> {
-    // A web page can make a browser send requests to another site, but none with JSON.
+/// A web page can make a browser send requests to another site, but none with JSON.
+pub(super) fn check_json(headers: &HeaderMap) -> Result<(), ApiError> {
     let kind = headers
         .get(header::CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok());
@@ -60,6 +52,19 @@ pub(super) async fn change(
             "the body must be JSON, with `Content-Type: application/json`",
         ));
     }
+    Ok(())
+}
+
+/// Carries out a change. With `dry_run`, lists what it would do.
+pub(super) async fn change(
+    State(shared): State<Arc<Shared>>,
+    Extension(node): Extension<Node>,
+    uri: Uri,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, ApiError> {
+    check_json(&headers)?;
     let body = body.map_err(|error| ApiError::new(error.status(), error.body_text()))?;
     let mut is_dry_run = false;
     for (name, value) in parameters(query.as_deref()) {

@@ -40,12 +40,7 @@ impl Node {
 
     /// The response to a request.
     pub(super) async fn answer(&self, request: Request) -> Result<Response, ApiError> {
-        Ok(json_response(&match self.ask(request).await? {
-            Done::Ok => json!({ "result": "ok" }),
-            Done::Config(num) => json!({ "config": num }),
-            Done::Listed(field) => value(field),
-            Done::Answer(_) | Done::TooLong => unreachable!("no route concerns ordered keys"),
-        }))
+        Ok(response_to(self.ask(request).await?))
     }
 
     /// What does not fit the cluster in a change that was refused, if the caller can list the groups and stores.
@@ -60,6 +55,15 @@ impl Node {
         let (config, stores) = (&object(config), &Vec::from_iter(stores.into_iter().map(object)));
         Some(explain(&placement_words(command), Listed { config, stores }))
     }
+}
+
+pub(super) fn response_to(done: Done) -> Response {
+    json_response(&match done {
+        Done::Ok => json!({ "result": "ok" }),
+        Done::Config(num) => json!({ "config": num }),
+        Done::Listed(field) => value(field),
+        Done::Answer(_) | Done::TooLong => unreachable!("no route concerns ordered keys"),
+    })
 }
 
 fn object(row: Row) -> Map<String, Value> {

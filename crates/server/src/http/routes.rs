@@ -18,7 +18,7 @@ use crate::status::Shared;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// Path, what it answers, and the handler.
-fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 16] {
+fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 17] {
     [
         ("/", "a page for people", get(page::page)),
         (
@@ -71,6 +71,11 @@ fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 16] {
             "/v1/slowlog",
             "the newest slow commands of all nodes",
             get(api::slow_commands),
+        ),
+        (
+            "/v1/may-stop",
+            "200 if every shard keeps a majority without this node; a POST also reserves the stop",
+            get(api::may_stop).post(api::may_stop),
         ),
     ]
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_api::{Done, Failed, Fault, Field, Survey};
-use quorate_proto::{ClientsMessage, ClientsQuery, Feature, PeerMessage};
+use quorate_proto::{ClientsMessage, ClientsQuery, Feature, PeerMessage, Seen, StopReport, Subject};
 use quorate_resp::client::{ClientSession, reply_about_clients, write_field};
 use quorate_storage::StoreId;
 use quorate_store::RequestId;
@@ -20,12 +20,26 @@ const IDS_PER_STORE: u64 = 1_000_000_000_000;
 const BYTES_MAX: usize = 32 << 20;
 /// The most questions of a node's clients that are under way.
 const OPEN_MAX: usize = 64;
+/// For how long a node that has reserved its stop counts as stopped, unless its process ends before.
+const RESERVATION_US: u64 = 30_000_000;
+
+const RESERVE_STOP: ClientsQuery = ClientsQuery::Survey(Subject::Stop { reserves: true });
 
 /// The questions of this node's clients, by number.
 #[derive(Default)]
 pub(super) struct ClientLists {
     open: BTreeMap<u64, Question>,
     last: u64,
+    /// When the reservation of this node's stop ends.
+    reserved_until_us: u64,
+}
+
+impl ClientLists {
+    /// Whether other nodes must count this one as stopped. They must from the moment at which it asks for a reservation:
+    /// of two nodes that ask at once, at least one then sees the other.
+    fn is_about_to_stop(&self, now_us: u64) -> bool {
+        now_us < self.reserved_until_us || self.open.values().any(|open| open.query == RESERVE_STOP)
+    }
 }
 
 struct Question {
@@ -70,6 +84,13 @@ impl Reactor {
         others.map(|store| store.id).chain([view.store]).collect()
     }
 
+    /// Stores of older releases could not read the question. They count as missing, like those without a connection.
+    fn stores_to_ask_about_stop(&self) -> BTreeSet<StoreId> {
+        let stores = self.view.view().stores.iter().map(|store| store.id);
+        let others = stores.filter(|store| self.store.peer_knows(*store, Feature::ReplicaHealth));
+        others.chain([self.store.id()]).collect()
+    }
+
     fn open_question(
         &mut self,
         id: RequestId,
@@ -89,7 +110,10 @@ impl Reactor {
             ClientsQuery::Kill { filter, .. } => filter.id,
             ClientsQuery::List { .. } | ClientsQuery::Monitor | ClientsQuery::Survey(_) => None,
         };
-        let mut awaited = self.stores_to_ask(is_for_all_nodes);
+        let mut awaited = match query {
+            ClientsQuery::Survey(Subject::Stop { .. }) => self.stores_to_ask_about_stop(),
+            _ => self.stores_to_ask(is_for_all_nodes),
+        };
         if let Some(client) = only {
             awaited.retain(|store| {
                 *store == self.store.id() || first_client_id(*store) == client - client % IDS_PER_STORE
@@ -155,7 +179,12 @@ impl Reactor {
                 number,
                 query: ClientsQuery::Survey(subject),
             } => {
-                let seen = self.view.view().diagnosis.report(subject, self.times.wall_ms);
+                let diagnosis = &self.view.view().diagnosis;
+                let seen = match subject {
+                    Subject::SlowCommands => Seen::SlowCommands(diagnosis.slow_commands()),
+                    Subject::HotKeys => Seen::HotKeys(diagnosis.hot_keys(self.times.wall_ms)),
+                    Subject::Stop { .. } => return self.report_for_stop((from, number), Box::default()),
+                };
                 self.tell_about_clients(from, ClientsMessage::Report { number, seen })
             }
             ClientsMessage::Ask { number, query } => self.find_clients((from, number), query, String::new()),
@@ -168,6 +197,24 @@ impl Reactor {
             }
             ClientsMessage::Feed(feed) => self.show_feed(from, feed),
         }
+    }
+
+    /// Adds this worker's replicas, and passes the report on.
+    fn report_for_stop(
+        &mut self,
+        (asker, number): (StoreId, u64),
+        mut report: Box<StopReport>,
+    ) -> Result<(), RunError> {
+        self.store.report_for_stop(asker, &mut report);
+        let next = self.worker().number + 1;
+        if next < self.worker().count {
+            return self.on_worker(next, move |next| next.report_for_stop((asker, number), report));
+        }
+        self.on_worker(0, move |first| {
+            report.is_stopping |= first.client_lists.is_about_to_stop(first.times.mono_us);
+            let seen = Seen::Stop(report);
+            first.tell_about_clients(asker, ClientsMessage::Report { number, seen })
+        })
     }
 
     /// Adds the lines of this worker's clients, and passes them on.
@@ -243,8 +290,13 @@ impl Reactor {
             return self.end_errand(id, move |writer| reply_about_clients(&query, &lines, writer));
         };
         let view = self.view.view();
+        if query == RESERVE_STOP && survey.allows_stop(view.store) {
+            tracing::info!("this node may stop; other nodes count it as stopped for 30 s");
+            self.client_lists.reserved_until_us = self.times.mono_us + RESERVATION_US;
+        }
         let listed = survey.list(
             subject,
+            view.store,
             view.stores.iter().map(|store| store.id),
             self.view.all_routes(),
         );

@@ -111,6 +111,8 @@ mod tests {
             sessions: quorate_proto::SessionTotals::default(),
             installing: false,
             asleep: false,
+            catching_up: false,
+            held_ms: 0,
         }
     }
 

@@ -114,6 +114,8 @@ mod tests {
             sessions: quorate_proto::SessionTotals::default(),
             installing: false,
             asleep: false,
+            catching_up: false,
+            held_ms: 0,
         }
     }
 

@@ -34,7 +34,7 @@ use crate::workers::notes::{Note, REPORT_TICKS_MAX, Report, ShardNews, ShardSumm
 /// Ticks after which a heartbeat without an answer counts as lost.
 const LOST_TICKS: u64 = 2 * HEARTBEAT_EVERY_TICKS;
 
-fn heartbeat_of(replica: &Replica) -> ShardHeartbeat {
+pub(crate) fn heartbeat_of(replica: &Replica) -> ShardHeartbeat {
     let descriptor = replica.descriptor();
     ShardHeartbeat {
         shard: descriptor.shard,

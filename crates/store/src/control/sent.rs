@@ -58,6 +58,13 @@ impl Led {
         self.changed.len()
     }
 
+    /// Whether the newest report of a shard has the member on this store as pending.
+    pub(super) fn is_pending(&self, shard: ShardId, store: StoreId) -> bool {
+        let report = self.reports.get(&shard);
+        let mut members = report.into_iter().flat_map(|(_, report)| &report.members);
+        members.any(|member| member.store == store && member.is_pending)
+    }
+
     fn is_as(&self, shard: ShardId, summary: &ShardSummary) -> bool {
         self.reports
             .get(&shard)

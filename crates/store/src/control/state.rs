@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_proto::{Answer, ControlQuery};
 use quorate_storage::engine::{EngineError, Pair, View};
+use quorate_storage::{ShardId, StoreId};
 
 use super::client::ControllerClient;
 use super::collector::Collector;
@@ -68,6 +69,12 @@ impl Control {
     /// How many replicas each shard should have; `None` until the controller has told this store.
     pub(crate) fn replicas(&self) -> Option<u8> {
         self.machine.replicas().or(self.client.replicas())
+    }
+
+    /// Whether a worker of this store leads a shard, and has reported its member on `store` as pending. Only the first
+    /// worker has the reports.
+    pub(crate) fn is_pending(&self, shard: ShardId, store: StoreId) -> bool {
+        self.led.is_pending(shard, store)
     }
 
     /// Takes the first worker's copy.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::Feature;
+use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
 use quorate_storage::StoreId;
 
 /// The peers that are connected.
@@ -13,6 +13,8 @@ pub(crate) struct PeerTable {
     other_timing: BTreeSet<StoreId>,
     /// Connections so far. All workers count alike, since they learn of the same ones in the same order.
     links: u64,
+    /// Whether a store of an older release has connected since this one was opened.
+    has_met_older: bool,
 }
 
 /// A peer's connection.
@@ -27,6 +29,7 @@ impl PeerTable {
     pub(crate) fn up(&mut self, store: StoreId, version: u16, has_other_timing: bool, since_us: u64) {
         self.down(store);
         self.other_timing.extend(has_other_timing.then_some(store));
+        self.has_met_older |= version < CLUSTER_VERSION_MAX;
         self.links += 1;
         let number = self.links;
         self.up.insert(
@@ -41,6 +44,9 @@ impl PeerTable {
     pub(crate) fn down(&mut self, store: StoreId) {
         self.up.remove(&store);
         self.other_timing.remove(&store);
+    }
+    pub(crate) fn has_met_older(&self) -> bool {
+        self.has_met_older
     }
     pub(crate) fn agree_on_timing(&self) -> bool {
         self.other_timing.is_empty()

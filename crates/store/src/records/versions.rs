@@ -28,6 +28,8 @@ pub(crate) struct ClusterVersion {
     in_force: u16,
     /// The newest version that the controller has announced. It is in force here once a record of it is durable.
     announced: u16,
+    /// What was in force when the store was opened.
+    at_open: u16,
 }
 
 impl ClusterVersion {
@@ -41,11 +43,17 @@ impl ClusterVersion {
         Ok(Self {
             in_force,
             announced: in_force,
+            at_open: in_force,
         })
     }
 
     pub(crate) fn in_force(&self) -> u16 {
         self.in_force
+    }
+
+    /// Whether the store was opened with the first version, and the newest one is not in force yet.
+    pub(crate) fn is_first_switch_due(&self) -> bool {
+        self.at_open == CLUSTER_VERSION_MIN && self.in_force < CLUSTER_VERSION_MAX
     }
 
     /// The controller has announced a version. Returns whether that is news: then its record must be durable before it is in

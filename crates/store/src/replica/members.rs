@@ -1,17 +1,49 @@
-//! The members of a shard, for reports.
+//! The members of a shard and whether they keep up, for reports.
 
 use quorate_proto::{MemberRole, ShardMember};
-use quorate_raft::{ProgressState, ProgressView, ReplicaId};
+use quorate_raft::{MessageBody, ProgressState, ProgressView, ReplicaId, Term};
 use quorate_storage::StoreId;
 
 use crate::replica::Replica;
 
-/// Whether a member lacks committed entries, and is not getting them now.
+impl Replica {
+    /// Notes how far the leader is, until this replica has caught up.
+    #[inline]
+    pub(crate) fn note_leaders_commit(&mut self, term: Term, body: &MessageBody) {
+        if !self.lag.has_caught_up() && term >= self.raft.term() {
+            self.lag.hear_leader(body, self.applied.index);
+        }
+    }
+
+    pub(crate) fn lag_tick(&mut self, election_ticks: u32, is_connected: impl Fn(StoreId) -> bool) {
+        if !self.is_leader() {
+            return self.lag.follower_tick(self.applied.index, election_ticks);
+        }
+        if self.applied.term == self.raft.term() {
+            self.lag.set_caught_up();
+        }
+        let members = self.descriptor.membership.members.iter().copied();
+        let others = members.filter(|(id, _)| *id != self.descriptor.replica);
+        self.lag
+            .leader_tick(&self.raft, others, is_connected, election_ticks);
+    }
+}
+
+/// Whether the leader cannot count on a member: it is unreachable, new, silent or far behind, or gets a snapshot.
 pub(crate) fn is_pending(replica: &Replica, id: ReplicaId) -> bool {
-    let commit = replica.raft.commit();
-    let is_pending =
-        |progress: ProgressView| progress.state != ProgressState::Replicate && progress.matched < commit;
-    id != replica.descriptor.replica && replica.raft.progress(id).is_some_and(is_pending)
+    match replica.lag.follower(replica.raft.term(), id) {
+        Some(follower) => follower.is_behind(),
+        None => replica.descriptor.conf_state.learners.contains(&id),
+    }
+}
+
+/// Whether the leader sees a member keep up at this moment. Unlike [`is_pending`], this gives no benefit of the doubt.
+pub(crate) fn keeps_up(replica: &Replica, id: ReplicaId, election_ticks: u32) -> bool {
+    let is_fed = |progress: ProgressView| progress.state == ProgressState::Replicate;
+    let follower = replica.lag.follower(replica.raft.term(), id);
+    id == replica.descriptor.replica
+        || follower.is_some_and(|follower| follower.keeps_up(election_ticks))
+            && replica.raft.progress(id).is_some_and(is_fed)
 }
 
 /// The members of the shard, as far as the replica has applied.

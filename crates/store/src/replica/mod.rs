@@ -16,6 +16,7 @@
 //! | `steps` | the next step from the present members to the wanted ones (rules M) |
 //! | `lease` | when a leader may answer alone, when a vote must be refused (rules L) |
 //! | `forgetting` | forgets old sessions (S3) |
+//! | `lag` | whether it and its followers keep up with the log |
 //! | `rest` | whether it has anything to do, or may sleep (rules Z) |
 //! | `changing` | splits and changes of members that are under way |
 //! | `consensus` | sets up the consensus core |
@@ -32,6 +33,7 @@ pub(crate) mod execute;
 pub(crate) mod fetched;
 mod forgetting;
 mod held;
+mod lag;
 pub(crate) mod lease;
 pub(crate) mod load;
 pub(crate) mod members;
@@ -63,6 +65,7 @@ use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::backlog::Backlog;
 use crate::replica::changing::Changing;
+use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
 use crate::replica::size::Size;
@@ -165,6 +168,7 @@ pub(crate) struct Replica {
     pub(crate) load: ShardLoad,
     recovery: RecoveryState,
     rest: Rest,
+    pub(crate) lag: Lag,
     /// Set while no leader of the shard can be reached.
     outage: Option<Outage>,
     /// The leader and role at the end of the last turn.
@@ -211,6 +215,7 @@ impl Replica {
             load: ShardLoad::default(),
             recovery: RecoveryState::default(),
             rest: Rest::default(),
+            lag: Lag::default(),
             outage: None,
             seen: (None, Role::Follower),
             dirty: false,
@@ -272,6 +277,7 @@ impl Replica {
         self.applied.term = meta.term;
         self.applied.stamp_ms = self.applied.stamp_ms.max(header.stamp_ms);
         self.model.snapshot_installed(&self.descriptor, self.applied);
+        self.lag.snapshot_installed();
         self.skip_writes(meta.index)
     }
 

@@ -2,6 +2,7 @@
 
 use quorate_raft::{Index, ProgressState, ProgressView, Term};
 
+use super::lag::Follower;
 use super::stage::Stage;
 use super::steps::is_settled;
 use super::{Mark, Replica};
@@ -59,15 +60,21 @@ impl Replica {
     }
 
     /// Whether it leads, and all followers have acknowledged its whole log. They must also have answered since the core
-    /// last checked its quorum, or the first check after the sleep would fail.
+    /// last checked its quorum, or the first check after the sleep would fail. And they must count as current, because
+    /// nothing measures their lag during the sleep.
     pub(crate) fn is_followed_by_all(&self) -> bool {
         let follows = |of: ProgressView| {
             of.state == ProgressState::Replicate && of.matched == self.raft.last_index() && of.recent_active
         };
+        let is_current = |id| {
+            self.lag
+                .follower(self.raft.term(), id)
+                .is_some_and(Follower::is_current)
+        };
         self.is_leader()
             && self
                 .other_voters()
-                .all(|(id, _)| self.raft.progress(id).is_some_and(follows))
+                .all(|(id, _)| self.raft.progress(id).is_some_and(follows) && is_current(id))
     }
 
     /// Z4: the steady time at which a leader has something to remove; `None` while it has, or does not know.
@@ -87,6 +94,7 @@ impl Replica {
         self.free_buffers();
         self.load.rest(self.raft.term());
         self.rest.mark = self.mark();
+        self.lag.set_caught_up();
         self.rest.is_asleep = true;
     }
 

@@ -49,6 +49,10 @@ impl<E: Engine> Snapshots<E> {
         }
     }
 
+    pub(crate) fn is_receiving(&self, shard: ShardId) -> bool {
+        self.receiving.contains_key(&shard)
+    }
+
     pub(crate) fn is_sending(&self) -> bool {
         !self.sending.is_empty()
     }

@@ -27,6 +27,7 @@
 //! | `tick` | does what is due as time passes |
 //! | `sleep`, `naps` | let idle shards sleep, and wake them |
 //! | `log_gc` | removes log entries that the engine has made durable |
+//! | `may_stop` | says whether all shards can do without a node |
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 
 mod apply;
@@ -40,6 +41,7 @@ mod lead;
 mod limited_reads;
 mod listeners;
 mod log_gc;
+mod may_stop;
 mod naps;
 mod open;
 mod peers;
@@ -57,6 +59,7 @@ mod turn;
 mod under_replicated;
 mod workers;
 
+pub use may_stop::obstacles_to_stop;
 pub use status::ReplicaStatus;
 pub use under_replicated::replicas_wanted;
 

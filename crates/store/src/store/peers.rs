@@ -281,6 +281,7 @@ impl<E: Engine> Store<E> {
             MessageBody::AppendResponse { .. } | MessageBody::HeartbeatResponse { .. }
         );
         replica.note_index(newest_index(&message.body));
+        replica.note_leaders_commit(term, &message.body);
         let shard = replica.descriptor().shard;
         replica.raft.step(message).map_err(StoreError::raft(shard))?;
         if is_from_leader && replica.raft.term() == term && replica.raft.leader() == Some(sender) {

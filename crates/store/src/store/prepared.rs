@@ -8,6 +8,7 @@ use super::Store;
 use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 use crate::error::StoreError;
 use crate::model;
+use crate::replica::Replica;
 use crate::time::Times;
 
 /// The gateway follows a change of the coordinator by itself, so this only matters if a message is lost.
@@ -65,8 +66,13 @@ impl<E: Engine> Store<E> {
     /// For how long the oldest of these batches has had them, rounded down to ticks.
     #[must_use]
     pub fn longest_hold_ms(&self) -> u64 {
-        let ticks = self.holds().map(|(_, ticks)| ticks.saturating_sub(1)).max();
-        ticks.unwrap_or(0) * self.host.options.tick_us / 1000
+        let each = self.shards.awake().map(|replica| self.held_ms(replica));
+        each.max().unwrap_or(0)
+    }
+
+    pub(super) fn held_ms(&self, replica: &Replica) -> u64 {
+        let held = replica.model.held_slots(replica.descriptor());
+        held.map_or(0, |(_, ticks)| ticks.saturating_sub(1)) * self.host.options.tick_us / 1000
     }
 
     /// How many replicas here have a prepared row, or cannot read it. For checks.

@@ -71,6 +71,11 @@ pub struct ReplicaStatus {
     pub installing: bool,
     /// Whether it sleeps (rules Z).
     pub asleep: bool,
+    /// Whether it is a voter that receives a snapshot, or has not reached its leader's commit index since the store was
+    /// opened or since its last snapshot.
+    pub catching_up: bool,
+    /// For how long a transaction over shards has held slots here, rounded down to ticks; 0 if none does.
+    pub held_ms: u64,
 }
 
 fn stores_of(membership: &Membership) -> Vec<StoreId> {
@@ -155,9 +160,19 @@ impl<E: Engine> Store<E> {
                     sessions: replica.sessions(),
                     installing: replica.is_installing(),
                     asleep: replica.is_asleep(),
+                    catching_up: self.is_catching_up(replica),
+                    held_ms: self.held_ms(replica),
                 }
             })
             .collect()
+    }
+
+    /// A learner does not count: its shard does without it, and its node serves meanwhile.
+    fn is_catching_up(&self, replica: &Replica) -> bool {
+        let of = replica.descriptor();
+        let conf = &of.conf_state;
+        (!replica.lag.has_caught_up() || self.snapshots.is_receiving(of.shard))
+            && (conf.voters.contains(&of.replica) || conf.voters_outgoing.contains(&of.replica))
     }
 
     /// The applied position of a shard and a digest of its content. Replicas with equal positions have equal digests.
@@ -289,6 +304,19 @@ impl<E: Engine> Store<E> {
     #[must_use]
     pub fn knows(&self, feature: Feature) -> bool {
         self.host.knows(feature)
+    }
+
+    /// Whether a peer is connected and knows a feature, whatever the cluster's version is.
+    #[must_use]
+    pub fn peer_knows(&self, store: StoreId, feature: Feature) -> bool {
+        self.host.peers.version(store) >= Some(feature.since())
+    }
+
+    /// Whether the store is new, and has neither learned the newest version nor met an older store. Every store begins
+    /// with the first version. What that lacks is then expected in a moment, and not only after an upgrade.
+    #[must_use]
+    pub fn awaits_version(&self) -> bool {
+        self.host.version.is_first_switch_due() && !self.host.peers.has_met_older()
     }
 
     /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are to be atomic.

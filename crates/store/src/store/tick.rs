@@ -30,6 +30,7 @@ impl<E: Engine> Store<E> {
             let at = self.shards.awake_places()[nth];
             self.tick_core(times, at)?;
             let (host, shards) = (&mut self.host, &mut self.shards);
+            shards[at].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));
             shards[at].backlog_tick(host, times);
             shards.outage_tick(host, times, at);
             shards[at].end_late_writes(host, times);

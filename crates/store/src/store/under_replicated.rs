@@ -1,7 +1,7 @@
 //! Counts shards that have fewer replicas than they should, or replicas that lag, for operators.
 
 use quorate_proto::{OnDemand, ShardInfo};
-use quorate_raft::{Index, ReplicaId};
+use quorate_raft::ReplicaId;
 use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
@@ -9,6 +9,7 @@ use super::Store;
 use crate::model::rsm::CONTROLLER;
 use crate::records::descriptor::Descriptor;
 use crate::replica::Replica;
+use crate::replica::members::is_pending;
 use crate::shards::router::Place;
 use crate::start::first_placement::CONTROLLER_REPLICAS;
 use crate::workers::division::FIRST_WORKER;
@@ -58,16 +59,34 @@ impl<E: Engine> Store<E> {
     }
 
     /// How many shards have fewer replicas than they should, counting only those on this store and on connected ones.
-    /// `None` until the controller has told how many there should be.
+    /// In the shards that are led here, pending replicas do not count either. `None` until the controller has told how many there should be.
     #[must_use]
     pub fn under_replicated(&self) -> Option<u64> {
         let replicas = self.replicas()?;
         let is_there = |store: StoreId| store == self.id() || self.host.peers.is_up(store);
-        let own = self.shards.iter().map(Replica::descriptor);
-        let here = own.chain(self.shards.neighbors().map(|neighbor| &neighbor.descriptor));
+        let own = self.shards.iter().map(|replica| {
+            let of = replica.descriptor();
+            let lags = |store| of.replica_on(store).is_some_and(|id| is_pending(replica, id));
+            let is_rebuilt = |store| store == self.id() && replica.is_being_rebuilt();
+            (
+                of,
+                voters(of, |store| is_there(store) && !lags(store) && !is_rebuilt(store)),
+            )
+        });
+        let of_other_workers = self.shards.neighbors().map(|neighbor| {
+            let of = &neighbor.descriptor;
+            (
+                of,
+                voters(of, |store| {
+                    is_there(store) && !self.control.is_pending(of.shard, store)
+                }),
+            )
+        });
         // A replica has no voters until it has the shard's state.
-        let here = here.filter(|of| !of.conf_state.voters.is_empty());
-        let here = here.map(|of| (of.shard, voters(of, is_there)));
+        let here = own
+            .chain(of_other_workers)
+            .filter(|(of, _)| !of.conf_state.voters.is_empty());
+        let here = here.map(|(of, voters)| (of.shard, voters));
         let others = OnDemand::all().flat_map(|space| self.shards.runs_in(space));
         let elsewhere = self
             .shards
@@ -85,14 +104,13 @@ impl<E: Engine> Store<E> {
         Some(here.chain(told).filter(lacks).count() as u64)
     }
 
-    /// For each shard that is led here and awake, the newest index that all its voters on connected stores have.
-    pub fn matched_by_voters(&self) -> impl Iterator<Item = (ShardId, Index)> {
-        self.shards.awake().filter_map(|replica| {
-            let members = replica.descriptor().membership.members.iter();
-            let connected = members.filter(|(_, store)| *store != self.id() && self.host.peers.is_up(*store));
-            let followers = connected.filter_map(|(id, _)| replica.raft.progress(*id));
-            let matched = followers.filter(|of| !of.is_learner).map(|of| of.matched).min()?;
-            Some((replica.descriptor().shard, matched))
-        })
+    /// In how many of the shards that this worker leads a voter is pending although its store is connected.
+    #[must_use]
+    pub fn shards_behind(&self) -> u64 {
+        let has_one = |replica: &&Replica| {
+            let mut voters = replica.other_voters();
+            voters.any(|(id, store)| self.host.peers.is_up(store) && is_pending(replica, id))
+        };
+        self.shards.awake().filter(has_one).count() as u64
     }
 }

@@ -14,6 +14,7 @@ mod deadlines;
 mod deferred;
 mod epochs;
 mod followers;
+mod health;
 mod holds;
 mod jobs;
 mod log_size;

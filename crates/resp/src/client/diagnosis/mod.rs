@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use quorate_proto::{ClientsQuery, SAMPLED_ONE_IN, Seen, Subject};
+use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject};
 use quorate_random::scatter;
 
 use super::failure::Failure;
@@ -42,13 +42,16 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
-    /// This node's part of a survey.
+    /// This node's part of a survey of slow commands.
     #[must_use]
-    pub fn report(&self, subject: Subject, wall_ms: u64) -> Seen {
-        match subject {
-            Subject::SlowCommands => Seen::SlowCommands(self.slow_log.newest()),
-            Subject::HotKeys => Seen::HotKeys(lock(&self.hot_keys).hottest(wall_ms)),
-        }
+    pub fn slow_commands(&self) -> Vec<SlowCommand> {
+        self.slow_log.newest()
+    }
+
+    /// This node's part of a survey of hot keys.
+    #[must_use]
+    pub fn hot_keys(&self, wall_ms: u64) -> Vec<HotKey> {
+        lock(&self.hot_keys).hottest(wall_ms)
     }
 
     pub(super) fn settings(&self) -> [&Setting; 3] {
@@ -136,9 +139,9 @@ impl ClientSession {
     }
 }
 
-/// QUORATE HOTKEYS and QUORATE SLOWLOG
+/// QUORATE HOTKEYS, QUORATE SLOWLOG and QUORATE MAYSTOP [RESERVE]
 pub(super) fn survey(session: &mut ClientSession, args: &Args, subject: Subject) -> Handled {
-    if args.len() != 2 {
+    if args.len() != 2 + usize::from(subject == Subject::Stop { reserves: true }) {
         return Err(Failure::Syntax);
     }
     session.send_errand(|id| Errand::Clients {

@@ -58,6 +58,7 @@ function surveyShards({ routes, status }, told, nodes) {
     const row = { ...known, stores: report.stores ?? known.stores, leader: known.leader ?? (moving.has(known.id) ? report.leader : null) };
     const voters = row.stores.filter((id) => !learners.includes(id));
     const up = voters.filter(isUp).length;
+    const current = voters.filter((id) => isUp(id) && !pending.includes(id)).length;
     const wanted = stated ?? status.node.replicas_wanted ?? voters.length;
     const late = [...learners, ...pending];
     // While the members change, a majority is not simply more than half of them.
@@ -69,14 +70,14 @@ function surveyShards({ routes, status }, told, nodes) {
       [!isLed && 2 * up <= voters.length, "bad", "no majority"],
       [!isLed, "bad", "no leader"],
       [2 * voters.filter((id) => nodes.get(id)?.full).length > voters.length, "bad", "disks full"],
-      [up < wanted, "warn", `${up} of ${wanted} replicas`],
+      [current < wanted, "warn", `${current} of ${wanted} replicas`],
       [moving.has(row.id) || !isSettled, "good", "moving"],
       [late.length, "good", "catching up"],
       [true, "good", "well"],
     ];
     const [, level, state] = states.find(([holds]) => holds);
     const roleOn = (id) => (!isUp(id) ? "bad" : isLed && id === row.leader ? "leader" : late.includes(id) ? "warn" : "follower");
-    return { ...row, leader: isLed ? row.leader : null, isLed, lacks: up < wanted, up, wanted, level, state, roleOn, bytes, load, needs: zonesNeeded(report, nodes) };
+    return { ...row, leader: isLed ? row.leader : null, isLed, lacks: current < wanted, lags: current < up, up: current, wanted, level, state, roleOn, bytes, load, needs: zonesNeeded(report, nodes) };
   });
 }
 
@@ -132,7 +133,8 @@ function findings({ here, nodes, shards, controller }, status, controllerError) 
     const more = unled.length ? "more " : "";
     const [one, many] = controller?.lacks ? ["shard and the controller have", "shards and the controller have"] : ["shard has", "shards have"];
     const who = lacking.length ? some(lacking.length, more + one, more + many) : "The controller has";
-    const advice = nodes.every((node) => node.isUp) ? "If nothing is moving, add nodes with --join." : "One more failure may stop them.";
+    const lags = [...lacking, controller].some((shard) => shard?.lags);
+    const advice = lags ? "Some are behind or damaged, so restart no other node." : nodes.every((node) => node.isUp) ? "If nothing is moving, add nodes with --join." : "One more failure may stop them.";
     add("warn", `${who} too few replicas`, advice, "replica");
   }
   for (const [fact, advice] of zoneRisks(nodes, shards, controller)) add("warn", fact, advice, "zone");
