@@ -7,10 +7,9 @@ spec:
   replicas: 3
   # Store ids are counted from 1.
   ordinals: {start: 1}
-  # The first pod cannot become ready alone. Updates still go one by one.
+  # The first pod cannot become ready alone. Updates still go one by one, but do not look whether the pods with lower
+  # numbers are ready. The preStop hook does.
   podManagementPolicy: Parallel
-  # Time for a restarted node to catch up before an update takes the next.
-  minReadySeconds: 10
   selector:
     matchLabels:
       app.kubernetes.io/name: quorate
@@ -21,6 +20,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      # For so long the preStop hook keeps a node running that its shards cannot do without.
+      terminationGracePeriodSeconds: 86400
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -91,8 +92,8 @@ spec:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}
             - {name: web, containerPort: 7201}
-          # An update goes on only when the restarted node knows a leader for every shard. Another restart would not
-          # bring one, so this probe waits for a day.
+          # An update goes on only when the restarted node knows a leader for every shard, and has caught up. Another
+          # restart would not help, so this probe waits for a day.
           startupProbe:
             httpGet: {path: /readyz, port: web}
             periodSeconds: 2
@@ -106,10 +107,13 @@ spec:
             httpGet: {path: /healthz, port: web}
             timeoutSeconds: 5
             failureThreshold: 6
+            # A node that hangs cannot answer the preStop hook.
+            terminationGracePeriodSeconds: 15
           lifecycle:
-            # The service must stop sending clients before the port closes.
+            # The service must stop sending clients before the port closes, and every shard must keep its majority.
             preStop:
-              sleep: {seconds: 5}
+              exec:
+                command: [sh, -c, "sleep 5; exec quorate ctl may-stop --wait 86400"]
           resources:
             requests: {cpu: "1", memory: 2Gi}
             limits: {memory: 2Gi}
