@@ -56,6 +56,26 @@ counts! {
         filled: u64,
         /// What became of the placement.
         placement: PlacementCounts,
+        /// How often certain paths of the product were taken.
+        coverage: Coverage,
+    }
+}
+
+counts! {
+    /// Coverage marks: how often a run has taken paths that no property would miss if no seed reached them any more.
+    Coverage {
+        /// Requests that the sessions of Redis clients have made of their stores.
+        session_requests: u64,
+        /// Reads that a session has had answered on the fast path.
+        fast_reads: u64,
+        /// Writes that a session has made on the fast path.
+        fast_writes: u64,
+        /// Writes of sessions in the databases from 1 on.
+        writes_in_databases: u64,
+        /// Times that a session has asked to be woken for a blocking command.
+        waits: u64,
+        /// Reads that were deferred, and that their session has resumed.
+        deferred_reads: u64,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The deterministic simulator: a whole cluster in one thread on virtual time, all of it decided by one seed.
 //!
 //! The code that is simulated is the code that runs in production: [`quorate_store::Store`], the consensus core
-//! under it, and the real Raft log on a simulated disk. Clocks, network, disks, the state engine and the clients
+//! under it, the sessions of Redis clients above it, and the real Raft log on a simulated disk. Clocks, network, disks, the state engine and the clients
 //! are the simulator's, and hostile. After every step the properties of `oracle` are checked, every answer is
 //! judged by `judge`, and after a phase with faults the cluster must recover.
 //!
@@ -15,7 +15,7 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `plan` | what a seed stands for |
-//! | `cluster` | machines, the processes on them and the network between them, on virtual time |
+//! | `cluster` | machines, the processes on them, the network between them and the clients' connections, on virtual time |
 //! | `workload`, `load` | clients: what they ask, and when |
 //! | `judge` | what clients may see |
 //! | `queues` | clients with scripts, waits, streams and messages, and what they may see |
@@ -57,7 +57,9 @@ use quorate_random as rng;
 
 pub use batch::{Batch, Summary};
 pub use cluster::Traffic;
-pub use counts::{Counts, GroupCounts, OrderedCounts, PlacementCounts, QueueCounts, TransactionCounts};
+pub use counts::{
+    Counts, Coverage, GroupCounts, OrderedCounts, PlacementCounts, QueueCounts, TransactionCounts,
+};
 pub use heal::Recovery;
 pub use plan::{
     BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,

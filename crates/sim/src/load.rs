@@ -1,6 +1,6 @@
 //! The clients of a seed at work: when they ask, and what they do after an answer.
 
-use quorate_store::{ClientOutcome, ClientRequest, Input, RequestId};
+use quorate_store::{ClientOutcome, ClientRequest, RequestId};
 
 use crate::cluster::{Asker, Cluster, Event, LastTask, Sim};
 use crate::violation::Violation;
@@ -151,5 +151,5 @@ fn issue(cluster: &mut Cluster, node: usize, request: ClientRequest) {
         let (id, target, body) = (request.id.0, &request.target, &request.body);
         format!("n{} is asked {id}: {target:?} {body:?}", node + 1)
     });
-    cluster.input(node, Input::Client(request));
+    cluster.request(node, request);
 }

@@ -17,7 +17,7 @@ use crate::queues::{self, Queues};
 use crate::rng::Rng;
 use crate::script::{self, Callers};
 use crate::trace::{Sink, Trace};
-use crate::transactions::{self, Transactions};
+use crate::transactions::Transactions;
 use crate::violation::Violation;
 use crate::workload::{Outcomes, Workload};
 
@@ -149,13 +149,17 @@ impl World {
         for command in self.operators.placement.asked.drain(..) {
             self.oracles.tolerance.asked(&command);
         }
+        // Before the deaths: a node may have replied in its last turn.
+        while let Some((node, id, outcome)) = self.cluster.requests.ended.pop_front() {
+            self.answered(node, id, &outcome)?;
+        }
         for node in self.cluster.take_ended() {
             self.oracles.stopped(node);
             self.callers.lost(&mut self.cluster.sim, node);
             self.operators.lost(node);
             self.queues.lost(node);
             self.ordered.lost(&mut self.cluster, node)?;
-            self.transactions.lost(&mut self.cluster, node)?;
+            self.transactions.go_on(&mut self.cluster)?;
             self.load.lost(&mut self.cluster, node)?;
         }
         self.queues.hand_on(&mut self.cluster)
@@ -240,16 +244,6 @@ impl World {
         let Some(mut turn) = cluster.nodes[node].turn(&mut cluster.sim) else {
             return Ok(());
         };
-        for id in &turn.taken {
-            match id.0 {
-                operators::FIRST.. => {}
-                script::FIRST.. => self.callers.taken(*id, turn.mono_us),
-                queues::FIRST.. => self.queues.connections.taken(*id, turn.mono_us),
-                ordered::FIRST.. => {}
-                transactions::FIRST.. => self.transactions.connections.taken(*id, turn.mono_us),
-                _ => self.load.workload.taken(*id, turn.mono_us),
-            }
-        }
         self.oracles
             .turned(cluster, &mut self.load.workload, node, &turn)?;
         self.faults
@@ -265,19 +259,18 @@ impl World {
             self.answered(node, id, &outcome)?;
         }
         let cluster = &mut self.cluster;
+        if cluster.reach_clients(&mut turn)? {
+            self.transactions.go_on(cluster)?;
+        }
+        for (drawn, sent) in cluster.requests.seeds.drain(..) {
+            self.load.workload.seed_replaced(sent, drawn);
+        }
         if let Some(stop) = turn.stop {
             return cluster.stopped(node, stop);
         }
         self.operators.users.turned(cluster, node, turn.mono_us)?;
         cluster.nodes[node].end_turn(&mut cluster.sim, &turn);
         if turn.ticked {
-            let tick_us = cluster.sim.plan.store.tick_us;
-            self.load.workload.ticked(node, turn.mono_us, tick_us)?;
-            self.callers.ticked(node, turn.mono_us, tick_us)?;
-            self.queues.connections.ticked(node, turn.mono_us, tick_us)?;
-            self.transactions
-                .connections
-                .ticked(node, turn.mono_us, tick_us)?;
             self.oracles.ticked(cluster, node)?;
         }
         cluster.end_shutdown(node);
@@ -298,9 +291,8 @@ impl World {
         match id.0 {
             operators::FIRST.. => self.operators.answered(&mut self.cluster, node, id, outcome),
             script::FIRST.. => self.callers.answered(sim, node, id, outcome),
-            queues::FIRST.. => self.queues.answered(&mut self.cluster, node, id, outcome),
+            queues::FIRST.. => self.queues.tickets.answered(node, id, outcome),
             ordered::FIRST.. => self.ordered.answered(&mut self.cluster, id, outcome),
-            transactions::FIRST.. => self.transactions.answered(&mut self.cluster, id, outcome),
             _ => self.load.answered(&mut self.cluster, node, id, outcome),
         }
     }

@@ -86,7 +86,12 @@ impl Clock {
         self.origin_us = self.origin_us.min(now_us);
         let rate_ppm = self.rate_ppm.clamp(-self.bound_ppm, self.bound_ppm);
         self.set_rate(now_us, rate_ppm);
-        self.origin_wall_us = WALL_START_MS * 1000 + now_us as i64;
+        self.set_wall_right(now_us);
+    }
+
+    /// Sets the wall clock to the true time.
+    pub(crate) fn set_wall_right(&mut self, now_us: u64) {
+        self.origin_wall_us = WALL_START_MS * 1000 + now_us as i64 - self.passed(now_us) as i64;
     }
 
     /// What it shows as passed since the origin.

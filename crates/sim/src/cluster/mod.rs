@@ -5,11 +5,17 @@
 //! | `sim`, `event`, `queue` | what all parts share: the plan, virtual time, chance, the trace |
 //! | `node`, `disks`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
 //! | `network`, `message`, `filter`, `batch_step` | connections and messages |
+//! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
+//! | `requests`, `translation` | requests as Redis commands, and replies as outcomes |
+//! | `deadlines` | every request is answered in time |
 //! | `views`, `controller` | who leads, who holds a shard, what the controller knows |
 
 mod batch_step;
+mod clients;
 mod clock;
+mod connections;
 mod controller;
+mod deadlines;
 mod disks;
 mod event;
 mod filter;
@@ -19,8 +25,11 @@ mod network;
 mod node;
 mod process;
 mod queue;
+mod requests;
 mod scripts;
+mod sessions;
 mod sim;
+mod translation;
 mod turn;
 mod views;
 mod worker;
@@ -32,6 +41,7 @@ use crate::violation::Violation;
 
 pub use batch_step::BatchStep;
 pub(crate) use clock::{Clock, WALL_START_MS};
+use connections::Connections;
 pub(crate) use disks::Death;
 pub use event::Ticket;
 pub(crate) use event::{
@@ -42,8 +52,12 @@ pub(crate) use network::Network;
 pub use network::Traffic;
 pub(crate) use node::{Node, node_of};
 pub(crate) use process::Process;
+pub(crate) use requests::CONNECTION_LOST;
+use requests::Requests;
 pub(crate) use scripts::CUT_OFF;
 pub(crate) use sim::Sim;
+pub(crate) use translation::{has_same_commands, is_logged_whole};
+pub use turn::Connection;
 use turn::Stop;
 pub(crate) use turn::Turn;
 
@@ -54,6 +68,8 @@ pub(crate) struct Cluster {
     pub(crate) sim: Sim,
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
+    pub(crate) connections: Connections,
+    pub(crate) requests: Requests,
     pub(crate) bootstrap: Bootstrap,
     /// The version on which new connections agree.
     pub(crate) release: u16,
@@ -72,6 +88,8 @@ impl Cluster {
             sim,
             nodes,
             network,
+            connections: Connections::default(),
+            requests: Requests::default(),
             bootstrap,
             ended: Vec::new(),
         };
@@ -141,6 +159,7 @@ impl Cluster {
             }
             Stop::Gone => return self.told_gone(node),
             Stop::Log(text) | Stop::Engine(text) | Stop::Broken(text) => return broken(text),
+            Stop::Violation(found) => return violation(found.property, found.detail),
             Stop::Endless(text) => return violation("housekeeping of the log ends", text),
         }
         Ok(())
@@ -180,6 +199,7 @@ impl Cluster {
                 .break_connection(&mut self.sim, node, other, notice_us);
         }
         self.network.forget(node);
+        self.lose_clients(node);
         self.ended.push(node);
         let away_us = if self.sim.is_healing {
             50_000

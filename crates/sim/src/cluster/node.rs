@@ -1,6 +1,6 @@
 //! A machine: disks and clocks that outlive the processes on it.
 
-use quorate_proto::{Service, SessionTotals};
+use quorate_proto::{Feature, Service, SessionTotals};
 use quorate_storage::disk::SimDisk;
 use quorate_storage::engine::ModelDisk;
 use quorate_storage::{Identity, Incarnation, ShardId, StoreId};
@@ -107,6 +107,12 @@ impl Node {
         self.process.is_some()
     }
 
+    /// Whether it is up, and all its workers have heard that the cluster has switched to a feature.
+    pub(crate) fn knows(&self, feature: Feature) -> bool {
+        let process = self.process.as_ref();
+        process.is_some_and(|process| process.stores().all(|store| store.knows(feature)))
+    }
+
     /// Whether the process stands still.
     pub(crate) fn is_paused(&self, now_us: u64) -> bool {
         now_us < self.paused_until_us
@@ -180,6 +186,7 @@ impl Node {
             process: sim.rng.next_u64(),
             labels: sim.plan.labels_of(self.at),
             workers: sim.plan.workers[(self.at + self.life as usize) % sim.plan.workers.len()],
+            machines: sim.plan.nodes + sim.plan.spares,
             options,
             log_options: sim.plan.log.clone(),
             bootstrap,
@@ -284,6 +291,7 @@ impl Node {
             .as_mut()?
             .turn(times, sim.plan.timing_of(self.at).tick_us);
         sim.counts.follower_reads += turn.follower_reads;
+        sim.counts.coverage += turn.coverage;
         self.disks.wrote(&sim.plan, &turn.log);
         Some(turn)
     }

@@ -17,7 +17,8 @@ use quorate_store::{
     Bootstrap, Counters, Input, Registration, ReplicaStatus, Store, StoreOptions, Times, worker_of,
 };
 
-use super::turn::{Stop, Turn};
+use super::sessions::{Arrival, Sessions};
+use super::turn::{Connection, Stop, Turn};
 use super::worker::{ROUNDS_MAX, Worker};
 use crate::rng::Rng;
 
@@ -54,6 +55,8 @@ pub(crate) struct Startup<'a> {
     pub(crate) process: u64,
     pub(crate) labels: Labels,
     pub(crate) workers: usize,
+    /// How many stores the cluster may ever have.
+    pub(crate) machines: u64,
     pub(crate) options: StoreOptions,
     pub(crate) log_options: LogOptions,
     pub(crate) bootstrap: &'a Bootstrap,
@@ -121,10 +124,10 @@ impl Process {
             parts.collect(),
             times,
         )?;
-        let workers = stores
-            .into_iter()
-            .zip(logs)
-            .map(|(store, log)| Worker::new(store, log));
+        let workers = stores.into_iter().zip(logs).map(|(store, log)| {
+            let sessions = Sessions::new(startup.identity, startup.machines, startup.process);
+            Worker::new(store, log, sessions)
+        });
         let mut process = Self {
             workers: workers.collect(),
             next_tick_us: times.mono_us + startup.options.tick_us,
@@ -227,6 +230,15 @@ impl Process {
         self.workers[number].inbox.push_back(input);
     }
 
+    /// Gives what a client has done to the worker that has its connection.
+    pub(super) fn arrive(&mut self, connection: Connection, arrival: Arrival) {
+        let number = connection.0 as usize % self.workers.len();
+        self.workers[number]
+            .sessions
+            .arrivals
+            .push_back((connection, arrival));
+    }
+
     /// Whether a peer is the one that was first seen under its id; from now on it is, if none was (P7).
     pub(crate) fn knows(&mut self, peer: Identity, disk: &ModelDisk) -> Result<bool, Stop> {
         let store = &mut self.workers[0].store;
@@ -260,6 +272,10 @@ impl Process {
             .iter_mut()
             .for_each(|worker| worker.store.begin_turn());
         turn.stop = self.work(times, &mut turn).err();
+        if turn.ticked && turn.stop.is_none() {
+            let mut deadlines = self.workers.iter().map(|worker| &worker.deadlines);
+            turn.stop = deadlines.find_map(|deadlines| deadlines.check(times, tick_us).err());
+        }
         let waiting = self
             .workers
             .iter()

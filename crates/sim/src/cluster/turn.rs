@@ -1,12 +1,36 @@
 //! What a turn of a process gives, and why a process ends by itself.
 
-use quorate_proto::{CommandError, PeerMessage, Published};
+use quorate_client_core::resp::Reply;
+use quorate_proto::{CommandError, PeerMessage, Published, Run};
 use quorate_raft::Entry;
+use quorate_resp::client::ClientSession;
 use quorate_storage::disk::is_down;
 use quorate_storage::engine::{BatchSeq, EngineError};
 use quorate_storage::log::{LogError, LogOp};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{ClientOutcome, Notice, RequestId, StoreError};
+
+use crate::counts::Coverage;
+use crate::violation::Violation;
+
+/// A client's connection to a node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Connection(pub(super) u32);
+
+impl Connection {
+    /// A session's requests have its number in the upper half of their ids. No other requests have ids in this range.
+    const NUMBERS: std::ops::Range<u32> = 1 << 27..1 << 28;
+
+    pub(super) fn nth(count: u32) -> Self {
+        Self(Self::NUMBERS.start + count)
+    }
+
+    /// The connection whose session has made a request, if one has.
+    pub(super) fn of(id: RequestId) -> Option<Self> {
+        let number = ClientSession::connection_of(id);
+        Self::NUMBERS.contains(&number).then_some(Self(number))
+    }
+}
 
 /// Why a process ended by itself.
 #[derive(Debug)]
@@ -23,6 +47,8 @@ pub(crate) enum Stop {
     Broken(String),
     /// Housekeeping of its log does not end.
     Endless(String),
+    /// A check inside the process has failed.
+    Violation(Violation),
 }
 
 impl From<LogError> for Stop {
@@ -65,12 +91,17 @@ pub(crate) struct Turn {
     pub(crate) used_lease: bool,
     /// Reads that it served as a follower.
     pub(crate) follower_reads: u64,
-    /// Requests of clients that it took.
-    pub(crate) taken: Vec<RequestId>,
+    pub(crate) coverage: Coverage,
     pub(crate) sends: Vec<(StoreId, PeerMessage)>,
     /// For each of those, the worker on whose connection it goes out; `None` if that has ended, and the worker has not heard.
     pub(crate) senders: Vec<Option<usize>>,
+    /// The outcomes of requests that came without a connection.
     pub(crate) replies: Vec<(RequestId, ClientOutcome)>,
+    /// What its sessions have replied, and the connections that they have closed.
+    pub(crate) received: Vec<(Connection, Reply)>,
+    pub(crate) closed: Vec<Connection>,
+    /// The commands of the writes that its sessions have made.
+    pub(crate) runs: Vec<(Connection, Run)>,
     /// Stores whose connection it was told of, and whether that began or ended.
     pub(crate) peers: Vec<(StoreId, bool)>,
     /// The rounds of scripts that it began: the worker, and its number for the round.

@@ -1,11 +1,11 @@
-//! One worker of a process: its store and its Raft log, driven turn by turn exactly as the server does it.
+//! One worker of a process: its store, its Raft log and its clients' sessions, driven turn by turn exactly as the server does it.
 //!
 //! A turn takes the inputs that have come in, then advances, sends, applies and answers until nothing is left
 //! to do. Log batches are written at once, in order; their sync, and the engine's, complete later.
 
 use std::collections::VecDeque;
 
-use quorate_proto::ForwardBody;
+use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_raft::Entry;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
 use quorate_storage::engine::{BatchSeq, Engine, ModelEngine};
@@ -15,18 +15,25 @@ use quorate_store::{
     WorkerMessage,
 };
 
+use super::deadlines::Deadlines;
 use super::jobs::Jobs;
 use super::scripts::Rounds;
-use super::turn::{Stop, Turn};
+use super::sessions::{Driver, Sessions};
+use super::turn::{Connection, Stop, Turn};
+use crate::counts::Coverage;
+use crate::violation::Violation;
 
 /// Rounds of one turn after which the store is taken to go round in circles.
 pub(super) const ROUNDS_MAX: usize = 1000;
 /// Steps of log housekeeping in a row, at most: these logs have a few dozen segments.
 const MAINTAIN_STEPS: usize = 3_000;
 
-/// Some of the workload's reads are deferred once, as those with long answers are. Other clients have higher ids.
+/// Some reads are deferred once, as if their answers were long. Scripted clients and operators have higher ids.
 fn has_no_room(id: RequestId) -> bool {
-    id.0 < 1 << 61 && id.0.is_multiple_of(4)
+    id.0 < 1 << 61
+        && id
+            .0
+            .is_multiple_of(if Connection::of(id).is_some() { 2 } else { 4 })
 }
 
 pub(crate) struct Worker {
@@ -37,6 +44,10 @@ pub(crate) struct Worker {
     syncing: Option<LogToken>,
     pub(super) inbox: VecDeque<Input>,
     pub(super) mail: VecDeque<WorkerMessage>,
+    pub(super) sessions: Sessions,
+    pub(super) deadlines: Deadlines,
+    /// Counted since the last turn.
+    coverage: Coverage,
     pub(super) rounds: Rounds,
     pub(super) jobs: Jobs,
     /// Its thread does not run before this monotonic time.
@@ -44,7 +55,11 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(store: Store<ModelEngine>, log: RaftLog<PrefixedDisk<SimDisk>>) -> Self {
+    pub(super) fn new(
+        store: Store<ModelEngine>,
+        log: RaftLog<PrefixedDisk<SimDisk>>,
+        sessions: Sessions,
+    ) -> Self {
         Self {
             store,
             log,
@@ -52,6 +67,9 @@ impl Worker {
             syncing: None,
             inbox: VecDeque::new(),
             mail: VecDeque::new(),
+            sessions,
+            deadlines: Deadlines::default(),
+            coverage: Coverage::default(),
             rounds: Rounds::default(),
             jobs: Jobs::default(),
             rests_until_us: 0,
@@ -61,6 +79,7 @@ impl Worker {
     pub(super) fn has_work(&self) -> bool {
         self.has_mail()
             || !self.inbox.is_empty()
+            || !self.sessions.arrivals.is_empty()
             || !self.rounds.ended.is_empty()
             || !self.jobs.ended.is_empty()
             || self.store.has_work()
@@ -70,7 +89,8 @@ impl Worker {
         !self.mail.is_empty()
     }
 
-    /// Offers two requests in three to the shortcut, as a session does. The others keep the ordinary way in use.
+    /// The named clients of scripted scenarios have no connection. Two in three of their requests are offered to the fast
+    /// path, so that the scenarios cover both paths.
     fn takes_shortcut(&mut self, times: Times, request: &ClientRequest) -> bool {
         let &ClientRequest {
             id,
@@ -103,27 +123,32 @@ impl Worker {
 
     pub(super) fn work(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         let before = self.store.engine().waiting_reads();
-        self.run_store(times, turn)?;
+        // The sessions borrow the rest of the worker while they run.
+        let mut sessions = std::mem::take(&mut self.sessions);
+        let result = self.run_store(&mut sessions, times, turn);
+        self.sessions = sessions;
+        turn.coverage += std::mem::take(&mut self.coverage);
+        result?;
         if self.store.engine().waiting_reads() > before {
             return Err(Stop::Broken("a turn may wait for the engine's disk (J5)".into()));
         }
         Ok(())
     }
 
-    fn run_store(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
+    fn run_store(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         // K4: before the requests of clients.
         while let Some(message) = self.mail.pop_front() {
             self.store.receive(times, message)?;
         }
-        let requests = self.inbox.iter().filter_map(|input| match input {
-            Input::Client(request) => Some(request.id),
-            _ => None,
-        });
-        turn.taken.extend(requests);
         while let Some(input) = self.inbox.pop_front() {
             match input {
                 Input::PeerUp { store, .. } => turn.peers.push((store, true)),
                 Input::PeerDown { store } => turn.peers.push((store, false)),
+                Input::Shutdown => sessions.stop(self, times, turn)?,
+                // A change of members or a split has no deadline.
+                Input::Client(ref request) if !matches!(request.body, ForwardBody::Manage(_)) => {
+                    self.deadlines.taken(request.id, times, request.timeout_ms);
+                }
                 _ => {}
             }
             match input {
@@ -134,6 +159,7 @@ impl Worker {
                 input => self.store.handle(times, input)?,
             }
         }
+        sessions.take_arrivals(self, times, turn)?;
         for rounded in self.rounds.ended.drain(..) {
             self.store.round_ended(times, rounded)?;
         }
@@ -145,9 +171,7 @@ impl Worker {
             if self.store.has_work() {
                 self.advance_and_apply(times, turn)?;
             }
-            for read in std::mem::take(&mut self.store.effects().deferred) {
-                self.store.resume(read, u32::MAX);
-            }
+            self.reply(sessions, times, turn)?;
             self.take_effects(turn)?;
             if !self.store.has_work() {
                 return Ok(());
@@ -168,11 +192,40 @@ impl Worker {
         })
     }
 
+    /// Brings the store's answers to those who have asked. Sessions then go on, and may get further answers at once.
+    fn reply(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
+        for _ in 0..ROUNDS_MAX {
+            let effects = self.store.effects();
+            if effects.deferred.is_empty() && effects.replies.is_empty() {
+                return Ok(());
+            }
+            // Before the replies, among which theirs may be.
+            for read in std::mem::take(&mut effects.deferred) {
+                sessions.defer(self, times, turn, read)?;
+            }
+            for (id, outcome) in std::mem::take(&mut self.store.effects().replies) {
+                match (self.deadlines.answered(id), Connection::of(id)) {
+                    (_, None) => turn.replies.push((id, outcome)),
+                    (true, Some(connection)) => {
+                        sessions.complete(self, times, turn, (connection, id), outcome)?
+                    }
+                    (false, Some(_)) => {
+                        let detail = format!("request {} is answered again: {outcome:?}", id.0);
+                        return Err(Stop::Violation(Violation::new(
+                            "every request is answered once",
+                            detail,
+                        )));
+                    }
+                }
+            }
+        }
+        Err(Stop::Broken(format!("replies do not end: {ROUNDS_MAX} rounds")))
+    }
+
     fn take_effects(&mut self, turn: &mut Turn) -> Result<(), Stop> {
         let worker = self.store.worker();
         let effects = self.store.effects();
         turn.sends.append(&mut effects.sends);
-        turn.replies.append(&mut effects.replies);
         turn.notices.append(&mut effects.notices);
         // All workers get the messages. The node's subscribers are clients of the last.
         let published = effects.published.drain(..);
@@ -233,5 +286,47 @@ impl Worker {
             }
         }
         Err(Stop::Endless(format!("{MAINTAIN_STEPS} steps and no end")))
+    }
+}
+
+/// The store's own fast path. The worker only stands between to count, and to see that each write is answered.
+impl Shortcut for Worker {
+    fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
+        let answer = self.store.read(times, stream, slot, query)?;
+        self.coverage.fast_reads += 1;
+        Some(answer)
+    }
+
+    fn write(
+        &mut self,
+        times: Times,
+        id: RequestId,
+        stream: u64,
+        slot: u16,
+        op: &Op,
+        timeout_ms: u32,
+    ) -> bool {
+        let is_taken = self.store.write(times, id, stream, slot, op, timeout_ms);
+        if is_taken {
+            self.coverage.fast_writes += 1;
+            self.deadlines.taken(id, times, timeout_ms);
+        }
+        is_taken
+    }
+}
+
+impl Driver for Worker {
+    fn store(&mut self) -> &mut Store<ModelEngine> {
+        &mut self.store
+    }
+
+    fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop> {
+        self.deadlines.taken(request.id, times, request.timeout_ms);
+        match room {
+            Some(_) if has_no_room(request.id) => self.store.read_within(times, request, 0)?,
+            Some(bytes_max) => self.store.read_within(times, request, bytes_max)?,
+            None => self.store.handle(times, Input::Client(request))?,
+        }
+        Ok(())
     }
 }

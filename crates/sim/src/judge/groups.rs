@@ -16,6 +16,7 @@ use super::runs::{DATABASES_GROUP, brief, on_group, replies, run_of};
 use super::watches::{UNCHANGED, Watch};
 use super::witness::Ran;
 use super::{LINEARIZABLE, OUTCOME};
+use crate::cluster::has_same_commands;
 use crate::counts::GroupCounts;
 use crate::linearizability::{
     self as model, Budget, Command, Explanation, Group, Operation, Outcome, Reply, Verdict, check_unshrunk,
@@ -187,17 +188,17 @@ impl Groups {
             if matches!(entry.op, Op::FlushDatabases) {
                 writes.push((entry.applied_ns, flush_all()));
             }
-            let Some((database, run)) = run_of(entry.op) else {
+            let (Some((database, run)), Some(seed)) = (run_of(entry.op), entry.seed) else {
                 continue;
             };
-            let Some(id) = self.writes.get(&run.seed) else {
+            let Some(id) = self.writes.get(&seed) else {
                 continue;
             };
             let request = &self.requests[id];
-            if left.remove(&run.seed).is_none() {
+            if left.remove(&seed).is_none() {
                 return Err(request.violates(LINEARIZABLE, "ran twice"));
             }
-            if (database, without_marks(run)) != (request.database, without_marks(&request.run)) {
+            if database != request.database || !is_as_sent(run, &request.run) {
                 return Err(request.violates("a write runs as it was sent", "is another one in the log"));
             }
             let mut write = request.ran(entry.applied_ns, entry.answer)?;
@@ -255,11 +256,12 @@ impl Request {
     }
 }
 
-/// The leader puts its verdicts in their place.
-fn without_marks(run: &Run) -> Run {
-    let mut run = run.clone();
-    run.watched.iter_mut().for_each(|(_, mark)| *mark = 0);
-    run
+/// The marks of watched keys are not compared, because the leader puts its verdicts in their place.
+fn is_as_sent(logged: &Run, sent: &Run) -> bool {
+    let watched = |run: &Run| Vec::from_iter(run.watched.iter().map(|(key, _)| key.clone()));
+    has_same_commands(logged, sent)
+        && logged.is_transaction == sent.is_transaction
+        && watched(logged) == watched(sent)
 }
 
 /// It has no seed that would tell whose it is, so the log alone says when it ran.
@@ -377,6 +379,7 @@ mod tests {
             .map(|&applied_ns| Ran {
                 applied_ns,
                 op,
+                seed: Some(1),
                 answer,
             })
             .collect();

@@ -114,6 +114,11 @@ impl Recorder {
         self.witness.led(at, shard, applied);
     }
 
+    /// A session has given the commands of a write another seed than its client.
+    pub(crate) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
+        self.witness.seed_replaced(sent, drawn);
+    }
+
     /// What the logs tell.
     pub(crate) fn witness(&self) -> &Witness {
         &self.witness

@@ -35,6 +35,8 @@ pub(crate) struct Witness {
     writes: Vec<Write>,
     /// Applied, but by no leader yet; by shard, places among the writes in the order of its log.
     unled: BTreeMap<ShardId, VecDeque<(Index, usize)>>,
+    /// For each seed that a session has drawn, the one by which the client knows that write.
+    sent_seeds: BTreeMap<u64, u64>,
     /// See [`Witness::answers`]; kept until another write is applied.
     answers: OnceCell<Vec<Option<proto::Answer>>>,
 }
@@ -44,6 +46,8 @@ pub(super) struct Ran<'a> {
     /// When it was first applied.
     pub(super) applied_ns: u64,
     pub(super) op: &'a Op,
+    /// The seed by which its client knows it, if it has commands.
+    pub(super) seed: Option<u64>,
     pub(super) answer: &'a proto::Answer,
 }
 
@@ -53,6 +57,8 @@ pub(crate) struct Logged<'a> {
     /// When it was first applied.
     pub(crate) applied_us: u64,
     pub(crate) command: &'a LogCommand,
+    /// The seed by which its client knows it, if it has commands.
+    pub(crate) seed: Option<u64>,
     pub(crate) answer: &'a proto::Answer,
 }
 
@@ -105,6 +111,15 @@ impl Witness {
         }
     }
 
+    pub(super) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
+        self.sent_seeds.insert(drawn, sent);
+    }
+
+    fn sent_seed(&self, write: &Write) -> Option<u64> {
+        let (_, run) = write.command.as_ref()?.op.commands()?;
+        Some(self.sent_seeds.get(&run.seed).copied().unwrap_or(run.seed))
+    }
+
     /// A leader has applied this much.
     pub(crate) fn led(&mut self, at_ns: u64, shard: ShardId, applied: Index) {
         let Some(unled) = self.unled.get_mut(&shard) else {
@@ -143,6 +158,7 @@ impl Witness {
                 Some(Ran {
                     applied_ns: write.applied_ns,
                     op: &write.command.as_ref()?.op,
+                    seed: self.sent_seed(write),
                     answer: answer.as_ref()?,
                 })
             });
@@ -157,6 +173,7 @@ impl Witness {
                 at: (write.shard, write.index),
                 applied_us: write.applied_ns / 1000,
                 command: write.command.as_ref()?,
+                seed: self.sent_seed(write),
                 answer: answer.as_ref()?,
             })
         });

@@ -8,9 +8,9 @@ use quorate_request::session_id;
 use quorate_store::kv::{self, KeyEvents};
 use quorate_store::{ClientOutcome, Input, Refusal};
 
-use super::connections::{Commands, Connections, FIRST};
 use super::jobs::{self, CHANNEL, Drafts, Part, Place, Source, Step};
 use super::model::leaves;
+use super::tickets::{Commands, FIRST, Tickets};
 use crate::cluster::{Cluster, Event, QueueStep, Ticket, WALL_START_MS};
 use crate::plan::QueuePlan;
 use crate::rng::{Rng, mix};
@@ -69,8 +69,7 @@ pub(super) struct Clients {
 
 /// Whether a node's server would take these commands.
 pub(super) fn has_queues(cluster: &Cluster, node: usize) -> bool {
-    let process = cluster.nodes[node].process.as_ref();
-    process.is_some_and(|process| process.stores().all(|store| store.knows(Feature::Queues)))
+    cluster.nodes[node].knows(Feature::Queues)
 }
 
 /// So many clients of a node subscribe to the channel, and one of them asks for the events of expired keys.
@@ -119,7 +118,7 @@ impl Clients {
         }
     }
 
-    pub(super) fn go_on(&mut self, cluster: &mut Cluster, connections: &mut Connections, step: QueueStep) {
+    pub(super) fn go_on(&mut self, cluster: &mut Cluster, tickets: &mut Tickets, step: QueueStep) {
         let node = self.rng.below(cluster.nodes.len() as u64) as usize;
         let is_ready = has_queues(cluster, node);
         match step {
@@ -129,21 +128,21 @@ impl Clients {
                     .sim
                     .after(self.rng.range(10_000, 100_000), Event::Queues(step));
             }
-            QueueStep::Next(client) => self.next(cluster, connections, client, node),
+            QueueStep::Next(client) => self.next(cluster, tickets, client, node),
             QueueStep::Repeat(job) => {
                 self.connections += 1;
-                self.attempt(cluster, connections, job, node);
+                self.attempt(cluster, tickets, job, node);
             }
-            QueueStep::Cut(ticket) if connections.outcome(ticket).is_some() => {}
+            QueueStep::Cut(ticket) if tickets.outcome(ticket).is_some() => {}
             QueueStep::Cut(ticket) => match self.rng.below(4) {
-                0 => connections.unblock(cluster, ticket),
-                1 if !cluster.sim.is_healing => connections.vanish(ticket),
-                _ => connections.hang_up(cluster, ticket),
+                0 => Tickets::unblock(cluster, ticket),
+                1 if !cluster.sim.is_healing => tickets.vanish(cluster, ticket),
+                _ => tickets.hang_up(cluster, ticket),
             },
         }
     }
 
-    fn next(&mut self, cluster: &mut Cluster, connections: &mut Connections, client: usize, node: usize) {
+    fn next(&mut self, cluster: &mut Cluster, tickets: &mut Tickets, client: usize, node: usize) {
         let (rng, state) = (&mut self.rng, &mut self.clients[client]);
         if rng.one_in(30) {
             subscribe(cluster, node, rng.below(3) as u32);
@@ -171,14 +170,17 @@ impl Clients {
             vec![vec![Part::Plain(Step::Await(source, ms))]]
         } else {
             let count = rng.range_log(1, 6);
-            let job = |_| {
+            let mut batch = Vec::new();
+            for _ in 0..count {
                 if rng.one_in(4) {
-                    jobs::look()
+                    batch.push(jobs::look());
                 } else {
-                    self.drafts.write(rng)
+                    // A write that equals an earlier one would be sent on a connection of its own.
+                    let write = Some(self.drafts.write(rng)).filter(|write| !batch.contains(write));
+                    batch.extend(write);
                 }
-            };
-            (0..count).map(job).collect()
+            }
+            batch
         };
         if state.has_session && state.session.is_none() {
             let opened_ms = WALL_START_MS as u64 + cluster.sim.now_us / 1000;
@@ -200,7 +202,7 @@ impl Clients {
                 lowest,
                 position: 0,
             });
-            self.attempt(cluster, connections, job, node);
+            self.attempt(cluster, tickets, job, node);
         }
     }
 
@@ -224,22 +226,16 @@ impl Clients {
     pub(super) fn once(
         &mut self,
         cluster: &mut Cluster,
-        connections: &mut Connections,
+        tickets: &mut Tickets,
         (node, place): (usize, usize),
         parts: Vec<Part>,
     ) -> Ticket {
         self.connections += 1;
         let job = self.add(cluster, place, parts);
-        self.attempt(cluster, connections, job, node)
+        self.attempt(cluster, tickets, job, node)
     }
 
-    fn attempt(
-        &mut self,
-        cluster: &mut Cluster,
-        connections: &mut Connections,
-        at: usize,
-        node: usize,
-    ) -> Ticket {
+    fn attempt(&mut self, cluster: &mut Cluster, tickets: &mut Tickets, at: usize, node: usize) -> Ticket {
         let job = &mut self.jobs[at];
         job.attempts += 1;
         job.connection = self.connections;
@@ -257,10 +253,10 @@ impl Clients {
             },
         };
         let is_endless = commands.blocks_ms() == Some(0);
-        let ticket = connections.send(cluster, node, commands);
+        let ticket = tickets.send(cluster, node, commands);
         self.attempts.insert(ticket, at);
         if job.client.is_some() && is_calm {
-            connections.unblock(cluster, ticket);
+            Tickets::unblock(cluster, ticket);
         } else if job.client.is_some() && (is_endless || self.rng.one_in(6)) {
             let least_us = if is_endless { 10_000 } else { 100 };
             let after_us = self.rng.range_log(least_us, 400 * least_us);

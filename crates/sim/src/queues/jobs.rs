@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use quorate_proto::Run;
 
-use super::connections::Commands;
+use super::tickets::Commands;
+use crate::cluster::is_logged_whole;
 use crate::judge::PADDING;
 use crate::rng::Rng;
 
@@ -17,7 +18,7 @@ const SPREADING_BYTES: usize = 4200;
 pub(super) const SEEDS: u64 = 1 << 48;
 
 /// Runs the commands that it is given, each behind the number of its words, and then ends as its first argument says.
-const SCRIPT: &str = "local replies, at = {}, 2
+pub(super) const SCRIPT: &str = "local replies, at = {}, 2
 while at <= #ARGV do
   local last = at + ARGV[at]
   replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, last))
@@ -175,14 +176,14 @@ impl Place {
                 Commands::eval(SCRIPT, &[], &args)
             }
         };
-        let commands = parts.iter().map(command).collect();
+        let commands: Vec<_> = parts.iter().map(command).collect();
         if keys.is_empty() {
             keys.push(self.key("n").into());
         }
         Run {
             keys,
+            is_transaction: parts.len() > 1 || self.database == 0 && !is_logged_whole(&commands[0]),
             commands,
-            is_transaction: parts.len() > 1,
             watched: Vec::new(),
             seed: SEEDS + job as u64,
         }

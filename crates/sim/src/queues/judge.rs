@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorate_proto::Op;
 
 use super::clients::Job;
-use super::jobs::{self, End, LOOKS, Part, Place, SEEDS, Step};
+use super::jobs::{self, End, LOOKS, Part, Place, SCRIPT, SEEDS, Step};
 use super::messages::{Committed, tokens};
 use super::model::{Entry, Model, NIL, leaves};
 use crate::cluster::CUT_OFF;
@@ -84,6 +84,7 @@ pub(super) fn judge(
     let by_message: BTreeMap<_, _> = messages
         .filter_map(|(at, job)| Some((first_message(job)?, at)))
         .collect();
+    let digest = String::from_utf8_lossy(&quorate_script::digest(SCRIPT.as_bytes())).into_owned();
     for entry in log {
         let job = match &entry.command.op {
             Op::FlushDatabases => {
@@ -93,6 +94,8 @@ pub(super) fn judge(
                 }
                 None
             }
+            // A session has had the text of the script kept.
+            Op::Ran(_) if leaves(entry.answer).iter().eq([&digest]) => None,
             Op::Ran(ran) => {
                 let job = tokens(&ran.publications)
                     .next()
@@ -102,9 +105,9 @@ pub(super) fn judge(
                 }
                 job.copied()
             }
-            op => op
-                .commands()
-                .and_then(|(_, run)| Some(run.seed.checked_sub(SEEDS)? as usize)),
+            _ => entry
+                .seed
+                .and_then(|seed| Some(seed.checked_sub(SEEDS)? as usize)),
         };
         if let Some(job) = job.filter(|job| *job < jobs.len()) {
             replay.run(job, entry)?;
@@ -116,6 +119,12 @@ pub(super) fn judge(
 }
 
 impl Replay<'_> {
+    /// A lone PUBLISH in database 0 names no key, so it does not go through the log of its place. It waits for the commands
+    /// before it on its connection, but later ones do not wait for it.
+    fn is_in_other_log(&self, job: &Job) -> bool {
+        self.places[job.place].database == 0 && matches!(job.parts[..], [Part::Plain(Step::Publish(_))])
+    }
+
     /// Returns the new version.
     fn changed(&mut self, place: usize, applied_us: u64) -> usize {
         self.versions[place].push(Version {
@@ -188,7 +197,9 @@ impl Replay<'_> {
                         let what = format!("replied {:?} at {} us", effect.reply, effect.applied_us);
                         return wrong(OUTCOME, job, &what);
                     }
-                    self.versions[job.place][effect.version].due_us = *at_us;
+                    if !self.is_in_other_log(job) {
+                        self.versions[job.place][effect.version].due_us = *at_us;
+                    }
                 }
                 (Some((_, told)), None) => {
                     let is_read = job.parts.iter().all(|part| look.contains(part));
@@ -236,7 +247,9 @@ impl Replay<'_> {
                 if effect.version <= *newest {
                     return wrong(ORDER, job, "ran before what an earlier job has seen");
                 }
-                *newest = effect.version;
+                if !self.is_in_other_log(job) {
+                    *newest = effect.version;
+                }
             } else if job.parts == look && !stale_reads {
                 let (versions, shown) = (&self.versions[job.place], leaves(answer));
                 let least = versions

@@ -71,9 +71,7 @@ impl World {
     }
 
     fn end_jobs(&mut self) -> Result<(), Violation> {
-        for ticket in self.queues.connections.blocked(None) {
-            self.queues.connections.hang_up(&mut self.cluster, ticket);
-        }
+        self.queues.tickets.hang_up_blocked(&mut self.cluster);
         let until_us = self.now_us() + ENDED_US;
         self.wait(
             "every job ends once faults have ended",
@@ -96,12 +94,7 @@ impl World {
     fn begin_job(&mut self, nodes: &[usize], place: usize, parts: Vec<Part>) -> Ticket {
         let clients = self.queues.clients.as_mut().expect("the seed has such clients");
         let node = *clients.rng.pick(nodes);
-        clients.once(
-            &mut self.cluster,
-            &mut self.queues.connections,
-            (node, place),
-            parts,
-        )
+        clients.once(&mut self.cluster, &mut self.queues.tickets, (node, place), parts)
     }
 
     /// What a job replies, if it does soon.
@@ -130,7 +123,10 @@ impl World {
     fn try_place(&mut self, nodes: &[usize], place: usize) -> Result<Option<Violation>, Violation> {
         let lack =
             |property, what: String| Ok(Some(Violation::new(property, format!("place {place}: {what}"))));
+        let now_us = self.now_us();
         for node in 0..self.node_count() {
+            // Waiters are served in the order of their nodes' wall clocks.
+            self.cluster.nodes[node].clock.set_wall_right(now_us);
             subscribe(&mut self.cluster, node, nodes.contains(&node).into());
         }
         let mut waiters = Vec::new();

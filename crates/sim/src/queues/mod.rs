@@ -3,21 +3,19 @@
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `connections` | the server's part |
+//! | `tickets` | what was sent, and how it has ended |
 //! | `jobs`, `clients` | what is asked, and by whom |
 //! | `model`, `judge` | what jobs must reply |
 //! | `messages` | what is delivered and sent |
 //! | `last` | what must hold once the cluster is well |
 
 mod clients;
-mod connections;
 mod jobs;
 mod judge;
 mod last;
 mod messages;
 mod model;
-
-use quorate_store::{ClientOutcome, RequestId};
+mod tickets;
 
 use crate::cluster::{Cluster, QueueStep, Turn};
 use crate::counts::QueueCounts;
@@ -25,13 +23,13 @@ use crate::judge::Witness;
 use crate::violation::Violation;
 
 use clients::Clients;
-pub use connections::Commands;
-use connections::Connections;
-pub(crate) use connections::FIRST;
 use messages::Messages;
+pub use tickets::Commands;
+pub(crate) use tickets::FIRST;
+use tickets::Tickets;
 
 pub(crate) struct Queues {
-    pub(crate) connections: Connections,
+    pub(crate) tickets: Tickets,
     pub(crate) messages: Messages,
     /// Those of the seed.
     clients: Option<Clients>,
@@ -41,7 +39,7 @@ impl Queues {
     pub(crate) fn new(seed: u64, cluster: &mut Cluster) -> Self {
         let plan = cluster.sim.plan.queues;
         Self {
-            connections: Connections::default(),
+            tickets: Tickets::default(),
             messages: Messages::default(),
             clients: plan.map(|plan| Clients::new(seed, plan, cluster)),
         }
@@ -49,14 +47,14 @@ impl Queues {
 
     pub(crate) fn go_on(&mut self, cluster: &mut Cluster, step: QueueStep) {
         if let Some(clients) = &mut self.clients {
-            clients.go_on(cluster, &mut self.connections, step);
+            clients.go_on(cluster, &mut self.tickets, step);
         }
     }
 
     /// Tells the clients which of their commands have ended.
     pub(crate) fn hand_on(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
-        for ticket in std::mem::take(&mut self.connections.ended) {
-            if let (Some(clients), Some(outcome)) = (&mut self.clients, self.connections.outcome(ticket)) {
+        for ticket in std::mem::take(&mut self.tickets.ended) {
+            if let (Some(clients), Some(outcome)) = (&mut self.clients, self.tickets.outcome(ticket)) {
                 clients.ended(cluster, ticket, outcome)?;
             }
         }
@@ -84,28 +82,12 @@ impl Queues {
         if self.clients.is_some() {
             self.messages.turned(now_us, node, &cluster.nodes[node], turn);
         }
-        if cluster.nodes[node].is_stopping() {
-            for ticket in self.connections.blocked(Some(node)) {
-                self.connections.hang_up(cluster, ticket);
-            }
-        }
         Ok(())
-    }
-
-    /// A node answers a request.
-    pub(crate) fn answered(
-        &mut self,
-        cluster: &mut Cluster,
-        node: usize,
-        id: RequestId,
-        outcome: &ClientOutcome,
-    ) -> Result<(), Violation> {
-        self.connections.answered(cluster, node, id, outcome)
     }
 
     /// A node died.
     pub(crate) fn lost(&mut self, node: usize) {
-        self.connections.lost(node);
+        self.tickets.lost(node);
         self.messages.lost(node);
     }
 

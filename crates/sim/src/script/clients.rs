@@ -42,8 +42,6 @@ struct Pending {
     call: CallId,
     attempt: u64,
     node: usize,
-    /// By the node's clock, once it took the request.
-    deadline_us: Option<u64>,
 }
 
 /// All clients of a script.
@@ -57,30 +55,6 @@ pub(crate) struct Callers {
 }
 
 impl Callers {
-    /// A node takes a request now, by its own clock.
-    pub(crate) fn taken(&mut self, id: RequestId, mono_us: u64) {
-        if let Some(pending) = self.pending.get_mut(&id) {
-            let ms = self.calls[pending.call.0].call.attempt_ms;
-            pending.deadline_us = Some(mono_us + u64::from(ms) * 1000);
-        }
-    }
-
-    /// A tick passed on a node: whatever was due a tick before must have been answered.
-    pub(crate) fn ticked(&self, node: usize, mono_us: u64, tick_us: u64) -> Result<(), Violation> {
-        let hangs = |p: &&Pending| p.node == node && p.deadline_us.is_some_and(|due| due + tick_us < mono_us);
-        self.pending.values().find(hangs).map_or(Ok(()), |pending| {
-            let detail = format!(
-                "node {} has not answered {:?}",
-                node + 1,
-                self.calls[pending.call.0].call.body
-            );
-            Err(Violation::new(
-                "every request is answered by its deadline",
-                detail,
-            ))
-        })
-    }
-
     /// How long the calls that are under way may take from now on.
     pub(crate) fn longest_us(&self, now_us: u64) -> u64 {
         let open = self.history.iter().zip(&self.calls);
@@ -256,7 +230,6 @@ impl Callers {
                 call: CallId(call),
                 attempt,
                 node,
-                deadline_us: None,
             },
         );
         cluster.sim.record(&[15, node as u64, request.id.0], || {

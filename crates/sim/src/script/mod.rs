@@ -44,9 +44,8 @@ mod setup;
 mod steer;
 mod transactions;
 
-pub use crate::cluster::{BatchStep, FilterId, MessageKind, Passing, Ticket, Verdict};
+pub use crate::cluster::{BatchStep, Connection, FilterId, MessageKind, Passing, Ticket, Verdict};
 pub use crate::queues::Commands;
-pub use crate::transactions::Connection;
 pub use call::{Call, CallId, ClientId, Ended, Next, Operation, Program, Retry};
 pub(crate) use clients::{Callers, FIRST};
 pub use session::Opened;

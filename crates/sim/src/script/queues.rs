@@ -18,32 +18,37 @@ impl World {
     /// As [`World::wait_until`].
     pub fn await_queues(&mut self) -> Result<u64, Violation> {
         self.wait_until("the cluster switches its version", 30 * SECOND, |world| {
-            let mut processes = world.cluster.nodes.iter().map(|node| node.process.as_ref());
-            processes.all(|process| {
-                process.is_some_and(|process| process.stores().all(|store| store.knows(Feature::Queues)))
-            })
+            world.cluster.nodes.iter().all(|node| node.knows(Feature::Queues))
         })
     }
 
-    /// Commands reach a node.
+    /// Commands reach a node's store as one request, so that a scene decides exactly what is in it.
+    ///
+    /// A blocking command needs a session, and goes on a real connection. Waiters are served in the order of their nodes'
+    /// wall clocks, so the node's is set right first.
     pub fn send(&mut self, node: usize, commands: Commands) -> Ticket {
-        self.queues.connections.send(&mut self.cluster, node, commands)
+        let (cluster, tickets) = (&mut self.cluster, &mut self.queues.tickets);
+        if commands.blocks_ms().is_none() {
+            return tickets.send_to_store(cluster, node, commands);
+        }
+        cluster.nodes[node].clock.set_wall_right(cluster.sim.now_us);
+        tickets.send(cluster, node, commands)
     }
 
     /// How commands have ended, once they have.
     #[must_use]
     pub fn outcome(&self, ticket: Ticket) -> Option<&ClientOutcome> {
-        self.queues.connections.outcome(ticket)
+        self.queues.tickets.outcome(ticket)
     }
 
     /// The connection of a command is closed, and its node knows.
     pub fn hang_up(&mut self, ticket: Ticket) {
-        self.queues.connections.hang_up(&mut self.cluster, ticket);
+        self.queues.tickets.hang_up(&mut self.cluster, ticket);
     }
 
     /// The connection of a command is gone, and its node does not notice.
     pub fn vanish(&mut self, ticket: Ticket) {
-        self.queues.connections.vanish(ticket);
+        self.queues.tickets.vanish(&mut self.cluster, ticket);
     }
 
     /// Rounds of scripts that begin from now on take so long.

@@ -2,14 +2,12 @@
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `connections` | the server's part |
 //! | `commands`, `draw` | what is sent |
 //! | `programs`, `client`, `desk` | who sends it, and how |
 //! | `model`, `serial` | what clients are promised |
 
 mod client;
 mod commands;
-mod connections;
 mod desk;
 mod draw;
 mod model;
@@ -19,15 +17,10 @@ mod serial;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-use quorate_store::{ClientOutcome, RequestId};
-
-use crate::cluster::{Cluster, Event};
+use crate::cluster::{Cluster, Connection, Event};
 use crate::counts::TransactionCounts;
 use crate::violation::Violation;
 pub(crate) use commands::text;
-pub use connections::Connection;
-use connections::Connections;
-pub(crate) use connections::FIRST;
 use desk::{Desk, Wish};
 
 struct Program {
@@ -38,9 +31,20 @@ struct Program {
     until_us: u64,
 }
 
+impl Program {
+    /// Whether it has all the replies that it waits for, or will get no more.
+    fn is_answered(&self, cluster: &Cluster) -> bool {
+        let connections = &cluster.connections;
+        let open = self
+            .connection
+            .filter(|connection| connections.is_open(*connection));
+        self.awaited
+            .is_some_and(|count| open.is_none_or(|open| connections.replies(open).count() >= count))
+    }
+}
+
 /// Runs the clients' programs.
 pub(crate) struct Transactions {
-    pub(crate) connections: Connections,
     desk: Desk,
     /// Those that have not ended.
     programs: Vec<Program>,
@@ -50,7 +54,6 @@ impl Transactions {
     pub(crate) fn new(seed: u64, cluster: &mut Cluster) -> Self {
         let desk = Desk::new(seed, cluster.sim.plan.transactions.unwrap_or_default());
         let mut all = Self {
-            connections: Connections::default(),
             desk: desk.clone(),
             programs: Vec::new(),
         };
@@ -99,27 +102,18 @@ impl Transactions {
         while let Some(at) = self
             .programs
             .iter()
-            .position(|program| program.until_us <= cluster.sim.now_us || self.is_answered(program))
+            .position(|program| program.until_us <= cluster.sim.now_us || program.is_answered(cluster))
         {
             self.resume(cluster, at)?;
         }
         Ok(())
     }
 
-    fn is_answered(&self, program: &Program) -> bool {
-        let open = program
-            .connection
-            .filter(|connection| self.connections.is_open(*connection));
-        program
-            .awaited
-            .is_some_and(|count| open.is_none_or(|open| self.connections.replies(open).count() >= count))
-    }
-
     fn resume(&mut self, cluster: &mut Cluster, at: usize) -> Result<(), Violation> {
         let (program, now_us) = (&mut self.programs[at], cluster.sim.now_us);
         let replies = program
             .connection
-            .and_then(|connection| self.connections.replies.remove(&connection))
+            .map(|connection| cluster.connections.take_replies(connection))
             .unwrap_or_default();
         // The node does not notice that the client has lost its patience, and goes on with the command.
         if program.awaited.take().is_some_and(|count| replies.len() < count) {
@@ -143,16 +137,16 @@ impl Transactions {
             Some(Wish::Sleep { us }) => Some(us),
             Some(Wish::Connect) => {
                 if let Some(old) = program.connection {
-                    self.connections.close(old);
+                    cluster.close_connection(old);
                 }
                 let node = self.desk.below(cluster.nodes.len() as u64) as usize;
-                program.connection = self.connections.connect(cluster, node);
+                program.connection = cluster.open_connection(node);
                 Some(0)
             }
             Some(Wish::Ask { lines, patience_us }) => {
                 program.awaited = Some(lines.len());
                 if let Some(connection) = program.connection {
-                    self.connections.send(cluster, connection, &lines);
+                    cluster.send_commands(connection, &lines);
                 }
                 patience_us
             }
@@ -163,22 +157,5 @@ impl Transactions {
             cluster.sim.after(us, Event::Transactions);
         }
         Ok(())
-    }
-
-    /// A node answers a request.
-    pub(crate) fn answered(
-        &mut self,
-        cluster: &mut Cluster,
-        id: RequestId,
-        outcome: &ClientOutcome,
-    ) -> Result<(), Violation> {
-        self.connections.answered(cluster, id, outcome);
-        self.go_on(cluster)
-    }
-
-    /// A node died.
-    pub(crate) fn lost(&mut self, cluster: &mut Cluster, node: usize) -> Result<(), Violation> {
-        self.connections.lost(node);
-        self.go_on(cluster)
     }
 }

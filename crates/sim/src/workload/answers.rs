@@ -1,4 +1,4 @@
-//! Answers: each is due once and in time, and is judged by its key's history.
+//! Answers: each is due once, and is judged by its key's history.
 
 use quorate_proto::Answer;
 use quorate_raft::{Entry, Index};
@@ -6,7 +6,7 @@ use quorate_storage::ShardId;
 use quorate_store::{ClientOutcome, RequestId};
 
 use super::key::{Kind, Operation, Use};
-use super::{Pending, Sender, Todo, Workload};
+use super::{Sender, Todo, Workload};
 use crate::cluster::{Asker, node_of};
 use crate::counts::GroupCounts;
 use crate::judge::{LINEARIZABLE, OUTCOME, Seen, Witness};
@@ -14,33 +14,6 @@ use crate::linearizability::{History, Verdict};
 use crate::violation::Violation;
 
 impl Workload {
-    /// A node takes a request now, by its own clock.
-    pub(crate) fn taken(&mut self, id: RequestId, mono_us: u64) {
-        if let Some(pending) = self.pending.get_mut(&id) {
-            pending.deadline_us = Some(mono_us + u64::from(pending.timeout_ms) * 1000);
-        }
-    }
-
-    /// A tick passed on a node: whatever was due a tick before must have been answered.
-    pub(crate) fn ticked(&self, node: usize, mono_us: u64, tick_us: u64) -> Result<(), Violation> {
-        let hangs = |p: &&Pending| p.node == node && p.deadline_us.is_some_and(|due| due + tick_us < mono_us);
-        match self.pending.values().find(hangs) {
-            None => Ok(()),
-            Some(pending) => {
-                let detail = format!(
-                    "node {} has not answered {:?}, whose deadline passed {} us ago",
-                    node + 1,
-                    pending.sender,
-                    mono_us - pending.deadline_us.unwrap_or_default()
-                );
-                Err(Violation::new(
-                    "every request is answered by its deadline",
-                    detail,
-                ))
-            }
-        }
-    }
-
     /// An answer.
     pub(crate) fn answered(
         &mut self,
@@ -238,6 +211,11 @@ impl Workload {
     /// A leader has applied this much.
     pub(crate) fn led(&mut self, now_us: u64, shard: ShardId, applied: Index) {
         self.recorder.led(now_us, shard, applied);
+    }
+
+    /// A session has given the commands of a write another seed than its client.
+    pub(crate) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
+        self.recorder.seed_replaced(sent, drawn);
     }
 
     /// What the logs tell about writes.

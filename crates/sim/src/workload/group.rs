@@ -8,6 +8,7 @@ use quorate_proto::{Answer, Op, Query, Run, RunIn};
 use quorate_store::kv::commands::FINGERPRINT;
 use quorate_store::kv::watches;
 
+use crate::cluster::is_logged_whole;
 use crate::judge::PADDING;
 use crate::rng::Rng;
 
@@ -115,7 +116,9 @@ impl Group {
         }
         let watched = watched.map(|(role, mark)| (draft.key(role), mark));
         let mut run = draft.finish(token.into());
-        run.is_transaction |= watched.is_some();
+        // Alone, such a command would have no seed in the log, or would be refused under ONCE for having no key.
+        let needs_multi = self.database == 0 && !is_logged_whole(&run.commands[0]) || run.keys.is_empty();
+        run.is_transaction |= watched.is_some() || needs_multi;
         run.watched.extend(watched);
         match self.database {
             0 => Op::Run(Box::new(run)),

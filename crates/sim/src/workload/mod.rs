@@ -2,7 +2,8 @@
 //!
 //! Half of the clients are those of Redis: each asks one node, sends a request once, and changes nodes when it likes or
 //! must. The others are applications with Quorate's own client (see `commands`). Now and then they send a write again
-//! although it was answered (see `probes`).
+//! although it was answered (see `probes`). Both kinds send their requests as Redis commands to the server's real sessions
+//! (see `Cluster::request`).
 //!
 //! A client sends one request and waits for its answer, or pipelines several, mostly on one key; more of them about
 //! when a fault strikes. Every shard has keys of each kind that can be judged as it grows (see `judge`); some keys get
@@ -41,9 +42,6 @@ const LAST_TIMEOUT_MS: u32 = 500;
 #[derive(Debug)]
 struct Pending {
     node: usize,
-    /// By the node's clock, counted from when it took the request.
-    deadline_us: Option<u64>,
-    timeout_ms: u32,
     sender: Sender,
 }
 
@@ -425,12 +423,7 @@ impl Workload {
         if mix(request.stream, request.id.0) % 100 < self.plan.follower_percent {
             request.read_from = ReadFrom::Follower;
         }
-        let pending = Pending {
-            node,
-            deadline_us: None,
-            timeout_ms: request.timeout_ms,
-            sender,
-        };
+        let pending = Pending { node, sender };
         self.pending.insert(request.id, pending);
         self.todo.push(Todo::Issue { node, request });
     }

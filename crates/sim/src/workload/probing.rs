@@ -23,7 +23,11 @@ impl Workload {
     ) {
         let key = wanted.operation.key;
         // Of the same slot, or a split would part it from the session's row.
-        let neighbour = Bytes::from([b"{", &self.keys[key].name[..], b"}probe"].concat());
+        let neighbour = match self.keys[key].settled() {
+            // The databases from 1 on have the slot of the empty key.
+            name if name.is_empty() => name,
+            name => Bytes::from([b"{", &name[..], b"}probe"].concat()),
+        };
         let (body, lowest) = expected.request(&wanted.body, write.seq, neighbour);
         self.clients[client].probes.push_back(Probe {
             key,

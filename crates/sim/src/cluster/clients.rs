@@ -1,0 +1,125 @@
+//! What clients do with their connections, and what a node's turn means for them.
+
+use quorate_proto::Feature;
+use quorate_resp::client::ClientLimits;
+use quorate_store::{ClientOutcome, ClientRequest, Input, Refusal, RequestId, RouteMode};
+
+use super::connections::record_reply;
+use super::requests::Route;
+use super::sessions::Arrival;
+use super::turn::{Connection, Turn};
+use super::{Cluster, translation};
+use crate::violation::Violation;
+
+/// For clients that write RESP commands and read the replies themselves.
+impl Cluster {
+    /// `None` unless the node is up and has switched to atomic commands.
+    pub(crate) fn open_connection(&mut self, node: usize) -> Option<Connection> {
+        let process = self.nodes[node].process.as_ref()?;
+        let is_atomic = process.stores().all(|store| store.is_atomic());
+        is_atomic.then(|| self.connections.open(&mut self.nodes, node, RouteMode::Proxy))
+    }
+
+    /// Commands reach a node, all at once.
+    pub(crate) fn send_commands(&mut self, connection: Connection, commands: &[Vec<String>]) {
+        let limits = self.sim.plan.transactions.unwrap_or_default().limits;
+        self.connections
+            .send((&mut self.sim, &mut self.nodes), connection, commands, limits);
+    }
+
+    /// The client closes a connection, and its node notices.
+    pub(crate) fn close_connection(&mut self, connection: Connection) {
+        self.signal(connection, Arrival::HangUp);
+    }
+
+    fn signal(&mut self, connection: Connection, arrival: Arrival) {
+        self.connections
+            .signal((&mut self.sim, &mut self.nodes), connection, arrival);
+    }
+}
+
+/// For clients that make requests and judge outcomes.
+impl Cluster {
+    /// Sends a request to a node that is up, as Redis commands on the connection of its stream. A request for which there
+    /// is no command goes straight to the store, as those of the HTTP API do.
+    pub(crate) fn request(&mut self, node: usize, request: ClientRequest) {
+        let Some((database, commands)) = translation::commands_of(&request) else {
+            return self.input(node, Input::Client(request));
+        };
+        if database > 0 && !self.nodes[node].knows(Feature::Databases) {
+            // SELECT would fail, and then a client library sends nothing more.
+            let outcome = ClientOutcome::NotApplied(Refusal::Busy);
+            return self.requests.ended.push_back((node, request.id, outcome));
+        }
+        let route = Route {
+            node,
+            stream: request.stream,
+            database,
+            // Cluster mode has only database 0.
+            redirects: request.mode == RouteMode::Redirect && database == 0,
+        };
+        let connection = self.requests.connection_for(route, &request.body);
+        let connection =
+            connection.unwrap_or_else(|| self.connections.open(&mut self.nodes, node, route.mode()));
+        let lines = self.requests.begin((route, connection), &request, commands);
+        let limits = ClientLimits {
+            request_timeout_ms: request.timeout_ms,
+            ..ClientLimits::default()
+        };
+        self.connections
+            .send((&mut self.sim, &mut self.nodes), connection, &lines, limits);
+    }
+
+    /// The connection of a request is gone, and its node does not notice.
+    pub(crate) fn vanish(&mut self, id: RequestId) {
+        if let Some(connection) = self.requests.connection_of(id) {
+            self.requests.abandon(connection);
+        }
+    }
+
+    /// The connection of a request is gone, and its node knows.
+    pub(crate) fn hang_up(&mut self, id: RequestId) {
+        if let Some(connection) = self.requests.connection_of(id) {
+            self.requests.abandon(connection);
+            self.close_connection(connection);
+        }
+    }
+
+    /// `CLIENT UNBLOCK` for the connection of a request.
+    pub(crate) fn unblock(&mut self, id: RequestId) {
+        if let Some(connection) = self.requests.connection_of(id) {
+            self.signal(connection, Arrival::Unblock);
+        }
+    }
+}
+
+impl Cluster {
+    /// Brings the clients what the sessions of a node have done in a turn. Returns whether a client that reads replies
+    /// itself may have something new.
+    pub(crate) fn reach_clients(&mut self, turn: &mut Turn) -> Result<bool, Violation> {
+        for (connection, run) in &turn.runs {
+            self.requests.made(*connection, run);
+        }
+        let mut has_news = !turn.closed.is_empty();
+        for (connection, reply) in turn.received.drain(..) {
+            record_reply(&mut self.sim, connection, &reply);
+            if let Some(reply) = self.requests.received(connection, reply)? {
+                self.connections.keep(self.sim.now_us, connection, reply);
+                has_news = true;
+            }
+        }
+        for connection in turn.closed.drain(..) {
+            self.connections.closed(connection);
+            self.requests.abandon(connection);
+            self.requests.forget(connection);
+        }
+        Ok(has_news)
+    }
+
+    /// A process has ended, and its connections with it.
+    pub(super) fn lose_clients(&mut self, node: usize) {
+        for connection in self.connections.lost(node) {
+            self.requests.forget(connection);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! A client library for the workloads that describe an operation as a request and judge its outcome. It sends the Redis
+//! commands for the request on a real connection, and reads the outcome from the reply; see `translation`.
+//!
+//! Judges find a write in the log by the seed of its commands, and a session draws a seed of its own for each attempt. So
+//! this module also notes which seeds the sessions have given to which write.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_client_core::resp::Reply;
+use quorate_proto::{ForwardBody, Run, UnknownReason};
+use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode};
+
+use super::translation::{self, Expected, Words};
+use super::turn::Connection;
+use crate::violation::Violation;
+
+/// What a client knows whose connection is gone.
+pub(crate) const CONNECTION_LOST: ClientOutcome = ClientOutcome::Unknown(UnknownReason::ConnectionLost);
+
+/// Requests share a connection if all of this is equal.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Route {
+    pub(super) node: usize,
+    pub(super) stream: u64,
+    pub(super) database: u8,
+    pub(super) redirects: bool,
+}
+
+impl Route {
+    pub(super) fn mode(self) -> RouteMode {
+        if self.redirects {
+            RouteMode::Redirect
+        } else {
+            RouteMode::Proxy
+        }
+    }
+}
+
+/// A reply that has not come yet.
+enum Awaited {
+    /// For `SELECT` or `READONLY`. If it were refused, later commands would not do what their client thinks.
+    Setting,
+    /// For a command before `EXEC`. If it is refused, the reply to `EXEC` says so too.
+    Queued,
+    Outcome {
+        id: RequestId,
+        expected: Expected,
+        /// The commands, if it is a write that is found in the log by its seed.
+        run: Option<Run>,
+    },
+}
+
+struct Pipeline {
+    route: Route,
+    reads_from_followers: bool,
+    awaited: VecDeque<Awaited>,
+    /// The client has been told that the connection is lost. The session may still run what it has received.
+    is_abandoned: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Requests {
+    pipelines: BTreeMap<Connection, Pipeline>,
+    /// The connection on which the next request of a route goes.
+    current: BTreeMap<Route, Connection>,
+    /// The connection of each request without a reply.
+    pending: BTreeMap<RequestId, Connection>,
+    /// Outcomes that their clients have not been told yet, each with its node.
+    pub(crate) ended: VecDeque<(usize, RequestId, ClientOutcome)>,
+    /// Seeds that sessions have drawn, each with the seed that the client had given its write.
+    pub(crate) seeds: Vec<(u64, u64)>,
+}
+
+impl Requests {
+    /// The connection for a request, unless it needs a new one. It does if an equal write is waiting there: the two could
+    /// not be told apart when the session makes requests of them.
+    pub(super) fn connection_for(&self, route: Route, body: &ForwardBody) -> Option<Connection> {
+        let connection = *self.current.get(&route)?;
+        let has_twin = written_run(body).is_some_and(|run| self.pipelines[&connection].find(run).is_some());
+        (!has_twin).then_some(connection)
+    }
+
+    /// Returns what is to be sent for a request: its commands, after those that change the connection's settings.
+    pub(super) fn begin(
+        &mut self,
+        (route, connection): (Route, Connection),
+        request: &ClientRequest,
+        commands: Vec<Words>,
+    ) -> Vec<Words> {
+        let mut lines: Vec<Words> = Vec::new();
+        self.current.entry(route).or_insert(connection);
+        let pipeline = self.pipelines.entry(connection).or_insert_with(|| {
+            if route.database > 0 {
+                lines.push(vec!["select".into(), route.database.to_string().into()]);
+            }
+            Pipeline {
+                route,
+                reads_from_followers: false,
+                awaited: VecDeque::new(),
+                is_abandoned: false,
+            }
+        });
+        let from_followers = request.read_from != ReadFrom::Leader;
+        if std::mem::replace(&mut pipeline.reads_from_followers, from_followers) != from_followers {
+            lines.push(vec![if from_followers { "readonly" } else { "readwrite" }.into()]);
+        }
+        pipeline.awaited.extend(lines.iter().map(|_| Awaited::Setting));
+        pipeline
+            .awaited
+            .extend(commands[1..].iter().map(|_| Awaited::Queued));
+        pipeline.awaited.push_back(Awaited::Outcome {
+            id: request.id,
+            expected: Expected::of(&request.body),
+            run: written_run(&request.body).cloned(),
+        });
+        self.pending.insert(request.id, connection);
+        lines.extend(commands);
+        lines
+    }
+
+    pub(super) fn connection_of(&self, id: RequestId) -> Option<Connection> {
+        self.pending.get(&id).copied()
+    }
+
+    /// A session has made a request of the commands of a write.
+    pub(super) fn made(&mut self, connection: Connection, made: &Run) {
+        if let Some(sent) = self
+            .pipelines
+            .get(&connection)
+            .and_then(|pipeline| pipeline.find(made))
+        {
+            self.seeds.push((made.seed, sent.seed));
+        }
+    }
+
+    /// Takes a reply. Gives it back if its connection is not one of these.
+    pub(super) fn received(
+        &mut self,
+        connection: Connection,
+        reply: Reply,
+    ) -> Result<Option<Reply>, Violation> {
+        let Some(pipeline) = self.pipelines.get_mut(&connection) else {
+            return Ok(Some(reply));
+        };
+        let wrong = |property| Err(Violation::new(property, format!("{connection:?} gets {reply:?}")));
+        match pipeline.awaited.pop_front() {
+            None => return wrong("every request is answered once"),
+            Some(Awaited::Setting) if !matches!(reply, Reply::Simple(_)) => {
+                return wrong("a connection takes its settings");
+            }
+            Some(Awaited::Setting | Awaited::Queued) => {}
+            Some(Awaited::Outcome { id, expected, .. }) => {
+                self.pending.remove(&id);
+                if !pipeline.is_abandoned {
+                    self.ended
+                        .push_back((pipeline.route.node, id, expected.outcome(reply)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The client gives a connection up: its requests end without an outcome.
+    pub(super) fn abandon(&mut self, connection: Connection) {
+        let Some(pipeline) = self
+            .pipelines
+            .get_mut(&connection)
+            .filter(|pipeline| !pipeline.is_abandoned)
+        else {
+            return;
+        };
+        pipeline.is_abandoned = true;
+        let route = pipeline.route;
+        self.ended
+            .extend(pipeline.ids().map(|id| (route.node, id, CONNECTION_LOST)));
+        self.stop_using(route, connection);
+    }
+
+    /// A connection has ended. Its clients are not told here: if their node has died, they learn it from that.
+    pub(super) fn forget(&mut self, connection: Connection) {
+        if let Some(pipeline) = self.pipelines.remove(&connection) {
+            pipeline.ids().for_each(|id| _ = self.pending.remove(&id));
+            self.stop_using(pipeline.route, connection);
+        }
+    }
+
+    fn stop_using(&mut self, route: Route, connection: Connection) {
+        if self.current.get(&route) == Some(&connection) {
+            self.current.remove(&route);
+        }
+    }
+}
+
+impl Pipeline {
+    fn ids(&self) -> impl Iterator<Item = RequestId> {
+        self.awaited.iter().filter_map(|awaited| match awaited {
+            Awaited::Outcome { id, .. } => Some(*id),
+            Awaited::Setting | Awaited::Queued => None,
+        })
+    }
+
+    /// The unanswered write that has the same commands.
+    fn find(&self, run: &Run) -> Option<&Run> {
+        self.awaited.iter().find_map(|awaited| match awaited {
+            Awaited::Outcome { run: Some(sent), .. } if translation::has_same_commands(sent, run) => {
+                Some(sent)
+            }
+            _ => None,
+        })
+    }
+}
+
+fn written_run(body: &ForwardBody) -> Option<&Run> {
+    let (_, run) = translation::run_of(body)?;
+    matches!(body, ForwardBody::Write(_)).then_some(run)
+}

@@ -1,0 +1,320 @@
+//! The server's side of client connections. Each has the production [`ClientSession`], which runs within the turn of its
+//! worker and may call the store's fast path, as in the server's reactor. Only the socket is simulated.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_client_core::resp::decode;
+use quorate_proto::{ClientsQuery, ForwardBody, Op, Query};
+use quorate_resp::client::{
+    ClientContext, ClientLimits, ClientSession, NodeView, Numbering, Sentinel, StoreInfo,
+};
+use quorate_resp::system::{CpuTimes, System};
+use quorate_storage::engine::ModelEngine;
+use quorate_storage::{Identity, StoreId};
+use quorate_store::{ClientOutcome, ClientRequest, Deferred, RequestId, RouteMode, Shortcut, Store, Times};
+
+use super::turn::{Connection, Stop, Turn};
+
+/// Calls of [`ClientSession::process`] in a row after which a session counts as stuck in a loop.
+const CALLS_MAX: usize = 100_000;
+
+/// What a session needs of its worker.
+pub(super) trait Driver: Shortcut + 'static {
+    fn store(&mut self) -> &mut Store<ModelEngine>;
+    /// Hands a request to the store. A read whose answer has more than `room` bytes is deferred.
+    fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop>;
+}
+
+/// What a client does to its connection.
+#[derive(Debug)]
+pub(super) enum Arrival {
+    Open(RouteMode),
+    /// Whole commands, and the settings under which they run.
+    Bytes(Vec<u8>, ClientLimits),
+    HangUp,
+    /// Another client has sent `CLIENT UNBLOCK` for this connection.
+    Unblock,
+}
+
+struct Open {
+    session: ClientSession,
+    limits: ClientLimits,
+    /// The beginning of a reply that the session writes in slices.
+    partial: Vec<u8>,
+    is_hung_up: bool,
+}
+
+/// The client connections of one worker.
+#[derive(Default)]
+pub(super) struct Sessions {
+    pub(super) arrivals: VecDeque<(Connection, Arrival)>,
+    open: BTreeMap<Connection, Open>,
+    /// `None` only in the placeholder that a worker holds while its sessions run.
+    view: Option<Box<NodeView>>,
+    routes_version: Option<u64>,
+    is_stopping: bool,
+}
+
+impl Sessions {
+    /// `machines` is the number of stores that the cluster may ever have, and `secret` differs for each process.
+    pub(super) fn new(identity: Identity, machines: u64, secret: u64) -> Self {
+        Self {
+            view: Some(Box::new(view_of(identity, machines, secret))),
+            ..Self::default()
+        }
+    }
+
+    /// Runs what clients have sent since the last turn.
+    pub(super) fn take_arrivals(
+        &mut self,
+        driver: &mut impl Driver,
+        times: Times,
+        turn: &mut Turn,
+    ) -> Result<(), Stop> {
+        while let Some((connection, arrival)) = self.arrivals.pop_front() {
+            if let Arrival::Open(mode) = arrival {
+                self.accept(connection, mode, times);
+            }
+            let Some(open) = self.open.get_mut(&connection) else {
+                continue;
+            };
+            match &arrival {
+                Arrival::Bytes(bytes, limits) => {
+                    open.limits = *limits;
+                    open.session.receive(bytes);
+                    // One read of a socket brings all that has arrived.
+                    if matches!(self.arrivals.front(), Some((next, Arrival::Bytes(..))) if *next == connection)
+                    {
+                        continue;
+                    }
+                }
+                Arrival::HangUp => {
+                    open.is_hung_up = true;
+                    open.session.hang_up();
+                }
+                Arrival::Open(_) | Arrival::Unblock => {}
+            }
+            self.run(driver, connection, times, turn, |session, context| {
+                if matches!(arrival, Arrival::Unblock) {
+                    let query = ClientsQuery::Unblock {
+                        client: connection.0.into(),
+                        with_error: false,
+                    };
+                    session.answer(&query, context);
+                }
+                session.process(context);
+            })?;
+        }
+        Ok(())
+    }
+
+    fn accept(&mut self, connection: Connection, mode: RouteMode, times: Times) {
+        let mut session = ClientSession::new(connection.0, String::new(), mode, times.wall_ms)
+            .with_number(connection.0.into());
+        if self.is_stopping {
+            session.hang_up();
+        }
+        let open = Open {
+            session,
+            limits: ClientLimits::default(),
+            partial: Vec::new(),
+            is_hung_up: false,
+        };
+        self.open.insert(connection, open);
+    }
+
+    /// The node begins to shut down, which ends the connections of blocked clients.
+    pub(super) fn stop(
+        &mut self,
+        driver: &mut impl Driver,
+        times: Times,
+        turn: &mut Turn,
+    ) -> Result<(), Stop> {
+        self.is_stopping = true;
+        for connection in Vec::from_iter(self.open.keys().copied()) {
+            self.run(driver, connection, times, turn, |session, context| {
+                session.hang_up();
+                session.process(context);
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Brings a session the outcome of its request.
+    pub(super) fn complete(
+        &mut self,
+        driver: &mut impl Driver,
+        times: Times,
+        turn: &mut Turn,
+        (connection, id): (Connection, RequestId),
+        outcome: ClientOutcome,
+    ) -> Result<(), Stop> {
+        self.run(driver, connection, times, turn, |session, context| {
+            session.complete(id, outcome, context)
+        })
+    }
+
+    /// The store has deferred a read. Its session decides when it is resumed; without a session it is at once.
+    pub(super) fn defer(
+        &mut self,
+        driver: &mut impl Driver,
+        times: Times,
+        turn: &mut Turn,
+        read: Deferred,
+    ) -> Result<(), Stop> {
+        let Some(connection) = Connection::of(read.id).filter(|of| self.open.contains_key(of)) else {
+            driver.store().resume(read, u32::MAX);
+            return Ok(());
+        };
+        turn.coverage.deferred_reads += 1;
+        self.run(driver, connection, times, turn, |session, _| session.defer(read))
+    }
+
+    /// Lets a session do `work`, and then go on until it waits for the store or the client.
+    fn run(
+        &mut self,
+        driver: &mut impl Driver,
+        connection: Connection,
+        times: Times,
+        turn: &mut Turn,
+        work: impl FnOnce(&mut ClientSession, &mut ClientContext<'_>),
+    ) -> Result<(), Stop> {
+        let (Some(open), Some(view)) = (self.open.get_mut(&connection), self.view.as_deref_mut()) else {
+            return Ok(());
+        };
+        let store = driver.store();
+        if self.routes_version.replace(store.routes_version()) != Some(store.routes_version()) {
+            (view.routes, view.regions) = (store.routes(), store.whole_routes());
+        }
+        (view.cluster_version, view.is_atomic) = (store.version(), store.is_atomic());
+        view.config = open.limits;
+        open.session.set_time(times.mono_us);
+        let mut work = Some(work);
+        for _ in 0..CALLS_MAX {
+            let mut requests = Vec::new();
+            let mut context = ClientContext {
+                shortcut: Some(&mut *driver),
+                node: view,
+                wall_ms: times.wall_ms,
+                requests: &mut requests,
+                node_commands: &mut Vec::new(),
+            };
+            match work.take() {
+                Some(work) => work(&mut open.session, &mut context),
+                None => open.session.process(&mut context),
+            }
+            open.send_replies(connection, turn);
+            let session = &mut open.session;
+            while let Some((read, bytes_max)) = session.resume() {
+                driver.store().resume(read, bytes_max);
+            }
+            for request in requests {
+                let is_read = matches!(request.body, ForwardBody::Read(_));
+                let room = is_read.then(|| session.room_for(request.id)).flatten();
+                note_request(connection, &request, turn);
+                driver.submit(times, request, room)?;
+            }
+            if session.paused()
+                || session.release_ahead(usize::MAX)
+                || session.has_work() && session.can_run()
+            {
+                continue;
+            }
+            if session.closing() || open.is_hung_up && session.has_answered() {
+                self.open.remove(&connection);
+                turn.closed.push(connection);
+            }
+            return Ok(());
+        }
+        Err(Stop::Broken(format!(
+            "the session of {connection:?} does not come to an end"
+        )))
+    }
+}
+
+impl Open {
+    /// The client reads at once whatever the session has written.
+    fn send_replies(&mut self, connection: Connection, turn: &mut Turn) {
+        self.partial.extend_from_slice(&self.session.output().split());
+        let mut at = 0;
+        while let Some((reply, length)) =
+            decode(&self.partial[at..]).unwrap_or_else(|error| panic!("{error}"))
+        {
+            at += length;
+            turn.received.push((connection, reply));
+        }
+        self.partial.drain(..at);
+    }
+}
+
+/// Counts a session's request, and keeps the commands of a write, by which it is found in the log later.
+fn note_request(connection: Connection, request: &ClientRequest, turn: &mut Turn) {
+    turn.coverage.session_requests += 1;
+    match &request.body {
+        ForwardBody::Write(Op::Run(run)) => turn.runs.push((connection, (**run).clone())),
+        ForwardBody::Write(Op::RunIn(run_in)) => {
+            turn.coverage.writes_in_databases += 1;
+            turn.runs.push((connection, run_in.run.clone()));
+        }
+        ForwardBody::Read(Query::Wait(_)) => turn.coverage.waits += 1,
+        _ => {}
+    }
+}
+
+fn view_of(identity: Identity, machines: u64, secret: u64) -> NodeView {
+    // The port in a redirect is the id of the store.
+    let store_info = |id: u64| StoreInfo {
+        id: StoreId(id),
+        client_host: format!("n{id}"),
+        client_port: id as u16,
+        peer_port: 0,
+        http_port: 0,
+        up: true,
+    };
+    NodeView {
+        store: identity.store,
+        cluster: identity.cluster,
+        mode_default: RouteMode::Proxy,
+        numbering: Numbering::CLUSTER,
+        routes: Vec::new(),
+        regions: Vec::new(),
+        leaders: Default::default(),
+        stores: (1..=machines).map(store_info).collect(),
+        stats: Default::default(),
+        config: ClientLimits::default(),
+        settings: Default::default(),
+        access: Default::default(),
+        key_events: Default::default(),
+        scripts: Default::default(),
+        sentinel: Sentinel::new("").into(),
+        diagnosis: Default::default(),
+        secret: identity.incarnation.0 ^ u128::from(secret),
+        version: "",
+        cluster_version: 0,
+        is_atomic: false,
+        system: &NoSystem,
+        pid: 0,
+        tcp_port: 0,
+    }
+}
+
+#[derive(Debug)]
+struct NoSystem;
+
+impl System for NoSystem {
+    fn cpu_times(&self) -> (CpuTimes, CpuTimes) {
+        Default::default()
+    }
+
+    fn peak_memory_bytes(&self) -> u64 {
+        0
+    }
+
+    fn total_memory_bytes(&self) -> u64 {
+        0
+    }
+
+    fn random_digits(&self, _count: usize) -> Option<String> {
+        None
+    }
+}
