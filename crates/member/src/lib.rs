@@ -109,16 +109,18 @@
 //! # Other types
 //!
 //! [`Log`] is what the core reads. [`Reads`] keeps the rules of linearizable reads. [`Chunks`] tracks which chunks of a
-//! snapshot a follower has; the host reads, sends and installs the data.
+//! snapshot a follower has; the host reads, sends and installs the data. [`LogQueue`] lets small log writes pass a large one.
 
 mod chunks;
 mod log;
+mod log_queue;
 mod member;
 mod reads;
 mod writes;
 
 pub use chunks::Chunks;
 pub use log::{Log, entry_bytes};
+pub use log_queue::{Durable, LogQueue, batch_bytes};
 pub use member::{Appended, Member};
 pub use reads::{Reads, Rounds};
 pub use writes::{LogToken, LogWrite, LogWrites, first_records};

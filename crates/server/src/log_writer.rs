@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use quorate_raft::{Entry, Payload};
+use quorate_member::{Durable, batch_bytes};
 use quorate_resp::histogram::{BUCKETS, Histogram};
 use quorate_storage::ShardId;
 use quorate_storage::disk::{PrefixedDisk, RealDisk};
-use quorate_storage::log::{LogBatch, LogError, LogOp, RaftLog};
+use quorate_storage::log::{LogBatch, LogError, RaftLog};
 use quorate_store::LogToken;
 
 use crate::clock;
@@ -44,17 +44,8 @@ enum Work {
     Maintain,
 }
 
-/// What has become durable.
-#[derive(PartialEq, Eq, Debug)]
-enum Done {
-    /// Every batch up to this one.
-    UpTo(LogToken),
-    /// This batch, and all earlier ones of its shards.
-    Ahead(LogToken, Vec<ShardId>),
-}
-
 /// What a write has made durable, or the error that must stop the node (P2).
-type Written = Result<Vec<Done>, LogError>;
+type Written = Result<Vec<Durable>, LogError>;
 
 /// Totals since the start.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -189,8 +180,8 @@ impl LogWriter {
         while let Ok(written) = self.written.try_recv() {
             for done in written? {
                 match done {
-                    Done::UpTo(token) => newest = Some(token),
-                    Done::Ahead(token, shards) => self.overtaken.push((token, shards)),
+                    Durable::UpTo(token) => newest = Some(token),
+                    Durable::Ahead(token, shards) => self.overtaken.push((token, shards)),
                 }
             }
         }
@@ -318,21 +309,6 @@ impl Shared {
             .store((old * 7 + us.min(OUTLIER_US)) / 8, Ordering::Relaxed);
         Ok(us)
     }
-}
-
-/// Bytes that a batch's operations take in the log, approximately.
-fn batch_bytes(batch: &LogBatch) -> u64 {
-    let entry = |entry: &Entry| match &entry.payload {
-        Payload::Normal(data) => 13 + data.len(),
-        Payload::ConfChange(change) => 19 + change.changes.len() * 9 + change.context.len(),
-    };
-    let ops = batch.ops.iter().map(|op| match op {
-        LogOp::Append { entries, .. } => 24 + entries.iter().map(entry).sum::<usize>(),
-        LogOp::HardState { .. } => 40,
-        LogOp::Compact { .. } | LogOp::Reset { .. } => 24,
-        LogOp::Tombstone { .. } => 16,
-    });
-    ops.sum::<usize>() as u64
 }
 
 /// The thread's loop. It ends with the sender or after an error.

@@ -76,6 +76,12 @@ counts! {
         waits: u64,
         /// Reads that were deferred, and that their session has resumed.
         deferred_reads: u64,
+        /// Log batches that became durable before an older, larger one.
+        log_overtakes: u64,
+        /// Messages between nodes of different releases.
+        mixed_messages: u64,
+        /// Runs in which a rolling upgrade raised the cluster's version while faults struck.
+        upgrades_under_faults: u64,
     }
 }
 

@@ -63,7 +63,7 @@ pub use counts::{
 pub use heal::Recovery;
 pub use plan::{
     BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
-    QueuePlan, Size, TransactionPlan,
+    QueuePlan, Size, TransactionPlan, UpgradePlan,
 };
 pub use run::{Failure, Report, run, run_recorded};
 pub use script::{Call, Ended, Retry, SECOND, Setup};

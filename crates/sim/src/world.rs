@@ -189,6 +189,7 @@ impl World {
                     oracles.started(cluster, node)?;
                 }
             }
+            Event::Upgrade { node } => cluster.upgrade(node),
             Event::Resume { node } => cluster.nodes[node].resume(&mut cluster.sim),
             Event::Freed { node } => cluster.nodes[node].disks.free(cluster.sim.now_us),
             Event::Connect { a, b } => return cluster.connect(a, b),

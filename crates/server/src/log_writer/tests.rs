@@ -2,8 +2,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_raft::{Index, Term};
-use quorate_storage::log::{LogOptions, LogSet, Recovered};
+use quorate_raft::{Entry, Index, Payload, Term};
+use quorate_storage::log::{LogOp, LogOptions, LogSet, Recovered};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 use tempfile::TempDir;
 
@@ -216,8 +216,8 @@ fn writes_of_other_shards_overtake_a_large_one_and_those_of_its_own_wait() {
     let (writer, _wakes) = writer(&dir, LogSync::Thread);
     let shared = Arc::clone(&writer.shared);
     let mut queue = Queue::default();
-    let up_to = |token| Done::UpTo(LogToken(token));
-    let ahead = |token, shard| Done::Ahead(LogToken(token), vec![ShardId(shard)]);
+    let up_to = |token| Durable::UpTo(LogToken(token));
+    let ahead = |token, shard| Durable::Ahead(LogToken(token), vec![ShardId(shard)]);
     const LARGE: usize = 12 << 20;
 
     let done = queue.write(

@@ -25,6 +25,8 @@ pub(crate) enum Event {
     },
     /// A process starts.
     Start { node: usize },
+    /// A node gets the newest release, and is restarted.
+    Upgrade { node: usize },
     /// A pause ends.
     Resume { node: usize },
     /// A full disk has room again.

@@ -71,8 +71,6 @@ pub(crate) struct Cluster {
     pub(crate) connections: Connections,
     pub(crate) requests: Requests,
     pub(crate) bootstrap: Bootstrap,
-    /// The version on which new connections agree.
-    pub(crate) release: u16,
     /// Every shard that ever was, in ascending order.
     shards: Vec<u64>,
     /// Nodes whose process has ended, until those who must know have been told.
@@ -83,7 +81,6 @@ impl Cluster {
     /// Its nodes start in the first virtual moments.
     pub(crate) fn new(sim: Sim, nodes: Vec<Node>, network: Network, bootstrap: Bootstrap) -> Self {
         let mut cluster = Self {
-            release: CLUSTER_VERSION_MAX,
             shards: (0..=u64::from(sim.plan.shards)).collect(),
             sim,
             nodes,
@@ -94,7 +91,24 @@ impl Cluster {
             ended: Vec::new(),
         };
         (0..cluster.nodes.len()).for_each(|node| cluster.start_soon(node));
+        if let Some(upgrade) = cluster.sim.plan.upgrade.clone() {
+            for (node, at_us) in upgrade.at_us.into_iter().enumerate() {
+                cluster.nodes[node].set_release(upgrade.from);
+                cluster.sim.at(at_us, Event::Upgrade { node });
+            }
+        }
         cluster
+    }
+
+    /// Installs the newest release on a node, and tells its process to shut down.
+    pub(crate) fn upgrade(&mut self, node: usize) {
+        let state = &mut self.nodes[node];
+        state.installed_release = CLUSTER_VERSION_MAX;
+        if state.is_up() && state.release < CLUSTER_VERSION_MAX {
+            self.sim
+                .record(&[13, node as u64], || format!("n{} is to be upgraded", node + 1));
+            state.shut_down(&mut self.sim);
+        }
     }
 
     /// Plans a node's start, and its connections.
@@ -230,6 +244,9 @@ impl Cluster {
         self.network.recover();
         self.network.break_congested(&mut self.sim);
         for node in 0..self.nodes.len() {
+            if self.sim.plan.upgrade.is_some() {
+                self.upgrade(node);
+            }
             if self.nodes[node].is_stopping() {
                 self.kill(node);
             }
@@ -315,7 +332,7 @@ impl Cluster {
                 side,
                 Input::PeerUp {
                     store,
-                    version: self.release,
+                    version: self.nodes[side].release.min(self.nodes[other].release),
                     timing: Some(self.sim.plan.timing_of(other)),
                 },
             );

@@ -1,6 +1,6 @@
 //! A machine: disks and clocks that outlive the processes on it.
 
-use quorate_proto::{Feature, Service, SessionTotals};
+use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Service, SessionTotals};
 use quorate_storage::disk::SimDisk;
 use quorate_storage::engine::ModelDisk;
 use quorate_storage::{Identity, Incarnation, ShardId, StoreId};
@@ -40,6 +40,10 @@ pub(crate) struct Node {
     pub(crate) service: Option<Service>,
     /// How often its store was told that it is removed.
     pub(crate) told_removed: u64,
+    /// The newest cluster version that its last process knows, and that the next one will. All run today's code: a node of
+    /// an older release is one that announces no newer version to its peers.
+    pub(crate) release: u16,
+    pub(crate) installed_release: u16,
     pub(crate) clock: Clock,
     pub(crate) disks: Disks,
     pub(crate) process: Option<Process>,
@@ -81,6 +85,8 @@ impl Node {
             identity,
             service,
             told_removed: 0,
+            release: CLUSTER_VERSION_MAX,
+            installed_release: CLUSTER_VERSION_MAX,
             clock,
             disks: Disks::new(disk_seed),
             process: None,
@@ -105,6 +111,11 @@ impl Node {
 
     pub(crate) fn is_up(&self) -> bool {
         self.process.is_some()
+    }
+
+    /// Connections that begin from now on take it for a node of this release, and so do its later processes.
+    pub(crate) fn set_release(&mut self, version: u16) {
+        (self.release, self.installed_release) = (version, version);
     }
 
     /// Whether it is up, and all its workers have heard that the cluster has switched to a feature.
@@ -174,6 +185,7 @@ impl Node {
         let mut options = sim.plan.store_of(self.at);
         options.seed = sim.rng.next_u64();
         self.life += 1;
+        self.release = self.installed_release;
         self.turn_planned = false;
         self.is_stopping = false;
         let times = self.clock.times(sim.now_us);
@@ -189,6 +201,7 @@ impl Node {
             machines: sim.plan.nodes + sim.plan.spares,
             options,
             log_options: sim.plan.log.clone(),
+            large_batch_bytes: sim.plan.disk.large_batch_bytes,
             bootstrap,
             disk: &self.disks.log,
             engine: &self.disks.engine,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_controller::Controller;
+use quorate_member::LogQueue;
 use quorate_proto::{Labels, PeerMessage};
 use quorate_storage::disk::{Disk, SimDisk, is_down};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
@@ -59,6 +60,7 @@ pub(crate) struct Startup<'a> {
     pub(crate) machines: u64,
     pub(crate) options: StoreOptions,
     pub(crate) log_options: LogOptions,
+    pub(crate) large_batch_bytes: Option<u64>,
     pub(crate) bootstrap: &'a Bootstrap,
     pub(crate) disk: &'a SimDisk,
     pub(crate) engine: &'a ModelDisk,
@@ -126,7 +128,10 @@ impl Process {
         )?;
         let workers = stores.into_iter().zip(logs).map(|(store, log)| {
             let sessions = Sessions::new(startup.identity, startup.machines, startup.process);
-            Worker::new(store, log, sessions)
+            let queue = startup
+                .large_batch_bytes
+                .map_or_else(LogQueue::default, LogQueue::with_steps_from);
+            Worker::new(store, log, queue, sessions)
         });
         let mut process = Self {
             workers: workers.collect(),

@@ -1,12 +1,15 @@
 //! One worker of a process: its store, its Raft log and its clients' sessions, driven turn by turn exactly as the server does it.
 //!
 //! A turn takes the inputs that have come in, then advances, sends, applies and answers until nothing is left
-//! to do. Log batches are written at once, in order; their sync, and the engine's, complete later.
+//! to do. Log batches go through the server's queue: small ones are written at once, a large one in steps between syncs.
+//! The syncs of the log and of the engine complete later.
 
 use std::collections::VecDeque;
 
+use quorate_member::{Durable, LogQueue};
 use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_raft::Entry;
+use quorate_storage::ShardId;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
 use quorate_storage::engine::{BatchSeq, Engine, ModelEngine};
 use quorate_storage::log::RaftLog;
@@ -39,9 +42,14 @@ fn has_no_room(id: RequestId) -> bool {
 pub(crate) struct Worker {
     pub(crate) store: Store<ModelEngine>,
     log: RaftLog<PrefixedDisk<SimDisk>>,
-    /// Written and not yet reported as durable; the second: what the sync under way will report.
-    written: Option<LogToken>,
-    syncing: Option<LogToken>,
+    queue: LogQueue,
+    /// What the sync under way will report.
+    syncing: Option<Vec<Durable>>,
+    /// Steps of a large batch to be written after that sync. The number grows, so that a large batch on small segments
+    /// does not take hundreds of syncs.
+    steps: u64,
+    /// Batches that became durable before an older one, until the next turn.
+    overtaken: Vec<(LogToken, Vec<ShardId>)>,
     pub(super) inbox: VecDeque<Input>,
     pub(super) mail: VecDeque<WorkerMessage>,
     pub(super) sessions: Sessions,
@@ -58,13 +66,16 @@ impl Worker {
     pub(super) fn new(
         store: Store<ModelEngine>,
         log: RaftLog<PrefixedDisk<SimDisk>>,
+        queue: LogQueue,
         sessions: Sessions,
     ) -> Self {
         Self {
             store,
             log,
-            written: None,
+            queue,
             syncing: None,
+            steps: 1,
+            overtaken: Vec::new(),
             inbox: VecDeque::new(),
             mail: VecDeque::new(),
             sessions,
@@ -79,6 +90,7 @@ impl Worker {
     pub(super) fn has_work(&self) -> bool {
         self.has_mail()
             || !self.inbox.is_empty()
+            || !self.overtaken.is_empty()
             || !self.sessions.arrivals.is_empty()
             || !self.rounds.ended.is_empty()
             || !self.jobs.ended.is_empty()
@@ -158,6 +170,10 @@ impl Worker {
                 Input::Client(request) if self.takes_shortcut(times, &request) => {}
                 input => self.store.handle(times, input)?,
             }
+        }
+        for (token, shards) in self.overtaken.drain(..) {
+            turn.coverage.log_overtakes += 1;
+            self.store.log_overtaken(token, &shards)?;
         }
         sessions.take_arrivals(self, times, turn)?;
         for rounded in self.rounds.ended.drain(..) {
@@ -241,34 +257,55 @@ impl Worker {
         effects.stores = None;
         turn.make_durable
             .extend(effects.make_durable.take().map(|up_to| (worker.number, up_to)));
-        for (token, batch) in std::mem::take(&mut effects.log) {
-            let written = self.log.write(&batch);
-            turn.log.extend(batch.ops);
-            written?;
-            self.written = Some(token);
+        for write in std::mem::take(&mut effects.log) {
+            turn.log.extend_from_slice(&write.1.ops);
+            self.queue.write(&mut self.log, write)?;
             if self.syncing.is_none() {
-                self.syncing = Some(token);
+                self.syncing = Some(Vec::new());
                 turn.begin_sync.push(worker.number);
             }
         }
         // A sync that begins in this turn covers all of the turn.
-        if turn.begin_sync.contains(&worker.number) {
-            self.syncing = self.written;
+        if let Some(syncing) = self
+            .syncing
+            .as_mut()
+            .filter(|_| turn.begin_sync.contains(&worker.number))
+        {
+            syncing.extend(self.queue.take_written());
         }
         Ok(())
     }
 
     /// The sync under way ends. Returns whether another one begins.
     pub(super) fn synced(&mut self) -> Result<bool, Stop> {
-        let Some(token) = self.syncing.take() else {
+        let Some(durable) = self.syncing.take() else {
             return Ok(false);
         };
         self.log.sync()?;
-        self.inbox.push_back(Input::LogWritten { token });
-        if self.written > Some(token) {
-            self.syncing = self.written;
+        let mut newest = None;
+        for durable in durable {
+            match durable {
+                Durable::UpTo(token) => newest = Some(token),
+                Durable::Ahead(token, shards) => self.overtaken.push((token, shards)),
+            }
         }
+        self.inbox.extend(newest.map(|token| Input::LogWritten { token }));
+        self.write_steps()?;
+        let written = self.queue.take_written();
+        self.syncing = (!written.is_empty() || self.queue.is_busy()).then_some(written);
         Ok(self.syncing.is_some())
+    }
+
+    /// Goes on with the large batch, if there is one.
+    fn write_steps(&mut self) -> Result<(), Stop> {
+        for _ in 0..self.steps {
+            if !self.queue.is_busy() || self.queue.step(&mut self.log)? {
+                self.steps = 1;
+                return Ok(());
+            }
+        }
+        self.steps *= 4;
+        Ok(())
     }
 
     /// The engine's "make durable" ends.
@@ -278,10 +315,10 @@ impl Worker {
         Ok(())
     }
 
-    /// Housekeeping of the log.
+    /// Housekeeping of the log. As in the server, it waits while a large batch is written.
     pub(super) fn maintain(&mut self) -> Result<(), Stop> {
         for _ in 0..=MAINTAIN_STEPS {
-            if !self.log.maintain()? {
+            if self.queue.is_busy() || !self.log.maintain()? {
                 return Ok(());
             }
         }

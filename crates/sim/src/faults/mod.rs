@@ -297,7 +297,8 @@ impl Faults {
             | Fault::Reordering
             | Fault::DieAtStart
             | Fault::LargeValues
-            | Fault::SmallDisk => {}
+            | Fault::SmallDisk
+            | Fault::Upgrade => {}
         }
     }
 

@@ -20,6 +20,7 @@ mod map;
 mod placed;
 
 use quorate_controller::{END_US, REST_US};
+use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_store::HEARTBEAT_EVERY_TICKS;
 
 use crate::cluster::LastTask;
@@ -40,6 +41,8 @@ const TRANSACTIONS_US: u64 = 60_000_000;
 /// Heartbeats within which the map is right: one that was lost takes two, and a store that was told of another leader begins
 /// again.
 const MAP_HEARTBEATS: u64 = 10;
+/// Ticks within which all nodes have heard of a new cluster version: some ask for it, at growing intervals.
+const SWITCH_TICKS: u64 = 600;
 /// Ticks within which nothing is left behind: at each, a part of what one replica left is dropped.
 const ERASED_TICKS: u64 = 600;
 
@@ -88,6 +91,7 @@ impl World {
         self.wait(property, until_us, 2_000, |world| {
             Ok(Users::in_doubt(&world.cluster))
         })?;
+        self.finish_upgrade()?;
         self.finish_ordered()?;
         let answered_us = self.now_us();
         if is_scheduled {
@@ -178,6 +182,27 @@ impl World {
         self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)?;
         self.transactions.begin_last(&mut self.cluster);
         self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)
+    }
+
+    fn finish_upgrade(&mut self) -> Result<(), Violation> {
+        let plan = &self.cluster.sim.plan;
+        if plan.upgrade.is_none() {
+            return Ok(());
+        }
+        let until_us = self.now_us() + SWITCH_TICKS * plan.store.tick_us;
+        let property = "the cluster's version rises once all nodes are upgraded";
+        self.wait(property, until_us, 20_000, |world| {
+            let is_behind = |node: &usize| {
+                let process = world.cluster.nodes[*node].process.as_ref();
+                process.is_none_or(|process| {
+                    process
+                        .stores()
+                        .any(|store| store.version() < CLUSTER_VERSION_MAX)
+                })
+            };
+            let behind = world.cluster.members().into_iter().find(is_behind);
+            Ok(behind.map(|node| format!("node {} has not switched", node + 1)))
+        })
     }
 
     fn finish_ordered(&mut self) -> Result<(), Violation> {

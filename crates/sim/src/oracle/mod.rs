@@ -20,6 +20,7 @@
 //! | every slot is in exactly one shard | | `ranges`, and by each store's routes `coverage` |
 //! | members are who they are said to be | rules M | `members` |
 //! | configs are numbered, whole and balanced | | `configs` |
+//! | a node gets only what its release knows | | `releases` |
 //! | the log stays within its bounds | | `log_bounds` |
 //! | the schedulers make no shard less safe | | `tolerance` |
 
@@ -39,6 +40,7 @@ mod members;
 mod mirror;
 mod overviews;
 mod ranges;
+mod releases;
 mod shard_time;
 mod split_lease;
 mod state_machine;

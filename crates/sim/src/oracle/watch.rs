@@ -10,7 +10,7 @@ use quorate_store::{ClientOutcome, ReplicaStatus, replicas_wanted};
 use super::configs::decides;
 use super::leases::{Leases, Standing};
 use super::mirror::hash_of;
-use super::{Oracles, coverage, key_counts, structure};
+use super::{Oracles, coverage, key_counts, releases, structure};
 use crate::cluster::{Cluster, Process, Turn, node_of};
 use crate::plan::{Fault, Plan};
 use crate::violation::Violation;
@@ -75,6 +75,7 @@ impl Oracles {
         if let Some(process) = &state.process {
             check_leaving(process, node, &turn.log)?;
         }
+        releases::check(cluster, node, turn)?;
         let decided = self.entries_applied(cluster, workload, node, turn)?;
         if turn.stop.is_some() {
             // It died of this turn; the controller's state is looked at when another replica applies the entry.

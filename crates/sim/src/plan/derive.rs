@@ -9,7 +9,7 @@ use super::fault::is_used;
 use super::workloads::Workloads;
 use super::{
     BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
-    QueuePlan, Size, TransactionPlan,
+    QueuePlan, Size, TransactionPlan, UpgradePlan,
 };
 use crate::rng::Rng;
 
@@ -55,10 +55,11 @@ impl Plan {
         if faults.iter().all(|(fault, _)| *fault != Fault::Rot) {
             store.schedule = schedule(seed, profile, is_placed);
         }
+        faults.extend(UpgradePlan::is_drawn(seed, profile).then_some((Fault::Upgrade, 0)));
         let uses = |fault| is_used(&faults, options.faults.as_ref(), fault);
         let bulk = BulkPlan::derive(seed, uses, &mut store, &log);
         let net = net_plan(profile, &store, uses, rng);
-        let disk = disk_plan(rng);
+        let disk = disk_plan(seed, profile, rng);
         let mut load = load_plan(is_full, rng, apart);
         let (fault_ms, fault_gap_us) = if is_full {
             (rng.range(60_000, 70_000), rng.range_log(200_000, 5_000_000))
@@ -129,6 +130,7 @@ impl Plan {
             queues,
             ordered,
             transactions: None,
+            upgrade: None,
             round_us: None,
             job_us: None,
             has_lulls,
@@ -143,6 +145,7 @@ impl Plan {
         if workloads.transactions {
             plan.load_with_transactions(options, apart);
         }
+        plan.upgrade = UpgradePlan::derive(seed, &plan).filter(|_| plan.uses(Fault::Upgrade));
         plan
     }
 
@@ -466,12 +469,15 @@ fn ordered_plan(rng: &mut Rng) -> OrderedPlan {
     }
 }
 
-fn disk_plan(rng: &mut Rng) -> DiskPlan {
+fn disk_plan(seed: u64, profile: Profile, rng: &mut Rng) -> DiskPlan {
+    let mut large = Rng::new(seed ^ 0x1A26_EBA7);
     let sync_us_min = rng.range_log(20, 2_000);
     DiskPlan {
         sync_us_min,
         sync_us_max: sync_us_min + rng.range_log(20, 10_000),
         durable_us_max: rng.range_log(100, 200_000),
+        // No batch comes near the server's 4 MiB, so half of the seeds lower that size.
+        large_batch_bytes: (profile != Profile::Calm && large.one_in(2)).then(|| large.range_log(80, 2_000)),
     }
 }
 

@@ -111,6 +111,8 @@ faults! {
     LargeValues = "large-values",
     /// All through: disks are so small that the nodes' own writes fill them.
     SmallDisk = "small-disk",
+    /// All through: the cluster begins with an older release, and its nodes are upgraded one after the other.
+    Upgrade = "upgrade",
     /// A node is struck at a step of a transaction over shards.
     MidBatch = "mid-batch",
 }
@@ -136,6 +138,7 @@ impl Fault {
                 | Fault::DieAtStart
                 | Fault::LargeValues
                 | Fault::SmallDisk
+                | Fault::Upgrade
         )
     }
 }

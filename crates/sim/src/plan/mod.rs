@@ -8,6 +8,7 @@ mod fault;
 mod options;
 mod profile;
 mod schedule;
+mod upgrade;
 mod workloads;
 
 use bytes::Bytes;
@@ -21,6 +22,7 @@ pub use fault::Fault;
 pub use options::{Options, Size};
 pub use profile::Profile;
 pub(crate) use schedule::{Schedule, Strike};
+pub use upgrade::UpgradePlan;
 
 /// How long messages usually take, between the fastest and the slowest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -85,6 +87,8 @@ pub struct DiskPlan {
     pub sync_us_max: u64,
     /// Slowest usual "make durable" of the engine.
     pub durable_us_max: u64,
+    /// Log batches of at least this size are written in steps, and smaller ones may pass them. `None`: as in the server.
+    pub large_batch_bytes: Option<u64>,
 }
 
 /// Client behaviour.
@@ -188,6 +192,8 @@ pub struct Plan {
     pub ordered: Option<OrderedPlan>,
     /// Transactions over shards. They flush, so they take the place of all other load on Redis's keys.
     pub transactions: Option<TransactionPlan>,
+    /// A rolling upgrade, in some seeds.
+    pub upgrade: Option<UpgradePlan>,
     /// Virtual microseconds that every round of scripts takes; none: it is left to chance.
     pub round_us: Option<u64>,
     /// The same for jobs.

@@ -252,7 +252,10 @@ impl World {
 
     /// Connections that begin from now on agree on this version, as between nodes of the release that has it.
     pub fn set_release(&mut self, version: u16) {
-        self.cluster.release = version;
+        self.cluster
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.set_release(version));
     }
 
     /// A node gets a message as if another one had sent it.

@@ -1,0 +1,132 @@
+//! During a rolling upgrade no node gets a message or an entry that its release does not know, and the cluster switches
+//! only to a version that all its stores know. A real node would stop at either.
+
+use quorate_proto::{
+    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, Outcome, PeerMessage, PubSubMessage,
+    feature_of,
+};
+use quorate_raft::{MessageBody, Payload};
+
+use crate::cluster::{Cluster, Turn, node_of};
+use crate::violation::Violation;
+
+const KNOWN: &str = "a node gets only what its release knows";
+
+/// A process had a turn.
+pub(super) fn check(cluster: &mut Cluster, node: usize, turn: &Turn) -> Result<(), Violation> {
+    let Some(upgrade) = &cluster.sim.plan.upgrade else {
+        return Ok(());
+    };
+    let (sender, coverage) = (&cluster.nodes[node], &mut cluster.sim.counts.coverage);
+    for (to, message) in &turn.sends {
+        // The transport refuses a removed store that is too old.
+        let Some(receiver) = cluster
+            .nodes
+            .get(node_of(*to))
+            .filter(|receiver| receiver.is_member())
+        else {
+            continue;
+        };
+        coverage.mixed_messages += u64::from(receiver.release != sender.release);
+        if version_of(message) > receiver.release {
+            let detail = format!(
+                "node {} sends store {to} of release {}: {message:?}",
+                node + 1,
+                receiver.release
+            );
+            return Err(Violation::new(KNOWN, detail));
+        }
+    }
+    let stores = sender.process.iter().flat_map(|process| process.stores());
+    let version = stores
+        .map(|store| store.version())
+        .max()
+        .unwrap_or(CLUSTER_VERSION_MIN);
+    if let Some(old) = cluster
+        .nodes
+        .iter()
+        .position(|other| other.is_member() && other.release < version)
+    {
+        let detail = format!(
+            "node {} is at version {version}, which node {} does not know",
+            node + 1,
+            old + 1
+        );
+        return Err(Violation::new(KNOWN, detail));
+    }
+    if version > upgrade.from && !cluster.sim.is_healing {
+        coverage.upgrades_under_faults = 1;
+    }
+    Ok(())
+}
+
+/// The oldest release that can read a message. A kind that is not listed here counts as new in the newest release.
+fn version_of(message: &PeerMessage) -> u16 {
+    let feature = match message {
+        PeerMessage::Raft(envelope) => {
+            let MessageBody::Append { entries, .. } = &envelope.message.body else {
+                return CLUSTER_VERSION_MIN;
+            };
+            let features = entries.iter().filter_map(|entry| match &entry.payload {
+                Payload::Normal(data) => feature_of(data),
+                Payload::ConfChange(_) => None,
+            });
+            features.max_by_key(|feature| feature.since())
+        }
+        PeerMessage::Request(request) => match &request.body {
+            ForwardBody::Write(op) => op.feature(),
+            ForwardBody::Read(query) => query.feature(),
+            ForwardBody::Manage(_) => None,
+        },
+        PeerMessage::Response(response) => match response.outcome {
+            Outcome::TooLong(_) => Some(Feature::LimitedReads),
+            Outcome::LeavesSlot | Outcome::Late { .. } => Some(Feature::CrossShard),
+            Outcome::Working(_) => Some(Feature::LargeKeys),
+            _ => None,
+        },
+        PeerMessage::PubSub(message) => return version_of_pubsub(message),
+        PeerMessage::Users(_) => Some(Feature::Users),
+        PeerMessage::LimitedRead { .. } => Some(Feature::LimitedReads),
+        PeerMessage::Clients(_) => Some(Feature::ClientLists),
+        PeerMessage::FirstRegion(_) => Some(Feature::OrderedKeys),
+        PeerMessage::Atomic(_) => Some(Feature::CrossShard),
+        PeerMessage::Pulse(_) => Some(Feature::Sleep),
+        other if is_of_first_release(other) => None,
+        _ => return CLUSTER_VERSION_MAX,
+    };
+    feature.map_or(CLUSTER_VERSION_MIN, Feature::since)
+}
+
+fn is_of_first_release(message: &PeerMessage) -> bool {
+    use PeerMessage as M;
+    matches!(
+        message,
+        M::SnapshotChunk(_)
+            | M::SnapshotAck(_)
+            | M::SnapshotRequest(_)
+            | M::SnapshotReport(_)
+            | M::TermQuery(_)
+            | M::TermAnswer(_)
+            | M::StoreHealth(_)
+            | M::ShardInfo(_)
+            | M::ShardQuery { .. }
+            | M::Heartbeat(_)
+            | M::HeartbeatAnswer(_)
+            | M::Survivors(_)
+            | M::Recover(_)
+    )
+}
+
+fn version_of_pubsub(message: &PubSubMessage) -> u16 {
+    use PubSubMessage as M;
+    if matches!(message, M::Published(_) | M::Subscribers { .. } | M::KeyEvents(_)) {
+        Feature::Queues.since()
+    } else if matches!(
+        message,
+        M::Chained { .. } | M::Probe(_) | M::Echo(_) | M::Handover(_) | M::Changed { .. }
+    ) {
+        Feature::Probes.since()
+    } else {
+        CLUSTER_VERSION_MAX
+    }
+}

@@ -1,0 +1,42 @@
+//! A rolling upgrade during the phase with faults.
+
+use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature};
+
+use super::{Plan, Profile};
+use crate::rng::Rng;
+
+/// The founders of the cluster begin with an older release, and are upgraded one after the other. Machines that join have
+/// the newest release.
+#[derive(Clone, Debug)]
+pub struct UpgradePlan {
+    /// The cluster version of the older release.
+    pub from: u16,
+    /// For each founder, the virtual time at which it is upgraded.
+    pub at_us: Vec<u64>,
+}
+
+impl UpgradePlan {
+    /// A quarter of the seeds of profile everything have an upgrade.
+    pub(super) fn is_drawn(seed: u64, profile: Profile) -> bool {
+        profile == Profile::Everything && Rng::new(seed ^ 0x0B62_ADE0).one_in(4)
+    }
+
+    /// `None` for a cluster with one founder: only its peers keep a simulated node from switching to the newest version.
+    pub(super) fn derive(seed: u64, plan: &Plan) -> Option<Self> {
+        let mut rng = Rng::new(seed ^ 0x0B62_ADE1);
+        // The first version, or one whose WATCH sees every change: the versions between promise less than the judges demand.
+        let from = match rng.below(6) {
+            0 => CLUSTER_VERSION_MIN,
+            1 | 2 => rng.range(Feature::Watches.since().into(), (CLUSTER_VERSION_MAX - 1).into()) as u16,
+            _ => CLUSTER_VERSION_MAX - 1,
+        };
+        let needed = plan
+            .transactions
+            .map_or(CLUSTER_VERSION_MIN, |_| Feature::CrossShard.since());
+        let at_us = (0..plan.first).map(|_| rng.range(plan.fault_us / 5, plan.fault_us * 3 / 5));
+        (plan.first > 1).then(|| Self {
+            from: from.max(needed),
+            at_us: at_us.collect(),
+        })
+    }
+}
