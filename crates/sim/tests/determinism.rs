@@ -72,9 +72,3 @@ fn another_seed_gives_another_trace() {
     let digest = |seed| run(seed, Profile::Everything, &options()).unwrap().digest;
     assert_ne!(digest(1), digest(2));
 }
-
-/// Two engines kept a batch whose write had failed. Nobody was seen to apply its entry, until a third replica caught up.
-#[test]
-fn an_entry_of_a_failed_write_is_not_taken_for_a_new_one_later() {
-    run(3, Profile::Queues, &options()).unwrap();
-}

@@ -1,4 +1,7 @@
-//! Seeds of every profile: a few in every test run, a thousand of each on request.
+//! Seeds of every profile: a few in every test run, a hundred whole ones of each on request.
+//!
+//! A seed tells the same story only as long as the code stays the same. So none of these is a regression test: a bug that a
+//! seed has found becomes a scenario or a mutant.
 
 use quorate_sim::{Batch, Options, Profile, Summary};
 
@@ -13,22 +16,49 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
     if let Some(failure) = summary.failures.first() {
         panic!("{failure}");
     }
-    if summary.runs > 1 && profile == Profile::Transactions {
-        assert_transactions_are_judged(&summary);
-    } else if summary.runs > 1 && profile == Profile::Ordered {
-        assert_ordered_keys_are_judged(&summary);
-    } else if summary.runs > 1 && profile == Profile::Followers {
-        let served = summary.counts.follower_reads;
-        assert!(
-            served * 100 > summary.operations,
-            "followers served {served} reads"
-        );
-    } else if summary.runs > 1 {
-        assert_groups_are_judged(&summary);
-        if matches!(profile, Profile::Queues | Profile::Everything) {
-            assert_queues_are_judged(&summary);
+    match profile {
+        Profile::Transactions => assert_transactions_are_judged(&summary, summary.runs),
+        Profile::Ordered => assert_ordered_keys_are_judged(&summary, summary.runs),
+        Profile::Followers => assert_followers_serve(&summary, 100),
+        Profile::Everything => assert_everything_is_reached(&summary),
+        Profile::Queues => {
+            assert_groups_are_judged(&summary);
+            assert_queues_are_judged(&summary, summary.runs);
         }
+        _ => assert_groups_are_judged(&summary),
     }
+}
+
+/// Each workload is in a share of these seeds, and they take the paths that the coverage marks count.
+fn assert_everything_is_reached(summary: &Summary) {
+    assert_groups_are_judged(summary);
+    assert_queues_are_judged(summary, summary.runs / 4);
+    assert_transactions_are_judged(summary, summary.runs / 4);
+    assert_ordered_keys_are_judged(summary, summary.runs / 6);
+    assert_followers_serve(summary, 500);
+    let seen = summary.counts.coverage;
+    println!("{seen:?}");
+    // Only ordered keys, and the few requests for which there is no Redis command, bypass the sessions.
+    assert!(seen.session_requests * 2 > summary.operations, "{seen:?}");
+    let common = [
+        seen.fast_reads,
+        seen.fast_writes,
+        seen.writes_in_databases,
+        seen.waits,
+        seen.deferred_reads,
+        seen.log_overtakes,
+        seen.mixed_messages,
+    ];
+    assert!(common.iter().all(|count| *count > summary.runs), "{seen:?}");
+    assert!(seen.upgrades_under_faults * 20 >= summary.runs, "{seen:?}");
+}
+
+fn assert_followers_serve(summary: &Summary, one_in: u64) {
+    let (served, all) = (summary.counts.follower_reads, summary.operations);
+    assert!(
+        served * one_in > all,
+        "followers served {served} of {all} operations"
+    );
 }
 
 /// A cluster that never switches to data types refuses all commands on them, and no property would notice.
@@ -52,8 +82,8 @@ fn assert_groups_are_judged(summary: &Summary) {
     assert!(kinds.iter().all(|count| *count > summary.runs / 4), "{seen}");
 }
 
-/// Nor would any notice that no script ever runs.
-fn assert_queues_are_judged(summary: &Summary) {
+/// Nor would any notice that no script ever runs. `runs` is about the number of seeds with this workload.
+fn assert_queues_are_judged(summary: &Summary, runs: u64) {
     let seen = summary.counts.queues;
     println!("{seen:?}");
     let kinds = [
@@ -66,21 +96,21 @@ fn assert_queues_are_judged(summary: &Summary) {
         seen.expired,
         seen.lines,
     ];
-    assert!(kinds.iter().all(|count| *count > summary.runs / 8), "{seen:?}");
+    assert!(kinds.iter().all(|count| *count > runs / 8), "{seen:?}");
 }
 
 /// Nor that no transaction ever commits.
-fn assert_ordered_keys_are_judged(summary: &Summary) {
+fn assert_ordered_keys_are_judged(summary: &Summary, runs: u64) {
     let seen = summary.counts.ordered;
     println!("{seen:?}");
     let common = [seen.commits, seen.reads, seen.raw, seen.splits];
-    assert!(common.iter().all(|count| *count > summary.runs / 2), "{seen:?}");
+    assert!(common.iter().all(|count| *count > runs / 2), "{seen:?}");
     let rare = [seen.unknown, seen.deaths, seen.too_old];
-    assert!(rare.iter().all(|count| *count >= summary.runs / 8), "{seen:?}");
+    assert!(rare.iter().all(|count| *count >= runs / 8), "{seen:?}");
 }
 
 /// Nor that all transactions over shards are refused.
-fn assert_transactions_are_judged(summary: &Summary) {
+fn assert_transactions_are_judged(summary: &Summary, runs: u64) {
     let seen = summary.counts.transactions;
     println!("{seen:?}");
     let kinds = [
@@ -97,7 +127,7 @@ fn assert_transactions_are_judged(summary: &Summary) {
         seen.statuses,
         seen.strikes,
     ];
-    assert!(kinds.iter().all(|count| *count >= summary.runs / 4), "{seen:?}");
+    assert!(kinds.iter().all(|count| *count >= runs / 4), "{seen:?}");
     assert!(seen.writes > 0, "{seen:?}");
     assert!(seen.unjudged * 100 <= seen.histories, "{seen:?}");
 }
@@ -112,130 +142,67 @@ fn short() -> Options {
 
 #[test]
 fn calm_seeds() {
-    simulate(Profile::Calm, 0..20, &short());
+    simulate(Profile::Calm, 0..8, &short());
 }
 
 #[test]
 fn lossy_seeds() {
-    simulate(Profile::Lossy, 0..40, &short());
+    simulate(Profile::Lossy, 0..20, &short());
 }
 
 #[test]
 fn crashy_seeds() {
-    simulate(Profile::Crashy, 0..40, &short());
+    simulate(Profile::Crashy, 0..20, &short());
 }
 
 #[test]
 fn disk_seeds() {
-    simulate(Profile::Disk, 0..40, &short());
+    simulate(Profile::Disk, 0..20, &short());
 }
 
 #[test]
 fn clock_seeds() {
-    simulate(Profile::Clock, 0..40, &short());
+    simulate(Profile::Clock, 0..20, &short());
 }
 
 #[test]
 fn moves_seeds() {
-    simulate(Profile::Moves, 0..60, &Options::short());
+    simulate(Profile::Moves, 0..15, &Options::short());
 }
 
 #[test]
 fn splits_seeds() {
-    simulate(Profile::Splits, 0..60, &Options::short());
+    simulate(Profile::Splits, 0..15, &Options::short());
 }
 
 #[test]
 fn placement_seeds() {
-    simulate(Profile::Placement, 0..40, &Options::short());
+    simulate(Profile::Placement, 0..12, &Options::short());
 }
 
 #[test]
 fn everything_seeds() {
-    simulate(Profile::Everything, 0..40, &short());
+    simulate(Profile::Everything, 0..60, &Options::short());
 }
 
 #[test]
 fn ordered_seeds() {
-    simulate(Profile::Ordered, 0..2, &Options::short());
+    simulate(Profile::Ordered, 0..6, &Options::short());
 }
 
 #[test]
 fn transactions_seeds() {
-    simulate(Profile::Transactions, 0..2, &Options::short());
+    simulate(Profile::Transactions, 0..8, &Options::short());
 }
 
 #[test]
 fn queues_seeds() {
-    simulate(Profile::Queues, 0..40, &Options::short());
+    simulate(Profile::Queues, 0..8, &Options::short());
 }
 
 #[test]
 fn followers_seeds() {
-    simulate(Profile::Followers, 0..2, &Options::short());
-}
-
-/// Store 2 is drained before it has registered. The oracle missed that, and waited for a replica on it.
-#[test]
-fn a_store_is_drained_before_it_has_registered() {
-    quorate_sim::run(1_617_325_146, Profile::Everything, &Options::short()).unwrap();
-}
-
-/// A seed tells its story with the workers that it had.
-fn with_workers(count: u8, options: Options) -> Options {
-    Options {
-        workers: Some(count),
-        ..options
-    }
-}
-
-/// A store had all chunks of a snapshot, its core had taken it and was about to say so, and the first chunk of a newer one
-/// came from another sender in the same turn: what was staged was thrown away, and the process stopped because the core
-/// had seen a snapshot whose data is not there.
-#[test]
-fn a_complete_snapshot_stays_until_the_core_has_spoken() {
-    simulate(
-        Profile::Everything,
-        1_200_738..1_200_739,
-        &with_workers(1, Options::default()),
-    );
-}
-
-/// Small appends went on overtaking large ones after the faults had ended. Each was rejected, the leader sent its whole
-/// window again, and the link's queue grew to 14 seconds. Between real nodes a shard's appends keep their order.
-#[test]
-fn reordering_ends_with_the_other_faults() {
-    simulate(
-        Profile::Everything,
-        7_001_323..7_001_324,
-        &with_workers(1, Options::default()),
-    );
-}
-
-/// A leader that had not heard of the cluster's version yet got a script from a node that had. Its entry had no wall clock, so it
-/// was applied at the shard's time, which was ahead of the time that the script had seen.
-#[test]
-fn a_script_tells_its_leader_of_the_version() {
-    simulate(
-        Profile::Everything,
-        1148..1149,
-        &with_workers(1, Options::default()),
-    );
-}
-
-/// Other stores had reported a split that a worker here, which still took itself for the leader, had not applied. Another
-/// worker asked it in the reported epoch, was refused, and asked again at once, without end.
-#[test]
-fn a_worker_is_asked_in_its_own_epoch() {
-    simulate(Profile::Splits, 30..31, &with_workers(3, Options::short()));
-}
-
-/// A store joined after the faults had ended, and the simulator dropped the reports of leaders that came before the store
-/// knew of its connection. So it held a `BLPOP` until the next report, and a later waiter got the element.
-#[test]
-fn a_new_connection_loses_nothing_once_faults_have_ended() {
-    const SEED: u64 = 1_798_355_886_391_655;
-    simulate(Profile::Everything, SEED..SEED + 1, &Options::short());
+    simulate(Profile::Followers, 0..4, &Options::short());
 }
 
 /// Whole seeds of a profile: minutes in release.

@@ -351,3 +351,32 @@ fn a_leader_sends_the_snapshot_itself_when_it_hears_nothing_of_the_follower() {
     story.end();
     assert_eq!(chunks.borrow().snapshots(), 1, "nobody else did");
 }
+
+/// A store had all chunks of a snapshot, and its core was about to say that it had taken it, when the first chunk of another
+/// one came in the same turn. What was staged was thrown away, and the process stopped at a snapshot without data.
+#[test]
+fn a_complete_snapshot_stays_until_the_core_has_spoken() {
+    let held = Rc::new(RefCell::new((Vec::new(), true)));
+    let seen = Rc::clone(&held);
+    let Story { mut world, away, .. } = story(move |passing| {
+        let (chunks, holds_last) = &mut *seen.borrow_mut();
+        let PeerMessage::SnapshotChunk(chunk) = passing.message else {
+            return false;
+        };
+        chunks.push((passing.from, chunk.clone()));
+        chunk.last && *holds_last
+    });
+    let last = || held.borrow().0.iter().find(|(_, chunk)| chunk.last).cloned();
+    world
+        .wait_until("the last chunk is sent", 20 * SECOND, |_| last().is_some())
+        .unwrap();
+    world.run_for(20 * MILLISECOND).unwrap();
+    let ((from, last), (_, mut another)) = (last().unwrap(), held.borrow().0[0].clone());
+    another.id += 1_000;
+    held.borrow_mut().1 = false;
+    world.forge(from, away, PeerMessage::SnapshotChunk(last));
+    world.forge(from, away, PeerMessage::SnapshotChunk(another));
+    world.run_for(50 * MILLISECOND).unwrap();
+    assert_eq!(world.counters(away).unwrap().snapshots_installed, 1);
+    world.heal_and_check().unwrap();
+}

@@ -283,4 +283,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`host.spaces.drop_data(garbage);`",
         replacement: "",
     },
+    Mutant {
+        area: "versions",
+        name: "new-message-to-an-old-release",
+        breaks: "during an upgrade a node is sent a message at which its release stops",
+        suite: "everything",
+        check: "a node gets only what its release knows",
+        file: "crates/store/src/control/atomic.rs",
+        original: "&& `host.peers.version(to) >= Some(Feature::CrossShard.since())`",
+        replacement: "true",
+    },
 ];

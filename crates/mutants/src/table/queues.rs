@@ -333,4 +333,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`expired.sort_by_key(|(deadline_ms, ..)| *deadline_ms);`",
         replacement: "expired.reverse();",
     },
+    Mutant {
+        area: "scripts",
+        name: "round-in-an-older-version",
+        breaks: "a leader that has not heard of the switch proposes the effects of a script without its wall clock",
+        suite: "scenes",
+        check: "a round begins in the version of its script",
+        file: "crates/store/src/store/rounds.rs",
+        original: "`self.host.note_version(Round::FEATURE.since())?`;",
+        replacement: "()",
+    },
 ];

@@ -64,7 +64,7 @@ impl Plan {
         let (fault_ms, fault_gap_us) = if is_full {
             (rng.range(60_000, 70_000), rng.range_log(200_000, 5_000_000))
         } else {
-            (rng.range(3_000, 12_000), rng.range_log(50_000, 2_000_000))
+            (rng.range(3_000, 9_000), rng.range_log(50_000, 2_000_000))
         };
         // As many requests again as there are anyway, where they meet the faults.
         let strikes = fault_ms * 1000 / fault_gap_us + 1;

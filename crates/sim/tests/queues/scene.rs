@@ -38,13 +38,18 @@ impl Scene {
     pub(super) fn in_world(mut world: World, seed: u64) -> Result<Self, Violation> {
         world.await_queues()?;
         let leader = world.await_leader(1)?;
+        Ok(Self::as_it_is(world, (seed % 2) as u8, leader))
+    }
+
+    /// Waits for nothing.
+    pub(super) fn as_it_is(mut world: World, database: u8, leader: usize) -> Self {
         world.set_round_us(MILLISECOND);
-        Ok(Self {
+        Self {
             world,
-            database: (seed % 2) as u8,
+            database,
             nodes: [leader, (leader + 1) % 3, (leader + 2) % 3],
             sent: 0,
-        })
+        }
     }
 
     /// Commands for a connection of their own; several are a transaction. `eval` is followed by a script.
