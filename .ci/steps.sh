@@ -39,6 +39,13 @@ has_shared() {
   return 1
 }
 
+# has_release COMMIT WHAT_NEEDS_IT
+has_release() {
+  git cat-file -e "$1" 2>/dev/null && return 0
+  cannot_run "$2, because this clone lacks the commit $1"
+  return 1
+}
+
 # debian PROGRAM[:PACKAGE]...
 debian() {
   local pair missing=() sudo=
