@@ -80,6 +80,8 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::Finish(_)
         | Op::Across(_)
         | Op::Decide(_)
+        | Op::DecideAndPublish { .. }
+        | Op::Overdue(_)
         | Op::Ran(_)
         | Op::Split(_) => {}
     }
@@ -244,6 +246,8 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::Finish(_)
         | Op::Across(_)
         | Op::Decide(_)
+        | Op::DecideAndPublish { .. }
+        | Op::Overdue(_)
         | Op::Ran(_)
         | Op::Split(_) => Ok(Answer::Ok),
     }

@@ -184,6 +184,8 @@ impl Model {
             | Op::Across(_)
             | Op::Sets { .. }
             | Op::Decide(_)
+            | Op::DecideAndPublish { .. }
+            | Op::Overdue(_)
             | Op::Ran(_)
             | Op::Walked { .. }
             | Op::Convert { .. }

@@ -45,7 +45,9 @@ impl Shard {
             Publication::KeyEvent { database, event, key } => {
                 format!("{database} {} {}", event.escape_ascii(), key.escape_ascii())
             }
-            Publication::Message { .. } | Publication::Read { .. } => panic!("{publication:?}"),
+            Publication::Message { .. } | Publication::Read { .. } | Publication::Overdue(_) => {
+                panic!("{publication:?}")
+            }
         };
         published.into_iter().map(shown).collect()
     }

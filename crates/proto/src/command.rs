@@ -43,11 +43,11 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_LARGE_KEYS;
+pub const COMMAND_VERSION: u8 = WITH_MESSAGE_ORDER;
 
 /// The version without a wall clock, the one with it, that of commands on all data types, of databases, of users,
-/// of restores, of scripts, of watches, of ordered keys, of transactions over shards, and of large keys. Which of them an
-/// entry has decides how it is applied.
+/// of restores, of scripts, of watches, of ordered keys, of transactions over shards, of large keys, and of ordered
+/// messages. Which of them an entry has decides how it is applied.
 const FIRST_VERSION: u8 = 1;
 const WITH_WALL_CLOCK: u8 = 2;
 const WITH_COMMANDS: u8 = 3;
@@ -59,6 +59,7 @@ const WITH_WATCHES: u8 = 8;
 const WITH_ORDERED_KEYS: u8 = 9;
 const WITH_BATCHES: u8 = 10;
 pub(crate) const WITH_LARGE_KEYS: u8 = 11;
+const WITH_MESSAGE_ORDER: u8 = 12;
 
 /// Set in the flags byte when a session follows the time.
 const FLAG_SESSION: u8 = 1;
@@ -153,6 +154,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_ORDERED_KEYS) => Some(Feature::OrderedKeys),
         Some(&WITH_BATCHES) => Some(Feature::CrossShard),
         Some(&WITH_LARGE_KEYS) => Some(Feature::LargeKeys),
+        Some(&WITH_MESSAGE_ORDER) => Some(Feature::MessageOrder),
         _ => None,
     }
 }

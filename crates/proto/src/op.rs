@@ -223,6 +223,15 @@ wire! {
             /// The key.
             key: Bytes,
         } = 101,
+        /// Publishes [`Publication::Overdue`]. Answers Ok. Proposed by the shard's leader only.
+        Overdue(StoreId) = 180,
+        /// [`Op::Decide`] for a batch with messages or events, which this entry publishes in their order.
+        DecideAndPublish {
+            /// The decision.
+            decide: Box<Decide>,
+            /// What the batch publishes.
+            publications: Vec<Publication>,
+        } = 181,
     }
 
     /// Commands as clients send them, which run one behind the other with nothing between them.
@@ -347,6 +356,7 @@ impl Op {
             Op::Ran(_) => Some(Feature::Queues),
             Op::Walked { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
             Op::Prepare(_) | Op::Finish(_) | Op::Across(_) | Op::Decide(_) => Some(Feature::CrossShard),
+            Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Feature::MessageOrder),
             Op::Control(command) => command.feature(),
             Op::Split(split) if Whole::at(split.border.slot()).is_some() => Some(Feature::CrossShard),
             Op::SettleAt(address) if Whole::at(address.slot()).is_some() => Some(Feature::CrossShard),
@@ -400,6 +410,8 @@ impl Op {
             | Op::Finish(_)
             | Op::Across(_)
             | Op::Decide(_)
+            | Op::DecideAndPublish { .. }
+            | Op::Overdue(_)
             | Op::Ran(_)
             | Op::Split(_) => (None, &[], &[]),
         };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};
-use quorate_storage::ShardId;
+use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
 use crate::probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};
@@ -36,6 +36,32 @@ wire! {
             /// The key.
             key: Bytes,
         } = 96,
+        /// From here on the shard's leader may answer writes before this store has their messages (E10).
+        Overdue(StoreId) = 180,
+    }
+
+    /// Asks all workers of a store whether they have got messages (E9).
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct ReceiptRequest {
+        /// The worker that asks.
+        pub worker: u8,
+        /// Its monotonic clock. Each of its requests has a later time.
+        pub sent_us: u64,
+        /// The last entry of each shard that waits for the receipt.
+        pub entries: Vec<(ShardId, (Term, Index))>,
+    }
+
+    /// One worker's answer to a [`ReceiptRequest`]. No message that it gets later will overtake those entries.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Receipt {
+        /// The worker that has asked.
+        pub asker: u8,
+        /// The time in its request.
+        pub sent_us: u64,
+        /// The worker that answers.
+        pub worker: u8,
+        /// How many workers its store has.
+        pub workers: u8,
     }
 
     /// All that one entry has published.
@@ -120,6 +146,23 @@ wire! {
             /// None: any key may have changed.
             entries: Option<Vec<ChangedKeys>>,
         } = 8,
+        /// In place of `Chained`, from [`Feature::MessageOrder`](crate::Feature::MessageOrder) on.
+        Ordered {
+            /// Nothing was published between that entry and this one.
+            after: EntryMark,
+            /// What this one has.
+            published: Published,
+            /// The sender's term.
+            sent_in: Term,
+            /// The sender knew of matching subscribers at the receiver, and has withheld its answers for their receipt.
+            is_awaited: bool,
+        } = 180,
+        /// A question to all workers.
+        ReceiptRequest(ReceiptRequest) = 181,
+        /// The answer of one.
+        Receipt(Receipt) = 182,
+        /// In place of `Echo`. Its leaders will wait for the receipts of the asking store for at least an election timeout.
+        EchoWithLease(Echo) = 183,
     }
 }
 
@@ -132,6 +175,7 @@ impl Publication {
                 Self::Message { channel, payload, .. } => channel.len() + payload.len(),
                 Self::KeyEvent { event, key, .. } => event.len() + key.len(),
                 Self::Read { key, .. } => key.len(),
+                Self::Overdue(_) => 0,
             }
     }
 }

@@ -38,6 +38,7 @@ mod long_commands;
 mod long_replies;
 mod lookups;
 mod manual;
+mod message_order;
 mod migrate;
 mod modules;
 mod moves;

@@ -86,7 +86,7 @@ counters! {
             connections_accepted: "Client connections accepted.",
             connections_refused: "Client connections refused, too many.",
             subscribers_cut_off: "Connections closed because their client did not read its messages.",
-            subscribers_behind: "Connections closed because messages for their client may have been lost.",
+            subscribers_behind: "Connections closed because messages for their client may have been lost or overtaken.",
             commands: "Commands answered, errors included.",
             error_replies: "Error replies, those inside transactions included.",
             handshakes_failed: "TLS handshakes that failed or timed out.",

@@ -97,6 +97,7 @@ counters! {
             holds: "Batches over shards that shards led here have held slots for.",
             holds_timed_out: "Holds that ended because their coordinator was silent.",
             requests_parked: "Requests that waited for held slots.",
+            receipts_overdue: "Times that a shard has stopped waiting for a node with subscribers, which had not acknowledged its messages.",
             elections: "Elections begun here.",
             wakes: "Times that a sleeping replica here has woken.",
             orders_taken: "Scheduling operations accepted by shards led here.",

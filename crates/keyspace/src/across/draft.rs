@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use quorate_proto::{BatchId, Feature, HoldTicket, Outcome, Prepare, RowRange, Work};
+use quorate_proto::{BatchId, Feature, HoldTicket, Outcome, Prepare, Publication, RowRange, Work};
 use quorate_request::{Address, SLOTS};
 
 use super::fetched::{Fetched, Need};
@@ -166,6 +166,11 @@ impl Draft {
     /// Their outcomes.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         self.written.ran.iter().map(|ran| &ran.effects.outcome)
+    }
+
+    /// What they have published, in order.
+    pub fn publications(&self) -> impl Iterator<Item = &Publication> {
+        self.written.ran.iter().flat_map(|ran| &ran.effects.publications)
     }
 
     /// What they have found.

@@ -124,7 +124,7 @@ impl Transaction {
             (Publication::KeyEvent { database: 0, key, .. }, _)
             | (Publication::Read { key, .. }, Work::Run { database: 0, .. }) => slot_of(key),
             (Publication::KeyEvent { .. } | Publication::Read { .. }, _) => DATABASES_SLOT,
-            (Publication::Message { .. }, work) => home_slot(work),
+            (Publication::Message { .. } | Publication::Overdue(_), work) => home_slot(work),
         }
     }
 

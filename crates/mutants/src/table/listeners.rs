@@ -49,7 +49,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E5: a restarted leader says that nothing was published before",
         suite: "scenes",
         check: "subscriptions end if messages are lost",
-        file: "crates/store/src/model/redis/mod.rs",
+        file: "crates/store/src/model/redis/pubsub.rs",
         original: "if `applied.index <= FIRST.0` {",
         replacement: "true",
     },

@@ -12,6 +12,7 @@ mod health;
 mod holds;
 mod key_spaces;
 mod listeners;
+mod message_order;
 mod ordered;
 mod persistence;
 mod pipelines;
@@ -107,6 +108,7 @@ pub fn mutants() -> Vec<Mutant> {
         ordered::MUTANTS,
         queues::MUTANTS,
         listeners::MUTANTS,
+        message_order::MUTANTS,
         watches::MUTANTS,
         counts::MUTANTS,
         fields::MUTANTS,

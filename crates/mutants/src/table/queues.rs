@@ -260,7 +260,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "queues",
         check: "a leader sends every message that it keeps",
         file: "crates/store/src/model/redis/pubsub.rs",
-        original: "self.late(|of| `of == shard`)",
+        original: "filter(|(_, link)| `link.published.shard == shard`)",
         replacement: "false",
     },
     Mutant {
@@ -281,7 +281,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a leader sends every message that it keeps",
         file: "crates/store/src/model/redis/pubsub.rs",
         original: "``self.tail_bytes += bytes_of(&link);",
-        replacement: "if !leads { return; }",
+        replacement: "if duty == Duty::Follower { return; }",
     },
     Mutant {
         area: "messages",

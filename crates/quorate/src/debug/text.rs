@@ -365,6 +365,14 @@ fn op(of: &Op) -> String {
             Some((batch, _)) => format!("decide {batch}"),
             None => format!("forget {} decisions", decide.forgets.len()),
         },
+        Op::DecideAndPublish { decide, publications } => {
+            format!(
+                "{}, publish {}",
+                op(&Op::Decide(decide.clone())),
+                publications.len()
+            )
+        }
+        Op::Overdue(store) => format!("(the receipts of store {store} are overdue)"),
         Op::Finish(finish) if finish.commits => format!("commit {}", finish.batch),
         Op::Finish(finish) => format!("abort {}", finish.batch),
         Op::Flush => "FLUSHALL".to_owned(),

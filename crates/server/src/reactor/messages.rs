@@ -58,6 +58,10 @@ enum Recipients {
 impl Reactor {
     /// A subscription begins or ends.
     pub(super) fn subscribe(&mut self, connection: u32, topic: Topic, is_on: bool) -> Result<(), RunError> {
+        // E11: the store has checked the order of the waiting messages only for the subscribers so far.
+        if is_on && self.store.effects().notices.is_empty() {
+            self.deliver_published();
+        }
         let count = self.subscribers.set(connection, &topic, is_on);
         Ok(self
             .store
@@ -136,8 +140,8 @@ impl Reactor {
                         };
                         self.deliver_on(Topic { kind, name: channel }, &payload, until_ms, Recipients::All);
                     }
-                    // It has come as a notice.
-                    Publication::Read { .. } => {}
+                    // The store has dealt with these.
+                    Publication::Read { .. } | Publication::Overdue(_) => {}
                     Publication::KeyEvent { database, event, key } => {
                         let by_key = events.by_key().then_some(("keyspace", &key, &event));
                         let by_event = events.by_event().then_some(("keyevent", &event, &key));
@@ -243,7 +247,7 @@ impl Reactor {
             self.counters.subscribers_behind += clients;
             tracing::warn!(
                 clients,
-                "subscribers' connections closed: messages may have been lost on the way to this node"
+                "subscribers' connections closed: messages may have been lost or overtaken on the way to this node"
             );
         }
     }

@@ -54,7 +54,7 @@ impl BatchStep {
     fn of_op(op: &Op) -> Option<Self> {
         match op {
             Op::Prepare(_) => Some(Self::Prepare),
-            Op::Decide { .. } => Some(Self::Decide),
+            Op::Decide { .. } | Op::DecideAndPublish { .. } => Some(Self::Decide),
             Op::Finish(_) => Some(Self::Finish),
             _ => None,
         }

@@ -50,13 +50,16 @@ impl Passing<'_> {
             PeerMessage::FirstRegion(first) => Some(first.shard),
             PeerMessage::Recover(recovery) => Some(recovery.shard),
             PeerMessage::PubSub(message) => match &**message {
-                PubSubMessage::Published(published) | PubSubMessage::Chained { published, .. } => {
-                    Some(published.shard)
-                }
+                PubSubMessage::Published(published)
+                | PubSubMessage::Chained { published, .. }
+                | PubSubMessage::Ordered { published, .. } => Some(published.shard),
                 PubSubMessage::Handover(progress) => Some(progress.shard),
                 PubSubMessage::Subscribers { .. }
                 | PubSubMessage::Probe(_)
                 | PubSubMessage::Echo(_)
+                | PubSubMessage::EchoWithLease(_)
+                | PubSubMessage::ReceiptRequest(_)
+                | PubSubMessage::Receipt(_)
                 | PubSubMessage::Changed { .. }
                 | PubSubMessage::KeyEvents(_) => None,
             },

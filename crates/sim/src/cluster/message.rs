@@ -56,13 +56,17 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         PeerMessage::HeartbeatAnswer(answer) => 11 << 60 ^ answer.seq << 20 ^ answer.term.0,
         PeerMessage::Users(_) | PeerMessage::Clients(_) => 31 << 59,
         PeerMessage::PubSub(message) => match &**message {
-            PubSubMessage::Published(published) | PubSubMessage::Chained { published, .. } => {
+            PubSubMessage::Published(published)
+            | PubSubMessage::Chained { published, .. }
+            | PubSubMessage::Ordered { published, .. } => {
                 29 << 59 ^ published.shard.0 << 20 ^ published.index.0
             }
             PubSubMessage::Subscribers { count, .. } => 27 << 59 ^ u64::from(*count),
             PubSubMessage::KeyEvents(setting) => 25 << 59 ^ setting.set_ms,
             PubSubMessage::Probe(probe) => 23 << 59 ^ probe.sent_us,
-            PubSubMessage::Echo(echo) => 21 << 59 ^ echo.probe.sent_us,
+            PubSubMessage::Echo(echo) | PubSubMessage::EchoWithLease(echo) => 21 << 59 ^ echo.probe.sent_us,
+            PubSubMessage::ReceiptRequest(request) => 15 << 59 ^ request.sent_us,
+            PubSubMessage::Receipt(receipt) => 13 << 59 ^ receipt.sent_us,
             PubSubMessage::Handover(progress) => 19 << 59 ^ progress.applied.0,
             PubSubMessage::Changed { number, .. } => 17 << 59 ^ number,
         },

@@ -110,6 +110,8 @@ pub(crate) struct Turn {
     pub(crate) jobs: Vec<(usize, u64)>,
     pub(crate) published: Vec<Published>,
     pub(crate) notices: Vec<Notice>,
+    /// The numbers of subscribers that it was told, whatever their topics.
+    pub(crate) subscribers: Vec<u32>,
     /// What was given to the log, for the oracles.
     pub(crate) log: Vec<LogOp>,
     /// Entries that were applied.

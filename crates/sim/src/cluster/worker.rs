@@ -161,6 +161,7 @@ impl Worker {
                 Input::Client(ref request) if !matches!(request.body, ForwardBody::Manage(_)) => {
                     self.deadlines.taken(request.id, times, request.timeout_ms);
                 }
+                Input::Subscribers { count, .. } => turn.subscribers.push(count),
                 _ => {}
             }
             match input {

@@ -116,6 +116,8 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::Noop
         | Op::Prepare(_)
         | Op::Finish(_) | Op::Across(_) | Op::Decide(_)
+        | Op::DecideAndPublish { .. }
+        | Op::Overdue(_)
         | Op::Sets { .. }
         | Op::Settle { .. }
         | Op::SettleAt(_)

@@ -7,7 +7,7 @@ use quorate_proto::Op;
 
 use super::clients::Job;
 use super::jobs::{self, End, LOOKS, Part, Place, SCRIPT, SEEDS, Step};
-use super::messages::{Committed, tokens};
+use super::messages::{Committed, Publisher, tokens};
 use super::model::{Entry, Model, NIL, leaves};
 use crate::cluster::CUT_OFF;
 use crate::counts::QueueCounts;
@@ -156,6 +156,15 @@ impl Replay<'_> {
         if job.blocks() && reply == [NIL] {
             // Another was faster, and it waits again.
             return Ok(());
+        }
+        for (nth, token) in effects.messages.iter().enumerate() {
+            let publisher = Publisher {
+                sent_us: job.sent_us,
+                answered_us: job.answer.as_ref().map_or(u64::MAX, |(at_us, _)| *at_us),
+                place: (!self.is_in_other_log(job)).then_some(job.place),
+                order: (self.versions[job.place].len(), nth),
+            };
+            self.committed.publishers.insert(*token, publisher);
         }
         if !effects.messages.is_empty() {
             self.committed

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_proto::{PeerMessage, PubSubMessage, Publication, Published};
+use quorate_proto::{Feature, PeerMessage, PubSubMessage, Publication, Published};
 use quorate_raft::{Index, Payload, Role, Term};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::Notice;
@@ -13,6 +13,7 @@ use crate::violation::Violation;
 
 const COMMITTED: &str = "only what is committed is delivered";
 const ONCE: &str = "messages are delivered once and in order";
+const IN_ORDER: &str = "a subscriber gets messages in the order of their commands";
 
 /// For how long a replica keeps messages at least.
 const KEPT_US: u64 = 9_000_000;
@@ -25,6 +26,8 @@ pub(super) type Position = (ShardId, Index);
 struct Process {
     delivered: Vec<Published>,
     notices: Vec<Notice>,
+    /// The place of its subscriber's connection in [`Messages::subscriptions`], while it has one.
+    subscription: Option<usize>,
     last: BTreeMap<ShardId, (Term, Index)>,
     /// The entries that it has applied and that may publish, with its time.
     kept: VecDeque<(u64, Position)>,
@@ -41,7 +44,22 @@ pub(crate) struct Messages {
     expired: BTreeMap<u64, Position>,
     /// Entries that a leader has not sent to a store. That is right if they turn out to publish nothing.
     unsent: BTreeMap<Position, (usize, StoreId, u64)>,
+    /// Each connection that a subscriber has had: its node, and what it has got.
+    subscriptions: Vec<(usize, Vec<Publication>)>,
+    /// The last time at which a shard's leader did not know the version from which on messages are ordered.
+    unordered_us: u64,
     pub(super) late: u64,
+}
+
+/// What the client knows that has published a message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Publisher {
+    /// When it first sent its command, and when it had the reply; `u64::MAX` if never.
+    pub(super) sent_us: u64,
+    pub(super) answered_us: u64,
+    /// The keys that it works on, if any, and the message's place among those of all commands on them.
+    pub(super) place: Option<usize>,
+    pub(super) order: (usize, usize),
 }
 
 /// What the logs say.
@@ -49,6 +67,8 @@ pub(crate) struct Messages {
 pub(super) struct Committed {
     /// The messages of each entry that has some, and when it was first applied.
     pub(super) messages: BTreeMap<Position, (u64, Vec<u64>)>,
+    /// By the token of the message.
+    pub(super) publishers: BTreeMap<u64, Publisher>,
     /// The keys with deadlines that were made and not deleted in time.
     pub(super) leases: BTreeSet<u64>,
 }
@@ -77,6 +97,43 @@ impl Messages {
         self.processes
             .get(&node)
             .map_or(&[], |process| &process.delivered)
+    }
+
+    pub(crate) fn subscriptions(&self, node: usize) -> impl Iterator<Item = &[Publication]> {
+        let own = self.subscriptions.iter().filter(move |(of, _)| *of == node);
+        own.map(|(_, got)| &got[..])
+    }
+
+    /// Plays a node's subscriber during a turn. As in the server, a connection that is closed gets nothing of that turn.
+    pub(super) fn listen(&mut self, now_us: u64, at: usize, node: &Node, turn: &Turn) {
+        let mut stores = node.process.iter().flat_map(|process| process.stores());
+        if node.status.iter().any(|replica| replica.role == Role::Leader)
+            && !stores.all(|store| store.knows(Feature::MessageOrder))
+        {
+            self.unordered_us = now_us;
+        }
+        let subscription = &mut self.processes.entry(at).or_default().subscription;
+        let listens = turn
+            .subscribers
+            .last()
+            .map_or(subscription.is_some(), |count| *count > 0);
+        if turn.notices.contains(&Notice::MessagesLost) || turn.subscribers.contains(&0) {
+            *subscription = None;
+        }
+        match *subscription {
+            Some(nth) => {
+                let got = turn
+                    .published
+                    .iter()
+                    .flat_map(|published| &published.publications);
+                self.subscriptions[nth].1.extend(got.cloned());
+            }
+            None if listens => {
+                *subscription = Some(self.subscriptions.len());
+                self.subscriptions.push((at, Vec::new()));
+            }
+            None => {}
+        }
     }
 
     pub(super) fn notify(&mut self, node: usize, notices: &mut Vec<Notice>) {
@@ -156,8 +213,9 @@ impl Messages {
         }
         for (to, message) in &turn.sends {
             if let (PeerMessage::PubSub(message), Some(owed)) = (message, owed.get_mut(to))
-                && let PubSubMessage::Published(published) | PubSubMessage::Chained { published, .. } =
-                    &**message
+                && let PubSubMessage::Published(published)
+                | PubSubMessage::Chained { published, .. }
+                | PubSubMessage::Ordered { published, .. } = &**message
             {
                 owed.remove(&(published.shard, published.index));
             }
@@ -175,6 +233,28 @@ impl Messages {
                 }
             }
         }
+    }
+
+    /// E9: no message comes behind one whose command was sent after its own was answered, or ran later on the same keys.
+    fn judge_order(&self, publishers: &BTreeMap<u64, Publisher>) -> Result<(), Violation> {
+        for (node, got) in &self.subscriptions {
+            let mut last_sent: Option<(u64, &Publisher)> = None;
+            let mut last_at: BTreeMap<usize, (u64, &Publisher)> = BTreeMap::new();
+            let known = tokens(got).filter_map(|token| Some((token, publishers.get(&token)?)));
+            for (token, own) in known.filter(|(_, own)| own.sent_us > self.unordered_us) {
+                let sent_later = last_sent.filter(|(_, other)| own.answered_us < other.sent_us);
+                let on_same_keys = own.place.and_then(|place| last_at.insert(place, (token, own)));
+                if let Some(ahead) = sent_later.or(on_same_keys.filter(|(_, other)| own.order < other.order))
+                {
+                    let detail = format!("at node {}, {:?} comes behind {ahead:?}", node + 1, (token, own));
+                    return Err(Violation::new(IN_ORDER, detail));
+                }
+                if last_sent.is_none_or(|(_, other)| other.sent_us < own.sent_us) {
+                    last_sent = Some((token, own));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Compares with the logs. Returns the entries whose messages were delivered, and the keys that have expired.
@@ -208,6 +288,7 @@ impl Messages {
                 detail,
             ));
         }
+        self.judge_order(&committed.publishers)?;
         Ok((self.delivered.len() as u64, self.expired.len() as u64))
     }
 }
@@ -228,6 +309,43 @@ mod tests {
                 is_sharded: false,
                 payload: token.to_string().into(),
             }],
+        }
+    }
+
+    #[test]
+    fn a_message_behind_that_of_a_later_command_is_seen_within_one_connection() {
+        let publisher = |sent_us, answered_us, place, version| Publisher {
+            sent_us,
+            answered_us,
+            place: Some(place),
+            order: (version, 0),
+        };
+        let publishers = BTreeMap::from([
+            (1, publisher(10, 20, 0, 1)),
+            (2, publisher(30, 40, 1, 1)),
+            (3, publisher(15, u64::MAX, 1, 2)),
+        ]);
+        let cases: [(&[&[u64]], bool); 5] = [
+            (&[&[1, 2, 3]], true),
+            (&[&[3, 1]], true),
+            (&[&[2], &[1]], true),
+            (&[&[2, 3, 1]], false),
+            (&[&[3, 2]], false),
+        ];
+        for (connections, is_right) in cases {
+            let got = |tokens: &&[u64]| {
+                let publications = tokens.iter().flat_map(|token| published(1, *token).publications);
+                (0, publications.collect())
+            };
+            let messages = Messages {
+                subscriptions: connections.iter().map(got).collect(),
+                ..Messages::default()
+            };
+            assert_eq!(
+                messages.judge_order(&publishers).is_ok(),
+                is_right,
+                "{connections:?}"
+            );
         }
     }
 

@@ -1,6 +1,6 @@
 //! Connections that send commands as they are, also Lua scripts and commands that block, and what subscribers get.
 
-use quorate_proto::{Feature, Published, Topic};
+use quorate_proto::{Feature, Publication, Published, Topic};
 use quorate_store::kv::KeyEvents;
 use quorate_store::{ClientOutcome, Input, Notice, RequestId};
 
@@ -86,6 +86,11 @@ impl World {
     /// What a node has had for its subscribers and for the clients that track keys since the last call, beside messages.
     pub fn take_notices(&mut self, node: usize) -> Vec<Notice> {
         self.queues.messages.take_notices(node)
+    }
+
+    /// What a node's subscriber has got on each of its connections. It connects again as soon as it is disconnected.
+    pub fn subscriptions(&self, node: usize) -> impl Iterator<Item = &[Publication]> {
+        self.queues.messages.subscriptions(node)
     }
 
     /// What a node has delivered to its subscribers since it started.

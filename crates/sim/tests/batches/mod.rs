@@ -25,6 +25,7 @@ macro_rules! scenes {
 mod clients;
 mod decisions;
 mod holds;
+mod messages;
 mod progress;
 mod quiet;
 mod stage;
@@ -38,6 +39,7 @@ pub(crate) fn run(seed: u64) -> Played {
         clients::SCENES,
         progress::SCENES,
         quiet::SCENES,
+        messages::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

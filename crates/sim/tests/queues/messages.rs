@@ -27,6 +27,7 @@ fn expect_delivered(scene: &Scene, nodes: &[usize], expected: &[&str]) {
         let text = |publication: &Publication| match publication {
             Publication::Message { payload, .. } => payload.escape_ascii().to_string(),
             Publication::Read { .. } => unreachable!("no client tracks keys"),
+            Publication::Overdue(_) => unreachable!("the store keeps it to itself"),
             Publication::KeyEvent { event, key, .. } => {
                 format!("{} {}", event.escape_ascii(), key.escape_ascii())
             }

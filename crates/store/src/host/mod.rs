@@ -73,6 +73,8 @@ pub(crate) struct Host<E: Engine> {
     pub(crate) counters: Counters,
     pub(crate) durability: Durability,
     pub(crate) spaces: SpaceList,
+    /// Whether answers may have to wait for subscribers somewhere in the cluster (E9).
+    pub(crate) has_subscribers: bool,
     /// Raised whenever the leader or the range of a shard changed.
     routes_version: u64,
     pub(crate) out: Effects,
@@ -100,6 +102,7 @@ impl<E: Engine> Host<E> {
             deadlines: Deadlines::default(),
             counters: Counters::default(),
             durability: Durability::default(),
+            has_subscribers: false,
             routes_version: 0,
             out: Effects::default(),
         })

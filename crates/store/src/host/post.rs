@@ -31,6 +31,10 @@ impl<E: Engine> Post for Host<E> {
         self.options.election_timeout_us()
     }
 
+    fn is_in_force(&self, feature: Feature) -> bool {
+        self.knows(feature)
+    }
+
     fn peer_knows(&self, store: StoreId, feature: Feature) -> bool {
         self.peers.version(store) >= Some(feature.since())
     }

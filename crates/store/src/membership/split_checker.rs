@@ -40,8 +40,8 @@ pub(crate) fn request_split<E: Engine>(
 ) -> Result<(), StoreError> {
     let refusal = match (border, ids) {
         (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids) {
-            // C1: it waits like a write on all slots.
-            Ok(split) if shards[at].is_guarded() => {
+            // C1: it waits like a write on all slots. E12: it also waits for the receipts of earlier messages.
+            Ok(split) if shards[at].is_guarded() || host.has_subscribers && shards[at].model.publishes() => {
                 shards[at].take_in_turn(host, times, Op::Split(Box::new(split)), None, write);
                 return Ok(());
             }

@@ -2,8 +2,8 @@
 
 use quorate_keyspace::EntryTime;
 use quorate_proto::{
-    Answer, BatchId, Command, CommandError, EntryMark, ForwardBody, KeySpace, Op, Outcome, Prepare, Query,
-    SessionTotals, Whole,
+    Answer, BatchId, Command, CommandError, EntryMark, ForwardBody, KeySpace, Op, Outcome, Prepare,
+    Publication, Query, SessionTotals, Whole,
 };
 use quorate_raft::{Index, Term};
 use quorate_shard::Txn;
@@ -17,7 +17,7 @@ use super::notes::{Lookups, Note};
 use super::reading::{Found, Reading};
 use super::redis::Redis;
 use super::redis::participant::holds::HoldCounts;
-use super::redis::pubsub::Outbox;
+use super::redis::pubsub::{Outbox, unknown_through};
 use super::redis::round::{Round, Rounded};
 use super::redis::size_scan::{Part, Sizes};
 use super::redis::summary::Summary;
@@ -41,7 +41,8 @@ pub(crate) enum Model {
     /// It holds nothing back, adopts no reads and has no background work.
     Ordered(KeySpace),
     /// The log of decisions. Its leader's work is that of [`Coordinator`](super::coordinator::Coordinator).
-    Coordinator,
+    /// No applied entry behind this one has published anything.
+    Coordinator(EntryMark),
 }
 
 /// Writes and reads.
@@ -51,7 +52,7 @@ impl Model {
             return Self::Ordered(space);
         }
         if descriptor.span.as_whole() == Some(Whole::Coordinator) {
-            return Self::Coordinator;
+            return Self::Coordinator(unknown_through(applied));
         }
         let keys = Redis::new(descriptor, applied);
         if descriptor.shard == CONTROLLER {
@@ -65,7 +66,7 @@ impl Model {
     fn keys(&self) -> Option<&Redis> {
         match self {
             Self::Controller(keys) | Self::Redis(keys) => Some(keys),
-            Self::Ordered(_) | Self::Coordinator => None,
+            Self::Ordered(_) | Self::Coordinator(_) => None,
         }
     }
 
@@ -80,14 +81,14 @@ impl Model {
     fn keys_mut(&mut self) -> Option<&mut Redis> {
         match self {
             Self::Controller(keys) | Self::Redis(keys) => Some(keys),
-            Self::Ordered(_) | Self::Coordinator => None,
+            Self::Ordered(_) | Self::Coordinator(_) => None,
         }
     }
 
     /// Whether a request to its leader is for the coordinator.
     #[inline]
     pub(crate) fn coordinates(&self, body: &ForwardBody) -> bool {
-        matches!(self, Self::Coordinator)
+        matches!(self, Self::Coordinator(_))
             && matches!(
                 body,
                 ForwardBody::Write(Op::Across(_))
@@ -100,7 +101,7 @@ impl Model {
     pub(crate) fn admit<E: Engine>(&self, context: &Context<'_, E>, op: &mut Op) -> Admission {
         match (self, op) {
             (Self::Controller(_), Op::Control(command)) => controller::admit(context, command),
-            (Self::Controller(_) | Self::Redis(_) | Self::Ordered(_) | Self::Coordinator, _) => {
+            (Self::Controller(_) | Self::Redis(_) | Self::Ordered(_) | Self::Coordinator(_), _) => {
                 Admission::Now
             }
         }
@@ -138,8 +139,15 @@ impl Model {
                 Ok(rsm::apply(txn, machine, space, stamp_ms, command))
             }
             (_, Op::Control(_)) => Ok(Answer::Error(CommandError::NotController)),
-            (Self::Coordinator, op) => {
-                if let Op::Decide(decide) = op {
+            (_, Op::Overdue(store)) => {
+                batch.publish(vec![Publication::Overdue(*store)]);
+                Ok(Answer::Ok)
+            }
+            (Self::Coordinator(_), op) => {
+                if let Op::DecideAndPublish { publications, .. } = op {
+                    batch.publish(publications.clone());
+                }
+                if let Op::Decide(decide) | Op::DecideAndPublish { decide, .. } = op {
                     if let Some((id, _)) = &decide.commits {
                         assert_eq!(
                             id.term, batch.entry.term,
@@ -173,8 +181,12 @@ impl Model {
 
     /// The command that has left this note takes effect.
     pub(crate) fn take_note(&mut self, outbox: &mut Outbox, shard: &ShardState<'_>, note: Note) {
-        if let Some(keys) = self.keys_mut() {
-            keys.take_note(outbox, shard, note);
+        match (self, note) {
+            (Self::Controller(keys) | Self::Redis(keys), note) => keys.take_note(outbox, shard, note),
+            (Self::Coordinator(last), Note::Published(entry, publications)) => {
+                outbox.add(shard, last, entry, publications);
+            }
+            (Self::Coordinator(_) | Self::Ordered(_), _) => {}
         }
     }
 
@@ -183,7 +195,7 @@ impl Model {
     pub(crate) fn lookups(&self, descriptor: &Descriptor, notes: &[Note]) -> Option<Lookups> {
         match self {
             Self::Redis(keys) => keys.lookups(descriptor, notes).map(Lookups),
-            Self::Controller(_) | Self::Ordered(_) | Self::Coordinator => None,
+            Self::Controller(_) | Self::Ordered(_) | Self::Coordinator(_) => None,
         }
     }
 
@@ -200,7 +212,10 @@ impl Model {
 
     /// No applied entry behind this one has published anything.
     pub(crate) fn last_published(&self) -> EntryMark {
-        self.keys().map(Redis::last_published).unwrap_or_default()
+        match self {
+            Self::Coordinator(last) => *last,
+            _ => self.keys().map(Redis::last_published).unwrap_or_default(),
+        }
     }
 
     /// A batch with entries of this shard is about to be written.
@@ -231,7 +246,7 @@ impl Model {
             (Self::Ordered(_), Query::RawBackup { start, step }) => {
                 Ok(ordered::serve_backup(context, start, *step))
             }
-            (Self::Coordinator, _) => Ok(Served::Done(Outcome::Done(Answer::Nil))),
+            (Self::Coordinator(_), _) => Ok(Served::Done(Outcome::Done(Answer::Nil))),
             (Self::Ordered(_), _) => ordered::serve(view, context.shard.descriptor, read),
         }
     }
@@ -294,7 +309,7 @@ impl Model {
         match self {
             Self::Redis(keys) => keys.is_idle(),
             Self::Ordered(_) => true,
-            Self::Controller(_) | Self::Coordinator => false,
+            Self::Controller(_) | Self::Coordinator(_) => false,
         }
     }
 
@@ -320,7 +335,7 @@ impl Model {
     pub(crate) fn data_ranges(&self, of: &Descriptor) -> Vec<(Vec<u8>, Vec<u8>)> {
         match self {
             Self::Controller(_) | Self::Redis(_) => Part::ALL.map(|part| part.range(&of.spaces())).into(),
-            Self::Coordinator => Vec::new(),
+            Self::Coordinator(_) => Vec::new(),
             Self::Ordered(_) => ordered::ranges(of.space, &of.span),
         }
     }
@@ -328,7 +343,7 @@ impl Model {
     /// Begins the search for the point at which to split.
     pub(crate) fn split_search(&self) -> SplitSearch {
         match self {
-            Self::Controller(_) | Self::Redis(_) | Self::Coordinator => SplitSearch::Slots(Sizes::new()),
+            Self::Controller(_) | Self::Redis(_) | Self::Coordinator(_) => SplitSearch::Slots(Sizes::new()),
             Self::Ordered(space) => SplitSearch::Keys {
                 space: *space,
                 survey: Default::default(),
@@ -354,7 +369,7 @@ impl Model {
     /// The shard's state is that of a snapshot now. Only by its first one does a new replica learn its model.
     pub(crate) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
         match self.keys_mut() {
-            _ if of.span.as_whole() == Some(Whole::Coordinator) => *self = Self::Coordinator,
+            _ if of.span.as_whole() == Some(Whole::Coordinator) => *self = Self::of(of, applied),
             Some(keys) if of.span.key_space().is_none() => keys.snapshot_installed(of.space, applied),
             _ => *self = Self::of(of, applied),
         }
@@ -374,6 +389,11 @@ impl Model {
     #[inline]
     pub(crate) fn holds_back(&self, term: Term, op: &Op) -> bool {
         self.keys().is_some_and(|keys| keys.holds_back(term, op))
+    }
+
+    /// Whether its entries can publish messages.
+    pub(crate) fn publishes(&self) -> bool {
+        !matches!(self, Self::Ordered(_))
     }
 
     /// Keeps a write until it is released or returned.
@@ -411,9 +431,9 @@ impl Model {
         Ok(())
     }
 
-    /// The next that can go now.
-    pub(crate) fn release(&mut self, shard: &ShardState<'_>) -> Option<Released> {
-        self.keys_mut()?.release(shard)
+    /// The next that can go now. A split waits, with all behind it, unless `may_split` is set.
+    pub(crate) fn release(&mut self, shard: &ShardState<'_>, may_split: bool) -> Option<Released> {
+        self.keys_mut()?.release(shard, may_split)
     }
 
     /// The work for the driver, after [`Released::Round`]. No other round of this process may have the number.

@@ -17,6 +17,8 @@ pub(crate) trait Post {
     /// The number of this worker, and how many the store has.
     fn place(&self) -> (u8, u8);
     fn election_timeout_us(&self) -> u64;
+    /// Whether the cluster has switched to a version with the feature.
+    fn is_in_force(&self, feature: Feature) -> bool;
     /// Whether a store is connected and knows the feature.
     fn peer_knows(&self, store: StoreId, feature: Feature) -> bool;
     /// Sends an answer to the worker that it names, which may be another one of this store.

@@ -195,6 +195,8 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         Op::Prepare(prepare) => prepare.frees_space,
         // Its slots would stay closed, also for deletes.
         Op::Finish(_) | Op::Decide(_) => true,
+        // Closed slots or withheld answers wait for these.
+        Op::DecideAndPublish { .. } | Op::Overdue(_) => true,
         // The shards that it writes judge it.
         Op::Across(_) => true,
         Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),

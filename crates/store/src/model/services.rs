@@ -97,9 +97,10 @@ impl<E: Engine> Services<E> {
     pub(crate) fn written(&mut self, post: &mut impl Post, now_us: u64, outbox: Outbox) {
         self.key_counts += outbox.led_counts;
         if !outbox.published.is_empty() {
-            for (link, leads) in outbox.published {
-                self.pubsub.applied(post, now_us, link, leads);
+            for (link, duty) in outbox.published {
+                self.pubsub.applied(post, now_us, link, duty);
             }
+            self.pubsub.ask_for_receipts(post, now_us);
         }
         if let Some(report) = outbox.changed {
             self.pubsub.listening.report(post, &report);

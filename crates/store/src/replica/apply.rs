@@ -176,6 +176,10 @@ impl Replica {
             batch.dropped.append(&mut run.dropped);
             batch.put(self.descriptor.record());
         }
+        if !run.notes.is_empty() {
+            let newest = self.writes.pending.last_key_value();
+            batch.outbox.proposed_in = newest.map_or(Term(0), |((_, term), _)| *term);
+        }
         for note in std::mem::take(&mut run.notes) {
             self.forgetting.is_under_way &= !matches!(note, Note::ExpiredSessions);
             if let Note::Needs(feature) = &note {

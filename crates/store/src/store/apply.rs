@@ -54,6 +54,7 @@ impl<E: Engine> Store<E> {
                 self.end_step(times, at, &mut observe)?;
             }
             self.to_apply.stepped = stepped;
+            self.follow_pubsub(times);
         }
         if self.follower_reads.has_waiting() {
             self.end_follower_reads(times)?;
@@ -269,7 +270,7 @@ impl<E: Engine> Store<E> {
             retry,
         } = ended;
         let (outcome, mut op) = match retry {
-            None => return self.host.answer(waiter, outcome),
+            None => return self.answer_behind_messages(at, waiter, outcome, deadline_us),
             Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(at, Some(address)), op),
             Some(Retry::Superseded(op)) => (outcome, op),
         };

@@ -71,7 +71,7 @@ impl<E: Engine> Store<E> {
             let Some(at) = at else {
                 unreachable!("only a leader decides")
             };
-            self.shards[at].take_own_write(&mut self.host, times, Op::Decide(Box::new(decide)));
+            self.shards[at].take_own_write(&mut self.host, times, decide);
         }
         for pass in output.passes {
             self.host.out.rounds.push(Round(RoundOf::Batch(Box::new(pass))));
@@ -88,7 +88,12 @@ impl<E: Engine> Store<E> {
     fn step_coordinator(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
         let (shards, replica) = (&self.shards, &self.shards[at]);
         let applied = replica.applied();
-        let has_applied_all = (applied.term, applied.index) == (replica.raft.term(), replica.last_taken());
+        let has_applied_all = (applied.term, applied.index) == (replica.raft.term(), replica.last_taken())
+            && self
+                .services
+                .pubsub
+                .receipts
+                .is_settled(replica.descriptor().shard);
         if has_applied_all {
             self.coordinator
                 .load(&mut self.host, replica.descriptor().sessions)?;

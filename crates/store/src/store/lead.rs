@@ -117,7 +117,12 @@ impl<E: Engine> Store<E> {
         if let Some(identity) = &session
             && let Some(outcome) = replica.known_outcome(&host.engine, times, identity, &op)?
         {
-            host.answer(write.waiter, outcome);
+            // E9: a replica that was elected in this turn has not yet sent the messages of the first attempt again.
+            let (shard, term) = (replica.descriptor().shard, replica.raft.term());
+            if replica.is_leader() {
+                self.services.pubsub.elected(host, times.mono_us, shard, term);
+            }
+            self.answer_behind_messages(at, write.waiter, outcome, write.deadline_us);
             return Ok(());
         }
         let (model, context) = self.lend(times, at);
@@ -203,6 +208,10 @@ impl<E: Engine> Store<E> {
                 .is_some();
         match self.try_read(times, at, &read)? {
             served if is_behind_job => self.line_up_at_leader(times, at, read, served),
+            // It has waited for the removal of an expired key, which may have published an event.
+            Served::Done(outcome) if read.wall_ms_max != u64::MAX => {
+                self.answer_behind_messages(at, read.waiter, outcome, read.deadline_us);
+            }
             Served::Done(outcome) => self.host.answer(read.waiter, outcome),
             Served::TooLong(bytes) => self.defer_read(read, bytes),
             Served::Elsewhere => self.shards[at].retry_read(&mut self.host, read),

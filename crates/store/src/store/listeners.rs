@@ -1,12 +1,14 @@
-//! Tells publish/subscribe what it must know of the replicas and the requests here.
+//! Tells publish/subscribe what it must know of the replicas and the requests here, and does for it what only the store
+//! can: it withholds answers, and proposes entries.
 
-use quorate_proto::{ShardProgress, Whole};
+use quorate_proto::{EntryMark, Feature, Op, Outcome, ShardProgress, UnknownReason, Whole};
 use quorate_request::Span;
 use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::host::Host;
 use crate::model::{Here, PubSub};
+use crate::pending::waiters::Waiter;
 use crate::replica::Replica;
 use crate::time::Times;
 
@@ -16,9 +18,26 @@ impl<E: Engine> Store<E> {
         times: Times,
         work: impl FnOnce(&mut PubSub, &mut Host<E>, &Here<'_>) -> T,
     ) -> T {
+        let result = self.lend_pubsub(times, work);
+        self.host.has_subscribers = self.services.pubsub.keeps_order(&self.host);
+        self.follow_pubsub(times);
+        result
+    }
+
+    fn lend_pubsub<T>(
+        &mut self,
+        times: Times,
+        work: impl FnOnce(&mut PubSub, &mut Host<E>, &Here<'_>) -> T,
+    ) -> T {
+        let has_order = self.host.knows(Feature::MessageOrder);
         let here = Here {
             now_us: times.mono_us,
-            replicas: &|| self.shards.iter().filter_map(progress).collect(),
+            replicas: &|| {
+                self.shards
+                    .iter()
+                    .filter_map(|replica| progress(replica, has_order))
+                    .collect()
+            },
             spans: &|| {
                 let wholes = self.shards.wholes().map(|(whole, _)| whole.span());
                 wholes
@@ -30,19 +49,108 @@ impl<E: Engine> Store<E> {
         };
         work(&mut self.services.pubsub, &mut self.host, &here)
     }
+
+    pub(super) fn tick_pubsub(&mut self, times: Times) {
+        self.with_pubsub(times, |pubsub, host, here| {
+            let has_passed = |deadline_us| host.deadlines.is_late(deadline_us, times.mono_us);
+            pubsub.receipts.end_answers(UnknownReason::Timeout, has_passed);
+            pubsub.tick(host, here);
+        });
+    }
+
+    /// E9: answers a request once the subscribers' stores have all that its shard has published so far.
+    #[inline]
+    pub(super) fn answer_behind_messages(
+        &mut self,
+        at: usize,
+        waiter: Waiter,
+        outcome: Outcome,
+        deadline_us: u64,
+    ) {
+        let receipts = &mut self.services.pubsub.receipts;
+        if receipts.is_idle() {
+            return self.host.answer(waiter, outcome);
+        }
+        let shard = self.shards[at].descriptor().shard;
+        if let Some((waiter, outcome)) = receipts.withhold(shard, waiter, outcome, deadline_us) {
+            self.host.answer(waiter, outcome);
+        }
+    }
+
+    pub(super) fn abandon_withheld_answers(&mut self) {
+        let receipts = &mut self.services.pubsub.receipts;
+        receipts.end_answers(UnknownReason::ShuttingDown, |_| true);
+        for (waiter, outcome) in receipts.take_answers() {
+            self.host.answer(waiter, outcome);
+        }
+    }
+
+    /// E12: the new shard of a split knows nothing of the messages that are on their way, so none may be.
+    pub(super) fn may_split(&self, at: usize) -> bool {
+        let (replica, receipts) = (&self.shards[at], &self.services.pubsub.receipts);
+        !self.host.has_subscribers
+            || replica.applied().index == replica.last_taken()
+                && receipts.is_settled(replica.descriptor().shard)
+    }
+
+    /// Does the work that publish/subscribe has left for the store.
+    #[inline]
+    pub(super) fn follow_pubsub(&mut self, times: Times) {
+        if self.services.pubsub.has_work() {
+            self.work_for_pubsub(times);
+        }
+    }
+
+    #[inline(never)]
+    fn work_for_pubsub(&mut self, times: Times) {
+        if self.services.pubsub.listening.wants_probe() {
+            self.lend_pubsub(times, |pubsub, host, here| {
+                pubsub.listening.probe_replicas(host, here)
+            });
+        }
+        let (host, receipts) = (&mut self.host, &mut self.services.pubsub.receipts);
+        for (shard, store) in receipts.take_overdue(times.mono_us, host.options.election_timeout_us()) {
+            match self.shards.find(shard).filter(|at| self.shards[*at].serves()) {
+                Some(at) => {
+                    host.counters.receipts_overdue += 1;
+                    self.shards[at].take_own_write(host, times, Op::Overdue(store));
+                }
+                None => receipts.give_up(shard),
+            }
+        }
+        for (waiter, outcome) in receipts.take_answers() {
+            host.answer(waiter, outcome);
+        }
+        // A batch or a split may have waited.
+        for shard in receipts.take_settled() {
+            self.coordinator.applied(shard);
+            if let Some(at) = self
+                .shards
+                .find(shard)
+                .filter(|at| self.shards[*at].model.holds_any())
+            {
+                self.shards[at].mark_dirty(host);
+            }
+        }
+    }
 }
 
-/// How far a replica has come, if its shard has Redis's keys.
-pub(super) fn progress(replica: &Replica) -> Option<ShardProgress> {
+/// How far a replica has come, if its shard can publish. The coordinator's does so only with [`Feature::MessageOrder`].
+pub(super) fn progress(replica: &Replica, has_order: bool) -> Option<ShardProgress> {
     let (descriptor, applied) = (replica.descriptor(), replica.applied());
     let leads = replica.is_leader() && applied.term == replica.raft.term();
-    let has_keys = descriptor.span.slot_count() > 0 && descriptor.span.as_whole() != Some(Whole::Coordinator);
-    has_keys.then(|| ShardProgress {
+    let is_coordinator = descriptor.span.as_whole() == Some(Whole::Coordinator);
+    let published = if is_coordinator && !has_order {
+        EntryMark::default()
+    } else {
+        replica.model.last_published()
+    };
+    (is_coordinator || descriptor.span.slot_count() > 0).then(|| ShardProgress {
         shard: descriptor.shard,
         span: descriptor.span.clone(),
         leads,
         term: applied.term,
         applied: applied.index,
-        published: replica.model.last_published(),
+        published,
     })
 }

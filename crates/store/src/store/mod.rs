@@ -21,7 +21,7 @@
 //! | `prepared`, `inquiries` | ask the coordinator about batches that stay prepared |
 //! | `coordinate` | drives the coordinator of transactions over shards |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
-//! | `listeners` | tells publish/subscribe of the replicas and requests here |
+//! | `listeners` | tells publish/subscribe of the replicas and requests here, and withholds answers for it |
 //! | `turn` | sends and stores what the consensus cores ask for |
 //! | `apply`, `apply_line` | apply committed entries within the budget of a turn, then answer |
 //! | `tick` | does what is due as time passes |
@@ -454,7 +454,10 @@ impl<E: Engine> Store<E> {
     /// an answer.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.requests.under_way() == 0 && !self.shards.iter().any(Replica::has_writes) && !self.leads()
+        self.requests.under_way() == 0
+            && !self.shards.iter().any(Replica::has_writes)
+            && !self.leads()
+            && !self.services.pubsub.receipts.withholds_answers()
     }
 
     /// Whether the store leads a shard that another store could lead.
@@ -470,6 +473,7 @@ impl<E: Engine> Store<E> {
     pub fn abandon(&mut self) {
         self.abandon_transactions();
         self.abandon_read_jobs();
+        self.abandon_withheld_answers();
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
             self.shards[at].return_held(&mut self.host);

@@ -45,6 +45,7 @@ impl<E: Engine> Store<E> {
         self.services.pubsub.peer_up(&mut self.host, store, leads);
         // If the store was restarted, it cannot vouch for what was before. The others do that now, before it leads.
         self.with_pubsub(times, |pubsub, host, here| {
+            pubsub.ask_for_receipts(host, here.now_us);
             pubsub.listening.probe_replicas(host, here)
         });
         Ok(())

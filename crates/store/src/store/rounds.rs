@@ -21,8 +21,9 @@ impl<E: Engine> Store<E> {
         let (model, shard) = self.shards[at].lend();
         model.begin_release(&mut self.host, &shard)?;
         loop {
+            let may_split = self.may_split(at);
             let (model, shard) = self.shards[at].lend();
-            let released = model.release(&shard);
+            let released = model.release(&shard, may_split);
             self.shards[at].send_returned(&mut self.host);
             match released {
                 None => return Ok(()),

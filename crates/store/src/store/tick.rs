@@ -83,7 +83,7 @@ impl<E: Engine> Store<E> {
             self.client(times, request)?;
         }
         self.ask_for_decisions(times)?;
-        self.with_pubsub(times, |pubsub, host, here| pubsub.listening.tick(host, here));
+        self.tick_pubsub(times);
         self.host.process.end_tick(times.mono_us);
         self.bound_replay();
         Ok(())

@@ -1,7 +1,7 @@
 //! Ends a turn: sends and stores what the consensus cores ask for, and handles durable log writes.
 
 use quorate_member::{LogToken, LogWrites};
-use quorate_proto::{Outcome, PeerMessage, RaftEnvelope};
+use quorate_proto::{Feature, Outcome, PeerMessage, RaftEnvelope};
 use quorate_raft::{Message, MessageBody, Ready, Role};
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
@@ -45,7 +45,7 @@ impl<E: Engine> Store<E> {
                 self.take_ready(times, at, ready.map_err(StoreError::raft(shard))?, &mut writes)?;
             }
             self.to_apply.offer(&mut self.shards[at]);
-            self.notice_role(at);
+            self.notice_role(times, at);
             if self.shards[at].model.has_adopted() {
                 self.shards[at].wake(&mut self.host, times)?;
             }
@@ -54,6 +54,7 @@ impl<E: Engine> Store<E> {
             }
         }
         self.host.turn.reuse_list(turn);
+        self.follow_pubsub(times);
         if !writes.is_empty() {
             self.host.give_to_log(times, writes);
         }
@@ -196,7 +197,7 @@ impl<E: Engine> Store<E> {
             }
             MessageBody::TimeoutNow => {
                 replica.lease.switch_off(message.term); // L3
-                if let Some(progress) = progress(replica) {
+                if let Some(progress) = progress(replica, self.host.knows(Feature::MessageOrder)) {
                     self.services.pubsub.hand_over(&mut self.host, progress);
                 }
                 0
@@ -218,7 +219,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Handles a change of a replica's leader or role.
-    fn notice_role(&mut self, at: usize) {
+    fn notice_role(&mut self, times: Times, at: usize) {
         let replica = &mut self.shards[at];
         let (leader, role) = (replica.raft.leader(), replica.raft.role());
         let seen = replica.end_turn();
@@ -233,9 +234,10 @@ impl<E: Engine> Store<E> {
         self.seat_coordinator();
         if is_elected {
             self.shards.tell_non_members(&mut self.host, at);
+            let (shard, term) = (self.shards[at].descriptor().shard, self.shards[at].raft.term());
             self.services
                 .pubsub
-                .elected(&mut self.host, self.shards[at].descriptor().shard);
+                .elected(&mut self.host, times.mono_us, shard, term);
         }
         if was_leader && role != Role::Leader {
             self.leadership_lost(at);

@@ -107,7 +107,10 @@ impl Worker {
             | PeerMessage::Users(_) => return Some(FIRST_WORKER),
             PeerMessage::PubSub(message) => {
                 return match &**message {
-                    PubSubMessage::Echo(echo) => Some(usize::from(echo.probe.worker) % self.count),
+                    PubSubMessage::Echo(echo) | PubSubMessage::EchoWithLease(echo) => {
+                        Some(usize::from(echo.probe.worker) % self.count)
+                    }
+                    PubSubMessage::Receipt(receipt) => Some(usize::from(receipt.asker) % self.count),
                     _ => None,
                 };
             }

@@ -124,7 +124,8 @@ impl Batch {
                 Phase::Holding => self.go_on(around, queue, ahead, out),
                 Phase::Voting(written) if written.is_empty() => return Some(End::Committed),
                 Phase::Voting(written) => {
-                    decisions.propose(Some((self.id, written.clone())), out);
+                    let publications = std::mem::take(&mut self.participants.left_to_decision);
+                    decisions.propose(Some((self.id, written.clone())), publications, out);
                     self.phase = Phase::Deciding(written.clone());
                     return None;
                 }
@@ -154,7 +155,7 @@ impl Batch {
         if ran == self.members.len() {
             let written = self
                 .participants
-                .ask_for_votes(&self.draft, self.patience_ms(around), out);
+                .ask_for_votes(around, &self.draft, self.patience_ms(around), out);
             self.phase = Phase::Voting(written);
             return;
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_keyspace::{control_key, control_range};
-use quorate_proto::{BatchId, Decide};
+use quorate_proto::{BatchId, Decide, Op, Publication};
 use quorate_raft::Term;
 use quorate_shard::layout::{HEADER_BYTES, malformed};
 use quorate_shard::{Space, Txn};
@@ -120,11 +120,22 @@ impl Decisions {
         );
     }
 
-    pub(super) fn propose(&mut self, commits: Option<(BatchId, Vec<u16>)>, out: &mut Outbox) {
+    /// `publications` are those of the batch that is committed.
+    pub(super) fn propose(
+        &mut self,
+        commits: Option<(BatchId, Vec<u16>)>,
+        publications: Vec<Publication>,
+        out: &mut Outbox,
+    ) {
         let forgets = std::mem::take(&mut self.finished);
         self.forgetting.extend(&forgets);
         if commits.is_some() || !forgets.is_empty() {
-            out.output.proposals.push(Decide { commits, forgets });
+            let decide = Box::new(Decide { commits, forgets });
+            out.output.proposals.push(if publications.is_empty() {
+                Op::Decide(decide)
+            } else {
+                Op::DecideAndPublish { decide, publications }
+            });
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use quorate_keyspace::KeyCounts;
-use quorate_proto::{BatchId, Decide, Finish, ForwardBody, Op, Outcome};
+use quorate_proto::{BatchId, Finish, ForwardBody, Op, Outcome};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 
@@ -29,7 +29,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) cluster_version: u16,
     pub(crate) deadlines: &'a Deadlines,
     pub(crate) pubsub: &'a PubSub,
-    /// Whether the replica has applied its whole log, which ends with an entry of its own.
+    /// Whether the replica has applied its whole log, which ends with an entry of its own, and the messages in it have their
+    /// receipts (E12).
     pub(crate) has_applied_all: bool,
     pub(crate) is_handing_over: bool,
     /// The shard of a slot, as far as the store knows.
@@ -44,7 +45,7 @@ pub(crate) struct Output {
     pub(crate) answers: Vec<(Waiter, Outcome)>,
     pub(crate) requests: Vec<ClientRequest>,
     /// To be proposed in this turn, or never (C7).
-    pub(crate) proposals: Vec<Decide>,
+    pub(crate) proposals: Vec<Op>,
     pub(crate) passes: Vec<Pass>,
     pub(crate) committed: u64,
     pub(crate) aborted: u64,

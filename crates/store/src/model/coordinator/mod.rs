@@ -149,13 +149,14 @@ impl Coordinator {
     ///
     /// No quorum need confirm this leader: a later one decides no batch of this term or an earlier one.
     pub(crate) fn decision(&self, batch: BatchId) -> Option<bool> {
+        let is_under_way = self.batch.as_ref().is_some_and(|own| own.id == batch);
         if self.decisions.is_kept(batch) {
-            return Some(true);
+            // E12: its slots stay closed while its messages wait for receipts.
+            return (!is_under_way).then_some(true);
         }
         let knows_term = self
             .leads
             .is_some_and(|(shard, term)| shard == batch.coordinator && term >= batch.term);
-        let is_under_way = self.batch.as_ref().is_some_and(|own| own.id == batch);
         (knows_term && self.decisions.are_loaded && !is_under_way).then_some(false)
     }
 
@@ -220,7 +221,7 @@ impl Coordinator {
             self.queue.tick(around, &mut self.out);
             // Otherwise the batch would wait for this entry too.
             if !self.batch.as_ref().is_some_and(Batch::is_deciding) {
-                self.decisions.propose(None, &mut self.out);
+                self.decisions.propose(None, Vec::new(), &mut self.out);
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use quorate_keyspace::across::{Draft, Need};
-use quorate_proto::{BatchId, ForwardBody, Held, Hold, HoldTicket, Op, Query, Release};
+use quorate_proto::{BatchId, Feature, ForwardBody, Held, Hold, HoldTicket, Op, Publication, Query, Release};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 
@@ -28,6 +28,8 @@ pub(super) struct Participants {
     renewed_us: u64,
     /// How long the shards are to keep a hold that is not renewed.
     silence_us: u64,
+    /// The messages and events that no Prepare has, because the decision publishes them (E12).
+    pub(super) left_to_decision: Vec<Publication>,
 }
 
 impl Participants {
@@ -38,6 +40,7 @@ impl Participants {
             awaited: BTreeSet::new(),
             renewed_us: now_us,
             silence_us: Hold::SILENCE_US_MAX,
+            left_to_decision: Vec::new(),
         }
     }
 
@@ -129,7 +132,13 @@ impl Participants {
     }
 
     /// Sends Prepare to the shards that are written and Release to the others. Returns a slot of each written one.
-    pub(super) fn ask_for_votes(&mut self, draft: &Draft, patience_ms: u32, out: &mut Outbox) -> Vec<u16> {
+    pub(super) fn ask_for_votes(
+        &mut self,
+        around: &Surroundings<'_>,
+        draft: &Draft,
+        patience_ms: u32,
+        out: &mut Outbox,
+    ) -> Vec<u16> {
         let batch = self.batch;
         assert!(
             self.have_answered(),
@@ -142,9 +151,20 @@ impl Participants {
             self.silence_us += u64::from(sending_ms) * 1_000;
             self.renew(out);
         }
+        // E8: what a script has read stays with the key's shard, ahead of the key's later changes.
+        let is_left = |publication: &Publication| {
+            around.cluster_version >= Feature::MessageOrder.since()
+                && !matches!(publication, Publication::Read { .. })
+        };
+        self.left_to_decision = draft
+            .publications()
+            .filter(|sent| is_left(sent))
+            .cloned()
+            .collect();
         let (mut written, mut only_read) = (Vec::new(), Vec::new());
         for (slots, ticket) in self.held.values() {
-            if let Some(prepare) = draft.prepare(slots, batch, *ticket) {
+            if let Some(mut prepare) = draft.prepare(slots, batch, *ticket) {
+                prepare.publications.retain(|sent| !is_left(sent));
                 out.ask(
                     slots.start,
                     ForwardBody::Write(Op::Prepare(Box::new(prepare))),

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use quorate_keyspace::watches::{Hidden, Lookups};
 use quorate_keyspace::{self as kv, EntryTime, Generations, Keys};
-use quorate_proto::{Answer, Op, Published, Ran};
+use quorate_proto::{Answer, Op, Ran};
 use quorate_raft::Role;
 use quorate_storage::engine::EngineError;
 
 use super::Redis;
 use super::expiry::Frontiers;
-use super::pubsub::{Link, Outbox};
+use super::pubsub::Outbox;
 use super::summary::Summary;
 use crate::model::context::{Applying, Changes, ShardState};
 use crate::model::notes::Note;
@@ -113,16 +113,7 @@ impl Redis {
             Note::Before(before) if !self.watches.is_empty() => self.watches.note_before(before),
             Note::Counted(term, counts) if leads && term == shard.raft.term() => outbox.led_counts += counts,
             Note::Published(entry, publications) => {
-                let published = Published {
-                    shard: shard.descriptor.shard,
-                    term: entry.term,
-                    index: entry.index,
-                    wall_ms: entry.wall_ms,
-                    is_late: entry.term != shard.raft.term(),
-                    publications,
-                };
-                let after = std::mem::replace(&mut self.last_published, entry);
-                outbox.published.push((Link { after, published }, leads));
+                outbox.add(shard, &mut self.last_published, entry, publications)
             }
             Note::Hidden(_)
             | Note::Before(_)

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_keyspace::glob_match;
-use quorate_proto::{Topic, TopicKind};
+use quorate_keyspace::{DATABASES, glob_match};
+use quorate_proto::{Publication, Topic, TopicKind};
 use quorate_storage::StoreId;
 
 /// The subscribers that the connected stores have reported, and this store's own.
@@ -50,6 +50,49 @@ impl Audience {
             .map(|pattern| self.subscribers(TopicKind::Pattern, pattern))
             .sum();
         by_pattern + self.subscribers(TopicKind::Channel, channel)
+    }
+
+    /// Visits the topics whose subscribers may get one of these publications, each with its stores, and perhaps more than once.
+    pub(super) fn each_match(
+        &self,
+        publications: &[Publication],
+        mut visit: impl FnMut(TopicKind, &Bytes, &BTreeMap<StoreId, u32>),
+    ) {
+        if self.is_empty() {
+            return;
+        }
+        let mut on_channel = |kind: TopicKind, channel: &[u8]| {
+            if let Some((name, stores)) = self.kinds[place(kind)].get_key_value(channel) {
+                visit(kind, name, stores);
+            }
+            if kind == TopicKind::Channel {
+                let patterns = self.kinds[place(TopicKind::Pattern)].iter();
+                for (pattern, stores) in patterns.filter(|(pattern, _)| glob_match(pattern, channel)) {
+                    visit(TopicKind::Pattern, pattern, stores);
+                }
+            }
+        };
+        for publication in publications {
+            match publication {
+                Publication::Message {
+                    channel,
+                    is_sharded: true,
+                    ..
+                } => on_channel(TopicKind::Sharded, channel),
+                Publication::Message { channel, .. } => on_channel(TopicKind::Channel, channel),
+                Publication::KeyEvent { database, event, key } => {
+                    // Some clients count databases from the cluster's second one.
+                    for shown in [*database, database.checked_sub(1).unwrap_or(DATABASES - 1)] {
+                        for (prefix, name) in [("keyspace", key), ("keyevent", event)] {
+                            let mut channel = format!("__{prefix}@{shown}__:").into_bytes();
+                            channel.extend_from_slice(name);
+                            on_channel(TopicKind::Channel, &channel);
+                        }
+                    }
+                }
+                Publication::Read { .. } | Publication::Overdue(_) => {}
+            }
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -18,11 +18,11 @@ use crate::time::Times;
 
 impl Redis {
     /// Whether a write has a script or a watch, whether such writes are before it, or whether it may be a pop that comes too early.
-    /// Or whether it may concern a batch over shards.
+    /// Or whether it may concern a batch over shards, or is a split.
     #[inline]
     pub(crate) fn holds_back(&self, term: Term, op: &Op) -> bool {
         !self.holds.is_open(term)
-            || matches!(op, Op::Prepare(_) | Op::Finish(_))
+            || matches!(op, Op::Prepare(_) | Op::Finish(_) | Op::Split(_))
             || !self.waits.promises.is_empty()
             || self.queue.is_busy()
             || scripted(op).is_some()

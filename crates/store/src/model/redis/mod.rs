@@ -61,9 +61,10 @@ use self::counting::Counting;
 use self::expiry::Expiry;
 use self::participant::holds::Holds;
 use self::participant::looks::Looks;
+use self::pubsub::unknown_through;
 use self::queue::Queue;
 use self::waits::Waits;
-use crate::records::descriptor::{Applied, Descriptor, FIRST};
+use crate::records::descriptor::{Applied, Descriptor};
 
 pub(crate) struct Redis {
     generations: Generations,
@@ -151,17 +152,5 @@ impl Redis {
     pub(super) fn free_buffers(&mut self) {
         self.queue.writes.shrink_to_fit();
         self.queue.reads.shrink_to_fit();
-    }
-}
-
-/// E5: a replica that has its state from the disk or from a snapshot must assume that the last entry has published.
-fn unknown_through(applied: Applied) -> EntryMark {
-    if applied.index <= FIRST.0 {
-        return EntryMark::default();
-    }
-    EntryMark {
-        term: applied.term,
-        index: applied.index,
-        wall_ms: applied.stamp_ms,
     }
 }

@@ -38,7 +38,7 @@ fn belongs_to(shard: &ShardState<'_>, op: &Op) -> bool {
 
 impl Redis {
     /// Takes out what is first in the queue, if it can go now.
-    pub(crate) fn release(&mut self, shard: &ShardState<'_>) -> Option<Released> {
+    pub(crate) fn release(&mut self, shard: &ShardState<'_>, may_split: bool) -> Option<Released> {
         self.follow_finish(shard);
         if let Some(read) = self.queue.next_read() {
             return Some(Released::Read(read));
@@ -48,6 +48,9 @@ impl Redis {
             .writes
             .front()
             .filter(|_| self.queue.running.is_none())?;
+        if matches!(first.op, Op::Split(_)) && !may_split {
+            return None;
+        }
         if self.broken_chains.has(&first.op) {
             return self.queue.writes.pop_front().map(Released::Left);
         }

@@ -13,6 +13,8 @@ pub(super) struct Confirmations {
     /// Oldest first.
     waiting: VecDeque<Waiting>,
     stores: BTreeMap<StoreId, Answers>,
+    /// The last probe that is no longer waited for.
+    pub(super) confirmed_us: u64,
 }
 
 #[derive(Debug)]
@@ -94,6 +96,7 @@ impl Confirmations {
             if oldest.stores.iter().any(holds_up) {
                 return None;
             }
+            self.confirmed_us = oldest.sent_us;
             if let Some(request) = self.waiting.pop_front()?.request {
                 return Some(request);
             }

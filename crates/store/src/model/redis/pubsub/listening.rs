@@ -5,7 +5,8 @@
 //! nothing is sent.
 
 use quorate_proto::{
-    ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, ShardProgress,
+    ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, Published,
+    ShardProgress, Topic, Whole,
 };
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
@@ -13,6 +14,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::confirmations::Confirmations;
 use super::gaps::Gaps;
+use super::inbox::{Inbox, Sending};
 use super::key_feed::{KeyFeed, Report};
 use super::key_sources::{KeySources, Source};
 use super::sending::{send, tell_workers};
@@ -42,6 +44,7 @@ pub(crate) struct Listening {
     /// How many topics have subscribers at this worker.
     topics: usize,
     gaps: Gaps,
+    inbox: Inbox,
     /// There while clients of this worker track keys.
     sources: Option<KeySources>,
     feed: KeyFeed,
@@ -95,7 +98,7 @@ impl Listening {
     }
 
     /// E5: an older store cannot tell what it has published while it was not connected.
-    pub(super) fn peer_up(&self, post: &mut impl Post, store: StoreId) {
+    pub(super) fn peer_up(&mut self, post: &mut impl Post, store: StoreId) {
         if self.topics > 0 && !post.peer_knows(store, Feature::Probes) {
             self.report_loss(post);
         }
@@ -106,14 +109,38 @@ impl Listening {
         self.confirmations.is_open(self.opened_us)
     }
 
-    fn report_loss(&self, post: &mut impl Post) {
+    fn report_loss(&mut self, post: &mut impl Post) {
         if !self.is_opening() {
-            post.notify(Notice::MessagesLost);
+            self.inbox.close(post);
         }
+    }
+
+    pub(super) fn has_subscribers(&self) -> bool {
+        self.inbox.has_subscribers()
+    }
+
+    /// Takes an entry that this worker has not had yet.
+    pub(super) fn take_entry(
+        &mut self,
+        post: &mut impl Post,
+        now_us: u64,
+        published: Published,
+        sending: Option<Sending>,
+    ) {
+        if let [Publication::Overdue(store)] = published.publications[..] {
+            if store == post.id() {
+                self.inbox.overdue(post, published.shard);
+            }
+            return;
+        }
+        self.take_reads(post, &published.publications);
+        let times = (now_us, self.confirmations.confirmed_us);
+        self.inbox.take(post, times, published, sending);
     }
 
     pub(super) fn peer_down(&mut self, post: &mut impl Post, store: StoreId) {
         self.check_sources(post, |sources| sources.peer_down(store));
+        self.inbox.peer_down(store);
         self.confirmations.peer_down(store);
         self.answer_confirmed(post);
     }
@@ -149,6 +176,17 @@ impl Listening {
 
 /// The worker that asks.
 impl Listening {
+    /// So many clients of this worker subscribe to a topic now. Returns how many did before.
+    pub(super) fn subscribed(&mut self, post: &mut impl Post, topic: &Topic, now: u32) -> u32 {
+        self.inbox.subscribed(post, topic, now, self.sent_us)
+    }
+
+    /// Whether messages need a lease before the next routine probe.
+    #[inline]
+    pub(crate) fn wants_probe(&self) -> bool {
+        self.inbox.wants_probe
+    }
+
     /// A topic has another number of subscribers at this worker.
     pub(super) fn count_topic(&mut self, post: &mut impl Post, here: &Here<'_>, before: u32, now: u32) {
         let is_first = self.topics == 0 && now > 0;
@@ -174,12 +212,13 @@ impl Listening {
 
     /// Asks how far the replicas have come, if any client here needs to know.
     pub(crate) fn probe_replicas(&mut self, post: &mut impl Post, here: &Here<'_>) {
+        self.inbox.wants_probe = false;
         if self.topics > 0 || self.sources.is_some() {
             self.probe(post, here, Occasion::Routine);
         }
     }
 
-    pub(crate) fn tick(&mut self, post: &mut impl Post, here: &Here<'_>) {
+    pub(super) fn tick(&mut self, post: &mut impl Post, here: &Here<'_>) {
         let timeout_us = post.election_timeout_us();
         let ago_us = |timeouts: u64| here.now_us.saturating_sub(timeouts * timeout_us);
         if here.now_us >= self.due_us {
@@ -188,6 +227,7 @@ impl Listening {
             let since_us = ago_us(SILENT_TIMEOUTS);
             self.check_sources(post, |sources| sources.is_silent_since(since_us, &(here.spans)()));
         }
+        self.inbox.tick(post, here.now_us);
         self.feed.forget_before(ago_us(FEED_TIMEOUTS));
         self.confirmations.give_up_before(ago_us(CONFIRM_TIMEOUTS));
         self.answer_confirmed(post);
@@ -213,13 +253,15 @@ impl Listening {
         }
         let own = post.id();
         let echo = self.echo(post, here, own, probe);
-        self.take_echo(post, own, &echo);
+        // The entries of this worker's own leaders arrive before their writes are answered, whatever else happens.
+        self.take_echo(post, own, &echo, true);
     }
 
-    pub(super) fn take_echo(&mut self, post: &mut impl Post, from: StoreId, echo: &Echo) {
+    pub(super) fn take_echo(&mut self, post: &mut impl Post, from: StoreId, echo: &Echo, grants_lease: bool) {
         for progress in &echo.shards {
             self.take_progress(post, progress);
         }
+        self.inbox.echoed(post, from, echo, grants_lease);
         self.check_sources(post, |sources| sources.echoed(from, echo));
         self.confirmations.answered(from, echo);
         self.answer_confirmed(post);
@@ -236,10 +278,10 @@ impl Listening {
     }
 
     /// E8: passes on what the scripts of an entry have read. They all have one client.
-    pub(super) fn take_reads(&self, post: &mut impl Post, publications: &[Publication]) {
+    fn take_reads(&self, post: &mut impl Post, publications: &[Publication]) {
         let reads = publications.iter().filter_map(|publication| match publication {
             Publication::Read { client, key } => Some((*client, key)),
-            Publication::Message { .. } | Publication::KeyEvent { .. } => None,
+            Publication::Message { .. } | Publication::KeyEvent { .. } | Publication::Overdue(_) => None,
         });
         if self.sources.is_some()
             && let Some((client, _)) = reads.clone().next()
@@ -268,8 +310,20 @@ impl Listening {
 
 /// The worker that answers.
 impl Listening {
-    pub(super) fn take_probe(&mut self, post: &mut impl Post, here: &Here<'_>, from: StoreId, probe: Probe) {
-        let echo = PubSubMessage::Echo(self.echo(post, here, from, probe));
+    pub(super) fn take_probe(
+        &mut self,
+        post: &mut impl Post,
+        here: &Here<'_>,
+        from: StoreId,
+        probe: Probe,
+        grants_lease: bool,
+    ) {
+        let echo = self.echo(post, here, from, probe);
+        let echo = if grants_lease {
+            PubSubMessage::EchoWithLease(echo)
+        } else {
+            PubSubMessage::Echo(echo)
+        };
         post.send_back(from, PeerMessage::PubSub(Box::new(echo)));
     }
 
@@ -279,11 +333,15 @@ impl Listening {
             feed.asked(to, here.now_us);
         }
         let (worker, workers) = post.place();
-        let shards = if probe.wants_shards {
+        let mut shards = if probe.wants_shards {
             (here.replicas)()
         } else {
             Vec::new()
         };
+        if to != post.id() && !post.peer_knows(to, Feature::MessageOrder) {
+            // An older store would take the coordinator for a shard with keys.
+            shards.retain(|replica| replica.span.as_whole() != Some(Whole::Coordinator));
+        }
         Echo {
             probe,
             worker,

@@ -1,0 +1,358 @@
+//! The receiver's half of the order of messages (E11). A worker delivers messages in the order in which they arrive. That is
+//! right for every message that arrives before its write is answered, and leaders normally wait for that.
+//!
+//! But a leader may have stopped waiting, and then a later message of another shard may have overtaken. So each message needs
+//! one of these proofs, or the subscribers are disconnected:
+//!
+//! 1. No message of another shard has come since this one can have been published.
+//! 2. Those that have come did so under a lease, during which the leader does not stop waiting.
+//! 3. The leader grants a lease afterwards, and has not logged before that this store is overdue. Until then the message is
+//!    held back, and all later ones behind it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_proto::{Echo, Publication, Published, Topic};
+use quorate_raft::{Index, Term};
+use quorate_storage::{ShardId, StoreId};
+
+use super::key_sources::Source;
+use crate::api::Notice;
+use crate::model::post::Post;
+use crate::model::redis::audience::Audience;
+
+/// Election timeouts for which a message is held back at most, and the bytes that may gather behind it.
+const HELD_TIMEOUTS: u64 = 4;
+const HELD_BYTES_MAX: usize = 32 << 20;
+/// Election timeouts for which a deposed leader may go on answering probes as the leader.
+const DEPOSED_TIMEOUTS: u64 = 4;
+/// Election timeouts after a lease for which its leader certainly remembers the subscribers here.
+pub(super) const REMEMBERED_TIMEOUTS: u64 = 20;
+
+/// What the sender of an entry says about it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sending {
+    /// The sender's term. If the entry's is lower, an earlier leader may have answered the write.
+    pub(super) term: Term,
+    /// Whether the sender waits for this store's receipt.
+    pub(super) is_awaited: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    /// The subscribers among this worker's clients.
+    own: Audience,
+    /// For each of their topics, the last probe that was sent before it had a subscriber.
+    subscribed_us: BTreeMap<Topic, u64>,
+    leaders: BTreeMap<ShardId, Leader>,
+    /// The last two shards whose messages had subscribers here, with the time of the last one. The newer one is first.
+    arrivals: [Option<(ShardId, u64)>; 2],
+    /// In the order of arrival. The first one lacks its proof.
+    held: VecDeque<Held>,
+    held_bytes: usize,
+    /// Whether the leaders are to be probed now, and when that was last wanted.
+    pub(super) wants_probe: bool,
+    probed_us: u64,
+}
+
+/// What the echoes of a shard's leader have said.
+#[derive(Debug, Default)]
+struct Leader {
+    /// Its last applied entry. Later ones were published after the probe of this time was sent.
+    through: (Term, Index),
+    asked_us: u64,
+    lease: Option<Lease>,
+    /// The last term for which a probe was wanted at once.
+    probed_in: Term,
+}
+
+#[derive(Debug)]
+struct Lease {
+    term: Term,
+    /// When the probe was sent that it answers.
+    asked_us: u64,
+    /// Its worker, while the connection lasts.
+    source: Option<Source>,
+    /// The last probe of any kind that this worker has answered. It knows the topics that were subscribed to before.
+    told_us: u64,
+}
+
+#[derive(Debug)]
+struct Held {
+    published: Published,
+    has_subscribers: bool,
+    doubt: Option<Doubt>,
+}
+
+/// The lease that a held entry waits for.
+#[derive(Clone, Copy, Debug)]
+struct Doubt {
+    term: Term,
+    /// The last arrival from another shard, which the lease must cover.
+    rival_us: u64,
+    arrived_us: u64,
+}
+
+enum Verdict {
+    InOrder,
+    InDoubt(Doubt),
+    MayBeOvertaken,
+}
+
+impl Lease {
+    /// The leader counts a whole election timeout, from a later moment. The rest is a margin for the drift of clocks.
+    fn covers(&self, term: Term, at_us: u64, timeout_us: u64) -> bool {
+        self.term == term && at_us < self.asked_us + timeout_us / 4 * 3
+    }
+}
+
+fn bytes_of(published: &Published) -> usize {
+    size_of::<Held>()
+        + published
+            .publications
+            .iter()
+            .map(Publication::bytes)
+            .sum::<usize>()
+}
+
+impl Inbox {
+    pub(super) fn has_subscribers(&self) -> bool {
+        !self.own.is_empty()
+    }
+
+    /// So many clients of this worker subscribe to a topic now. Returns how many did before.
+    pub(super) fn subscribed(
+        &mut self,
+        post: &mut impl Post,
+        topic: &Topic,
+        now: u32,
+        probed_us: u64,
+    ) -> u32 {
+        let before = self.own.count(post.id(), topic);
+        self.own.set(post.id(), topic, now);
+        if now == 0 {
+            self.subscribed_us.remove(topic);
+        } else if before == 0 {
+            self.subscribed_us.insert(topic.clone(), probed_us);
+            // Nothing has checked the order of these entries, and they are older than the subscription.
+            for entry in self.held.iter().filter(|entry| !entry.has_subscribers) {
+                self.held_bytes -= bytes_of(&entry.published);
+            }
+            self.held.retain(|entry| entry.has_subscribers);
+        }
+        if self.own.is_empty() {
+            self.start_over(post);
+        }
+        before
+    }
+
+    /// Takes the next entry of a shard. `sending` is missing before the cluster keeps this order. `confirmed_us` is the last
+    /// probe that has confirmed subscriptions (E4).
+    pub(super) fn take(
+        &mut self,
+        post: &mut impl Post,
+        (now_us, confirmed_us): (u64, u64),
+        published: Published,
+        sending: Option<Sending>,
+    ) {
+        // When the oldest and the newest of the matching topics were subscribed to.
+        let mut subscribed: Option<(u64, u64)> = None;
+        self.own.each_match(&published.publications, |kind, name, _| {
+            let name = name.clone();
+            let at_us = self
+                .subscribed_us
+                .get(&Topic { kind, name })
+                .copied()
+                .unwrap_or(0);
+            let (oldest_us, newest_us) = subscribed.unwrap_or((at_us, at_us));
+            subscribed = Some((oldest_us.min(at_us), newest_us.max(at_us)));
+        });
+        let mut doubt = None;
+        if let (Some((oldest_us, newest_us)), Some(sending)) = (subscribed, sending) {
+            match self.judge(now_us, post.election_timeout_us(), &published, sending, newest_us) {
+                Verdict::InOrder => {}
+                Verdict::InDoubt(found) => doubt = Some(found),
+                // It was published before SUBSCRIBE was confirmed, so no subscriber has a claim to it.
+                Verdict::MayBeOvertaken if confirmed_us <= oldest_us => return,
+                Verdict::MayBeOvertaken => {
+                    self.close(post);
+                    return post.deliver(published);
+                }
+            }
+        }
+        if subscribed.is_some() {
+            if self.arrivals[0].is_some_and(|(shard, _)| shard != published.shard) {
+                self.arrivals[1] = self.arrivals[0];
+            }
+            self.arrivals[0] = Some((published.shard, now_us));
+        }
+        if doubt.is_none() && self.held.is_empty() {
+            return post.deliver(published);
+        }
+        let is_full = self.held_bytes > HELD_BYTES_MAX;
+        self.held_bytes += bytes_of(&published);
+        self.held.push_back(Held {
+            published,
+            has_subscribers: subscribed.is_some(),
+            doubt,
+        });
+        if is_full {
+            self.close(post);
+        }
+    }
+
+    /// Looks for a proof that no later message has overtaken an entry. `subscribed_us` is that of its newest topic.
+    fn judge(
+        &mut self,
+        now_us: u64,
+        timeout_us: u64,
+        published: &Published,
+        sending: Sending,
+        subscribed_us: u64,
+    ) -> Verdict {
+        let leader = self.leaders.entry(published.shard).or_default();
+        // A lease is also needed once this leader is gone, to trust what its successor sends again.
+        if leader
+            .lease
+            .as_ref()
+            .is_none_or(|lease| lease.term < sending.term)
+            && leader.probed_in < sending.term
+        {
+            (leader.probed_in, self.wants_probe) = (sending.term, true);
+        }
+        let mut arrivals = self.arrivals.into_iter().flatten();
+        let Some((_, rival_us)) = arrivals.find(|(shard, _)| *shard != published.shard) else {
+            return Verdict::InOrder;
+        };
+        if (published.term, published.index) <= leader.through {
+            // It was missing when the leader answered a probe, and may be of any age.
+            return Verdict::MayBeOvertaken;
+        }
+        let margin_us = u64::from(leader.through.0 != sending.term) * DEPOSED_TIMEOUTS * timeout_us;
+        if rival_us + margin_us < leader.asked_us {
+            return Verdict::InOrder;
+        }
+        let lease = leader.lease.as_ref();
+        // Of earlier leaders only the last one can be known to have waited, and only if it knew the subscribers.
+        let has_always_been_awaited = published.term == sending.term
+            || lease.is_some_and(|lease| {
+                (lease.term, lease.term.0 + 1) == (published.term, sending.term.0)
+                    && subscribed_us < lease.told_us
+                    && now_us < lease.asked_us + REMEMBERED_TIMEOUTS * timeout_us
+            });
+        if !(sending.is_awaited && has_always_been_awaited) {
+            return Verdict::MayBeOvertaken;
+        }
+        // The lease is renewed before it ends, so that a stream of messages is never held back.
+        let lasts =
+            lease.is_some_and(|lease| lease.covers(sending.term, now_us + timeout_us / 4, timeout_us));
+        if !lasts && self.probed_us + timeout_us / 4 <= now_us {
+            (self.probed_us, self.wants_probe) = (now_us, true);
+        }
+        if lease.is_some_and(|lease| lease.covers(sending.term, rival_us, timeout_us)) {
+            return Verdict::InOrder;
+        }
+        Verdict::InDoubt(Doubt {
+            term: sending.term,
+            rival_us,
+            arrived_us: now_us,
+        })
+    }
+
+    /// A shard has logged that it no longer waits for this store.
+    pub(super) fn overdue(&mut self, post: &mut impl Post, shard: ShardId) {
+        if let Some(leader) = self.leaders.get_mut(&shard) {
+            leader.lease = None;
+        }
+        let mut held = self.held.iter();
+        if held.any(|entry| entry.published.shard == shard && entry.doubt.is_some()) {
+            self.close(post);
+        }
+    }
+
+    /// Takes an echo in which no gap is left unreported (E5). Its leaders have sent every `Publication::Overdue` before it.
+    pub(super) fn echoed(&mut self, post: &mut impl Post, from: StoreId, echo: &Echo, grants_lease: bool) {
+        let (source, asked_us) = (Some((from, echo.worker)), echo.probe.sent_us);
+        let leases = self
+            .leaders
+            .values_mut()
+            .filter_map(|leader| leader.lease.as_mut());
+        for lease in leases.filter(|lease| lease.source == source) {
+            lease.told_us = asked_us.max(lease.told_us);
+        }
+        for led in echo.shards.iter().filter(|replica| replica.leads) {
+            let leader = self.leaders.entry(led.shard).or_default();
+            if (led.term, led.applied) < leader.through {
+                continue;
+            }
+            (leader.through, leader.asked_us) = ((led.term, led.applied), asked_us);
+            if grants_lease {
+                leader.lease = Some(Lease {
+                    term: led.term,
+                    asked_us,
+                    source,
+                    told_us: asked_us,
+                });
+            }
+        }
+        self.release(post);
+    }
+
+    /// Delivers the held entries that have their proofs now.
+    fn release(&mut self, post: &mut impl Post) {
+        let timeout_us = post.election_timeout_us();
+        let mut is_hopeless = false;
+        for entry in &mut self.held {
+            let leader = self.leaders.get(&entry.published.shard);
+            if let Some(lease) = leader.and_then(|leader| leader.lease.as_ref()) {
+                entry
+                    .doubt
+                    .take_if(|doubt| lease.covers(doubt.term, doubt.rival_us, timeout_us));
+                is_hopeless |= entry.doubt.is_some_and(|doubt| doubt.term < lease.term);
+            }
+        }
+        if is_hopeless {
+            return self.close(post);
+        }
+        let proven = self.held.iter().take_while(|entry| entry.doubt.is_none()).count();
+        for entry in self.held.drain(..proven) {
+            self.held_bytes -= bytes_of(&entry.published);
+            post.deliver(entry.published);
+        }
+    }
+
+    pub(super) fn peer_down(&mut self, store: StoreId) {
+        for lease in self
+            .leaders
+            .values_mut()
+            .filter_map(|leader| leader.lease.as_mut())
+        {
+            lease.source.take_if(|(of, _)| *of == store);
+        }
+    }
+
+    pub(super) fn tick(&mut self, post: &mut impl Post, now_us: u64) {
+        let Some(doubt) = self.held.front().and_then(|entry| entry.doubt) else {
+            return;
+        };
+        if doubt.arrived_us + HELD_TIMEOUTS * post.election_timeout_us() <= now_us {
+            self.close(post);
+        } else {
+            // A new leader grants no lease before it has applied an entry of its own.
+            self.wants_probe = true;
+        }
+    }
+
+    /// Has the driver disconnect the subscribers. It does so before it looks at any message.
+    pub(super) fn close(&mut self, post: &mut impl Post) {
+        post.notify(Notice::MessagesLost);
+        self.start_over(post);
+    }
+
+    /// No subscriber is left who has had a message.
+    fn start_over(&mut self, post: &mut impl Post) {
+        self.held
+            .drain(..)
+            .for_each(|entry| post.deliver(entry.published));
+        (self.held_bytes, self.arrivals) = (0, [None; 2]);
+    }
+}

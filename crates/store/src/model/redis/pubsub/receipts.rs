@@ -1,0 +1,340 @@
+//! The sender's half of the order of messages (E9, E10): a shard's answers wait until the stores with matching subscribers
+//! have its messages. Whatever a client publishes after an answer therefore reaches those stores later.
+//!
+//! A store that does not acknowledge in time is *overdue*. Each shard says so in its log before it answers without that store,
+//! so that the store learns of it from whichever replica leads next.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use quorate_proto::{Outcome, Receipt, ReceiptRequest, UnknownReason};
+use quorate_raft::{Index, Term};
+use quorate_storage::{ShardId, StoreId};
+
+use crate::pending::waiters::Waiter;
+
+/// Election timeouts after which a store that is connected and does not acknowledge is overdue. Its last lease was granted in
+/// the first of them and lasts for one, so it has expired by then.
+const OVERDUE_TIMEOUTS: u64 = 2;
+/// Ticks that must find a store late. After a pause of this worker, the receipt may only be waiting to be read.
+const LATE_TICKS: u32 = 3;
+
+/// Requests for receipts are named by the time at which they were sent.
+#[derive(Debug, Default)]
+pub(crate) struct Receipts {
+    stores: BTreeMap<StoreId, Listener>,
+    /// Oldest first. No queue is empty, and the first wait of each lacks a store.
+    waits: BTreeMap<ShardId, VecDeque<Wait>>,
+    /// The last request.
+    asked_us: u64,
+    /// The stores that the next request goes to.
+    to_ask: BTreeSet<StoreId>,
+    /// Whether a wait may need an `Op::Overdue` that is not proposed yet.
+    may_need_entry: bool,
+    /// Answers that may leave now.
+    answers: Vec<(Waiter, Outcome)>,
+    /// Shards whose last wait has just ended.
+    settled: Vec<ShardId>,
+}
+
+/// A store that has had subscribers.
+#[derive(Debug, Default)]
+struct Listener {
+    /// The last request that each of its workers has answered.
+    workers: Vec<u64>,
+    /// The requests that some worker has not answered, oldest first. Empty while the store is overdue.
+    open: VecDeque<u64>,
+    late_ticks: u32,
+    /// The first tick at which it was not connected.
+    down_us: Option<u64>,
+    overdue: Option<Overdue>,
+}
+
+#[derive(Debug, Default)]
+struct Overdue {
+    /// When each shard was last asked to propose its `Op::Overdue`.
+    proposed_us: BTreeMap<ShardId, u64>,
+    /// The shards that have applied it, with the term for which it counts.
+    logged: BTreeMap<ShardId, Term>,
+}
+
+/// Entries of one shard whose messages were sent together.
+#[derive(Debug)]
+struct Wait {
+    /// Only a later request covers these entries.
+    after_us: u64,
+    last: (Term, Index),
+    /// The stores that have not acknowledged.
+    stores: BTreeSet<StoreId>,
+    /// The answers to these entries and to later ones, each with its deadline.
+    answers: Vec<(Waiter, Outcome, u64)>,
+}
+
+/// What a request is told in place of an answer that cannot be released.
+fn unanswered(waiter: Waiter, reason: UnknownReason) -> (Waiter, Outcome) {
+    match &waiter {
+        Waiter::Client(ticket) if !ticket.write => (waiter, Outcome::Busy),
+        _ => (waiter, Outcome::Unknown(reason)),
+    }
+}
+
+/// What entries publish, and who waits for it.
+impl Receipts {
+    pub(super) fn is_overdue(&self, store: StoreId) -> bool {
+        self.stores.get(&store).is_some_and(|of| of.overdue.is_some())
+    }
+
+    /// The messages of an entry were sent, and these stores have subscribers for them. `led` is the term in which the replica
+    /// here leads, if it does.
+    pub(super) fn sent(
+        &mut self,
+        shard: ShardId,
+        entry: (Term, Index),
+        led: Option<Term>,
+        mut stores: BTreeSet<StoreId>,
+    ) {
+        stores.retain(|store| match &self.stores.entry(*store).or_default().overdue {
+            None => {
+                self.to_ask.insert(*store);
+                true
+            }
+            Some(overdue) => {
+                let is_logged = led.is_some() && overdue.logged.get(&shard) == led.as_ref();
+                self.may_need_entry |= !is_logged;
+                !is_logged
+            }
+        });
+        if stores.is_empty() {
+            return;
+        }
+        let waits = self.waits.entry(shard).or_default();
+        match waits.back_mut().filter(|wait| wait.after_us == self.asked_us) {
+            Some(wait) => {
+                wait.last = entry.max(wait.last);
+                wait.stores.append(&mut stores);
+            }
+            None => waits.push_back(Wait {
+                after_us: self.asked_us,
+                last: entry,
+                stores,
+                answers: Vec::new(),
+            }),
+        }
+    }
+
+    /// Whether no shard waits for a receipt.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.waits.is_empty()
+    }
+
+    /// Whether all that a shard has published so far may count as delivered.
+    pub(crate) fn is_settled(&self, shard: ShardId) -> bool {
+        !self.waits.contains_key(&shard)
+    }
+
+    /// Keeps an answer until its shard's messages so far have their receipts. Returns it if it need not wait.
+    pub(crate) fn withhold(
+        &mut self,
+        shard: ShardId,
+        waiter: Waiter,
+        outcome: Outcome,
+        deadline_us: u64,
+    ) -> Option<(Waiter, Outcome)> {
+        let is_awaited = matches!(outcome, Outcome::Done(_)) && !matches!(waiter, Waiter::None);
+        match self.waits.get_mut(&shard).and_then(VecDeque::back_mut) {
+            Some(wait) if is_awaited => {
+                wait.answers.push((waiter, outcome, deadline_us));
+                None
+            }
+            _ => Some((waiter, outcome)),
+        }
+    }
+
+    pub(crate) fn withholds_answers(&self) -> bool {
+        self.waits.values().flatten().any(|wait| !wait.answers.is_empty())
+    }
+
+    /// Ends the waits that lack no store any more.
+    fn release(&mut self) {
+        self.waits.retain(|shard, waits| {
+            let ended = waits.iter().take_while(|wait| wait.stores.is_empty()).count();
+            let answers = waits.drain(..ended).flat_map(|wait| wait.answers);
+            self.answers
+                .extend(answers.map(|(waiter, outcome, _)| (waiter, outcome)));
+            self.settled.extend(waits.is_empty().then_some(*shard));
+            !waits.is_empty()
+        });
+    }
+
+    /// Answers the writes whose deadline has passed as unknown. A success would promise an order that nothing ensures yet.
+    pub(crate) fn end_answers(&mut self, reason: UnknownReason, has_passed: impl Fn(u64) -> bool) {
+        for wait in self.waits.values_mut().flatten() {
+            let ended = wait.answers.extract_if(.., |answer| has_passed(answer.2));
+            self.answers
+                .extend(ended.map(|(waiter, ..)| unanswered(waiter, reason)));
+        }
+    }
+
+    /// The replica here cannot log that a store is overdue, because it no longer leads. Writes under a session are sent again,
+    /// and get their answers from the next leader.
+    pub(crate) fn give_up(&mut self, shard: ShardId) {
+        let waits = self.waits.remove(&shard).into_iter().flatten();
+        let unknown = |(waiter, _, _)| unanswered(waiter, UnknownReason::LeaderChanged);
+        self.answers
+            .extend(waits.flat_map(|wait| wait.answers).map(unknown));
+    }
+
+    /// Whether one of the three methods below has something for the store.
+    #[inline]
+    pub(super) fn has_output(&self) -> bool {
+        self.may_need_entry || !self.answers.is_empty() || !self.settled.is_empty()
+    }
+
+    pub(crate) fn take_answers(&mut self) -> Vec<(Waiter, Outcome)> {
+        std::mem::take(&mut self.answers)
+    }
+
+    pub(crate) fn take_settled(&mut self) -> Vec<ShardId> {
+        std::mem::take(&mut self.settled)
+    }
+
+    /// The shards that must propose an `Op::Overdue` now. A proposal may be refused, so it is repeated after an election timeout.
+    pub(crate) fn take_overdue(&mut self, now_us: u64, timeout_us: u64) -> Vec<(ShardId, StoreId)> {
+        let mut due = Vec::new();
+        if !std::mem::take(&mut self.may_need_entry) {
+            return due;
+        }
+        for (store, listener) in &mut self.stores {
+            let Some(overdue) = &mut listener.overdue else {
+                continue;
+            };
+            for (shard, waits) in &self.waits {
+                let last_us = overdue.proposed_us.get(shard);
+                if waits.iter().any(|wait| wait.stores.contains(store))
+                    && last_us.is_none_or(|last_us| last_us + timeout_us <= now_us)
+                {
+                    overdue.proposed_us.insert(*shard, now_us);
+                    due.push((*shard, *store));
+                }
+            }
+        }
+        due
+    }
+
+    /// A shard that is led here in this term has applied an `Op::Overdue`.
+    pub(super) fn logged(&mut self, shard: ShardId, term: Term, store: StoreId) {
+        // A store that has caught up meanwhile may hold a new lease.
+        let Some(overdue) = self.stores.get_mut(&store).and_then(|of| of.overdue.as_mut()) else {
+            return;
+        };
+        overdue.logged.insert(shard, term);
+        for wait in self.waits.get_mut(&shard).into_iter().flatten() {
+            wait.stores.remove(&store);
+        }
+        self.release();
+    }
+}
+
+/// Requests and receipts.
+impl Receipts {
+    /// The requests that are due. Each names every shard that still waits for its store, so any receipt covers all earlier ones.
+    pub(super) fn take_requests(&mut self, worker: u8, now_us: u64) -> Vec<(StoreId, ReceiptRequest)> {
+        if self.to_ask.is_empty() {
+            return Vec::new();
+        }
+        let sent_us = now_us.max(self.asked_us + 1);
+        self.asked_us = sent_us;
+        let request = |store: StoreId| {
+            let listener = self.stores.entry(store).or_default();
+            if listener.overdue.is_none() {
+                listener.open.push_back(sent_us);
+            }
+            let awaited = |(shard, waits): (&ShardId, &VecDeque<Wait>)| {
+                let newest = waits.iter().rfind(|wait| wait.stores.contains(&store))?;
+                Some((*shard, newest.last))
+            };
+            let entries = self.waits.iter().filter_map(awaited).collect();
+            let request = ReceiptRequest {
+                worker,
+                sent_us,
+                entries,
+            };
+            (store, request)
+        };
+        std::mem::take(&mut self.to_ask)
+            .into_iter()
+            .map(request)
+            .collect()
+    }
+
+    pub(super) fn received(&mut self, from: StoreId, receipt: &Receipt, now_us: u64, timeout_us: u64) {
+        let Some(listener) = self.stores.get_mut(&from) else {
+            return;
+        };
+        listener.workers.resize(receipt.workers.into(), 0);
+        let Some(last_us) = listener.workers.get_mut(usize::from(receipt.worker)) else {
+            return;
+        };
+        *last_us = receipt.sent_us.max(*last_us);
+        let answered_us = listener.workers.iter().min().copied().unwrap_or(0);
+        if answered_us < receipt.sent_us {
+            return;
+        }
+        let answered = listener.open.partition_point(|sent_us| *sent_us <= answered_us);
+        listener.open.drain(..answered);
+        // A store that still lags would soon hold up the writers again.
+        if answered_us + timeout_us > now_us {
+            listener.overdue = None;
+        }
+        for wait in self.waits.values_mut().flatten() {
+            if wait.after_us < answered_us {
+                wait.stores.remove(&from);
+            }
+        }
+        self.release();
+    }
+
+    /// E10: whether this worker can promise to wait for a store throughout the next election timeout.
+    pub(super) fn grants_lease(&self, store: StoreId, now_us: u64, timeout_us: u64) -> bool {
+        self.stores.get(&store).is_none_or(|listener| {
+            let oldest_us = listener.open.front();
+            listener.overdue.is_none() && oldest_us.is_none_or(|sent_us| sent_us + timeout_us > now_us)
+        })
+    }
+
+    pub(super) fn peer_up(&mut self, store: StoreId) {
+        if let Some(listener) = self.stores.get_mut(&store) {
+            (listener.down_us, listener.workers) = (None, Vec::new());
+            self.to_ask.insert(store);
+        }
+    }
+
+    /// The connection to a store with subscribers has ended.
+    pub(super) fn listener_down(&mut self, store: StoreId) {
+        self.stores.entry(store).or_default();
+    }
+
+    /// Finds the stores that are overdue, and asks again all that owe a receipt.
+    pub(super) fn tick(&mut self, now_us: u64, timeout_us: u64, is_connected: impl Fn(StoreId) -> bool) {
+        for (store, listener) in &mut self.stores {
+            let is_connected = is_connected(*store);
+            // It has got no lease since then.
+            let is_gone = !is_connected && *listener.down_us.get_or_insert(now_us) + timeout_us <= now_us;
+            let oldest_us = listener.open.front();
+            let is_late = oldest_us.is_some_and(|sent_us| sent_us + OVERDUE_TIMEOUTS * timeout_us <= now_us);
+            listener.late_ticks = if is_late { listener.late_ticks + 1 } else { 0 };
+            if is_gone || listener.late_ticks >= LATE_TICKS {
+                listener.overdue.get_or_insert_default();
+                listener.open.clear();
+            }
+            let is_overdue = listener.overdue.is_some();
+            self.may_need_entry |= is_overdue && !self.waits.is_empty();
+            let mut waits = self.waits.values().flatten();
+            if is_connected
+                && (is_overdue || !listener.open.is_empty() || waits.any(|wait| wait.stores.contains(store)))
+            {
+                self.to_ask.insert(*store);
+            }
+        }
+    }
+}
