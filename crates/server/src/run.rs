@@ -375,11 +375,13 @@ fn restore_engine(opened: &mut Opened, dir: &DataDir, config: &ServerConfig) -> 
         source,
     };
     let first = new_store::first_state(opened.identity.cluster, bootstrap);
+    let logs: Vec<_> = opened.logs.iter().map(|(_, recovered)| recovered).collect();
     first
-        .write(
+        .restore(
             &mut opened.engine,
             opened.identity.store,
             &mut Controller::default(),
+            &logs,
         )
         .map_err(engine_failed)?;
     opened.engine.durability().make_durable().map_err(engine_failed)?;

@@ -58,6 +58,8 @@ counts! {
         placement: PlacementCounts,
         /// How often certain paths of the product were taken.
         coverage: Coverage,
+        /// Damage to stored data, and its repair.
+        damage: DamageCounts,
     }
 }
 
@@ -82,6 +84,32 @@ counts! {
         mixed_messages: u64,
         /// Runs in which a rolling upgrade raised the cluster's version while faults struck.
         upgrades_under_faults: u64,
+    }
+}
+
+counts! {
+    /// Damage to stored data and its repair, in numbers.
+    DamageCounts {
+        /// Logs in which bits flipped.
+        flipped_logs: u64,
+        /// How many of these logs were written by several workers.
+        flipped_with_workers: u64,
+        /// Logs that were lost.
+        lost_logs: u64,
+        /// Engines that were lost.
+        lost_engines: u64,
+        /// Replicas on a damaged node whose shard was made by a split.
+        after_splits: u64,
+        /// Replicas on a damaged node whose shard had changed its members.
+        after_moves: u64,
+        /// Replicas on a damaged node whose shard had left that node and come back.
+        after_returns: u64,
+        /// Starts with a replica in quarantine, other than the first start after the damage.
+        restarts: u64,
+        /// Replicas that have left quarantine.
+        rebuilt: u64,
+        /// How many of these replicas did not know their shard's members when they entered it.
+        rebuilt_after_changes: u64,
     }
 }
 

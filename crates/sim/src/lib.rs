@@ -58,7 +58,8 @@ use quorate_random as rng;
 pub use batch::{Batch, Summary};
 pub use cluster::Traffic;
 pub use counts::{
-    Counts, Coverage, GroupCounts, OrderedCounts, PlacementCounts, QueueCounts, TransactionCounts,
+    Counts, Coverage, DamageCounts, GroupCounts, OrderedCounts, PlacementCounts, QueueCounts,
+    TransactionCounts,
 };
 pub use heal::Recovery;
 pub use plan::{

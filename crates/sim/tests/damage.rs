@@ -1,6 +1,6 @@
 //! Damage below the Raft log (P3, X-10): noticed by checksum, never served, rebuilt from the peers.
 
-use quorate_sim::{Options, Plan, Profile, World};
+use quorate_sim::{Counts, Fault, Options, Plan, Profile, World};
 
 const SECOND: u64 = 1_000_000;
 
@@ -123,4 +123,32 @@ fn a_rebuilt_replica_stays_rebuilt_after_power_loss() {
         world.heal_and_check().unwrap();
     }
     assert!(rotten > 10, "{rotten} pairs of logs");
+}
+
+/// No property would notice if seeds never damaged a shard that has split or moved.
+#[test]
+fn seeds_reach_damage_after_splits_and_moves() {
+    let (options, mut counts) = (Options::short(), Counts::default());
+    let has_damage = |seed: &u64| Plan::derive(*seed, Profile::Everything, &options).uses(Fault::Damage);
+    for seed in (100..).filter(has_damage).take(12) {
+        match quorate_sim::run(seed, Profile::Everything, &options) {
+            Ok(report) => counts += report.counts,
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+    let seen = counts.damage;
+    println!("{seen:?}");
+    let kinds = [
+        seen.flipped_logs,
+        seen.flipped_with_workers,
+        seen.lost_logs,
+        seen.lost_engines,
+        seen.after_splits,
+        seen.after_moves,
+        seen.after_returns,
+        seen.restarts,
+        seen.rebuilt,
+        seen.rebuilt_after_changes,
+    ];
+    assert!(kinds.iter().all(|count| *count > 0), "{seen:?}");
 }

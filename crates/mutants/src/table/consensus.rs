@@ -376,12 +376,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
 ];
 
 /// What mutants change besides the place in their row.
-pub(super) const SECOND_PLACES: &[Mutant] = &[Mutant {
-    // The request must come to the replica that has stepped down, and be answered there.
-    name: "lease-kept-after-stepping-down",
-    file: "crates/store/src/requests/gateway.rs",
-    original: "let ticket = routed.ticket(); let to = `self.store_to_ask(host, shards, place, &ticket)`;",
-    replacement: "let has_old_lease = |at: usize| {
+pub(super) const SECOND_PLACES: &[Mutant] = &[
+    Mutant {
+        // The request must come to the replica that has stepped down, and be answered there.
+        name: "lease-kept-after-stepping-down",
+        file: "crates/store/src/requests/gateway.rs",
+        original: "let ticket = routed.ticket(); let to = `self.store_to_ask(host, shards, place, &ticket)`;",
+        replacement: "let has_old_lease = |at: usize| {
                 let before = quorate_raft::Term(shards[at].raft.term().0.saturating_sub(1));
                 shards[at].lease.holds(before, host.options.lease_us(), times.mono_us)
             };
@@ -389,5 +390,14 @@ pub(super) const SECOND_PLACES: &[Mutant] = &[Mutant {
                 Some(Place::Here(at)) if !ticket.write && has_old_lease(at) => Some(host.id()),
                 _ => self.store_to_ask(host, shards, place, &ticket),
             }",
-    ..MUTANTS[0]
-}];
+        ..MUTANTS[0]
+    },
+    Mutant {
+        // The log has a tombstone too.
+        name: "tombstone-forgotten",
+        file: "crates/store/src/repair/losses.rs",
+        original: "if let Some(removed) = `log.tombstone.max(earlier)` {",
+        replacement: "earlier.filter(|_| false)",
+        ..MUTANTS[0]
+    },
+];

@@ -35,10 +35,6 @@ pub(crate) struct Disks {
     pub(crate) engine: ModelDisk,
     /// They are a store's: nothing of the first state is ever written to them again.
     pub(crate) is_formatted: bool,
-    /// Synced records of the log were damaged, and no process has found all of them so far.
-    pub(crate) is_damaged: bool,
-    /// A replica that only the log knows is rebuilt whenever its leader turns up, so perhaps in a later process.
-    pub(crate) has_lost_engine: bool,
     /// They are slower by this factor until the time given.
     pub(crate) slow: (u64, u64),
     /// They complete nothing until then.
@@ -61,8 +57,6 @@ impl Disks {
             log: SimDisk::new(seed),
             engine: ModelDisk::new(),
             is_formatted: false,
-            is_damaged: false,
-            has_lost_engine: false,
             slow: (1, 0),
             stalled_until_us: 0,
             late_until_us: 0,

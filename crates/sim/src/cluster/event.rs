@@ -135,6 +135,8 @@ pub(crate) enum Step {
     Depose { node: usize },
     /// A node loses power.
     PowerLoss { node: usize },
+    /// A node that was damaged restarts, and will do so `left` more times.
+    Restart { node: usize, left: u64 },
     /// A node is cut off.
     CutOff { node: usize },
     /// Nothing gets out of a node any more.

@@ -3,7 +3,7 @@
 //! | file | subject |
 //! | --- | --- |
 //! | `sim`, `event`, `queue` | what all parts share: the plan, virtual time, chance, the trace |
-//! | `node`, `disks`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
+//! | `node`, `disks`, `damage`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
 //! | `network`, `message`, `filter`, `batch_step` | connections and messages |
 //! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
 //! | `requests`, `translation` | requests as Redis commands, and replies as outcomes |
@@ -15,6 +15,7 @@ mod clients;
 mod clock;
 mod connections;
 mod controller;
+mod damage;
 mod deadlines;
 mod disks;
 mod event;
@@ -42,6 +43,7 @@ use crate::violation::Violation;
 pub use batch_step::BatchStep;
 pub(crate) use clock::{Clock, WALL_START_MS};
 use connections::Connections;
+pub(crate) use damage::Loss;
 pub(crate) use disks::Death;
 pub use event::Ticket;
 pub(crate) use event::{

@@ -7,6 +7,7 @@ use quorate_storage::{Identity, Incarnation, ShardId, StoreId};
 use quorate_store::{Bootstrap, Input, ReplicaStatus};
 
 use super::clock::Clock;
+use super::damage::Damage;
 use super::disks::{Death, Disks};
 use super::event::{Due, Event};
 use super::process::{Process, Startup};
@@ -46,9 +47,14 @@ pub(crate) struct Node {
     pub(crate) installed_release: u16,
     pub(crate) clock: Clock,
     pub(crate) disks: Disks,
+    pub(crate) damage: Damage,
     pub(crate) process: Option<Process>,
+    /// The number of workers of its latest process.
+    pub(crate) workers: usize,
     /// Each replica after the last turn.
     pub(crate) status: Vec<ReplicaStatus>,
+    /// The same for the last process that had a turn, once it has ended.
+    status_at_death: Vec<ReplicaStatus>,
     /// Counts starts; what was planned for an earlier one is void.
     pub(crate) life: u64,
     /// By its monotonic clock: when the last process ended, or when the present one has locked its directory.
@@ -89,8 +95,11 @@ impl Node {
             installed_release: CLUSTER_VERSION_MAX,
             clock,
             disks: Disks::new(disk_seed),
+            damage: Damage::default(),
             process: None,
+            workers: 0,
             status: Vec::new(),
+            status_at_death: Vec::new(),
             life: 0,
             alone_since_us: 0,
             turn_planned: false,
@@ -140,14 +149,12 @@ impl Node {
         process.is_some_and(|process| process.first().is_registered())
     }
 
-    /// Whether a replica is damaged and not rebuilt.
-    pub(crate) fn is_damaged(&self, now_us: u64) -> bool {
-        match &self.process {
-            Some(process) => {
-                let replicas = process.status(self.clock.times(now_us));
-                replicas.iter().any(|replica| replica.rebuild.is_some())
-            }
-            None => self.disks.is_damaged,
+    /// Each replica after the last turn, even if that process has ended.
+    pub(crate) fn latest_status(&self) -> &[ReplicaStatus] {
+        if self.status.is_empty() {
+            &self.status_at_death
+        } else {
+            &self.status
         }
     }
 
@@ -206,7 +213,6 @@ impl Node {
             disk: &self.disks.log,
             engine: &self.disks.engine,
             is_formatted: self.disks.is_formatted,
-            is_damaged: self.disks.is_damaged || self.disks.has_lost_engine,
         };
         let started = Process::start(&startup, times);
         sim.counts.starts += 1;
@@ -221,9 +227,12 @@ impl Node {
                 format!("n{node} log: {note}")
             });
         }
-        // Every record was read, so what is damaged is known now; the log remembers it until it is rebuilt.
+        let (replicas, counts) = (process.status(times), &mut sim.counts.damage);
+        self.damage
+            .started(&replicas, process.has_unlisted_damage, counts)
+            .map_err(|what| Stop::Broken(format!("{what}; {}", process.notes.join("; "))))?;
+        self.workers = process.workers.len();
         self.process = Some(process);
-        self.disks.is_damaged = self.is_damaged(sim.now_us);
         self.disks.is_formatted = true;
         self.plan_tick(sim, 0);
         let maintain_us = sim.rng.below(MAINTAIN_US);
@@ -240,7 +249,9 @@ impl Node {
             format!("n{} {why} ({how:?})", self.at + 1)
         });
         self.process = None;
-        self.status.clear();
+        if !self.status.is_empty() {
+            self.status_at_death = std::mem::take(&mut self.status);
+        }
         self.is_stopping = false;
         self.paused_until_us = 0;
         match how {

@@ -48,6 +48,8 @@ pub(crate) struct Process {
     /// Of all workers, after the last turn.
     pub(crate) counters: Counters,
     pub(crate) notes: Vec<String>,
+    /// A log has damage that may have hit shards which it does not list.
+    pub(crate) has_unlisted_damage: bool,
 }
 
 /// Whose disks, and how to start from them.
@@ -66,8 +68,6 @@ pub(crate) struct Startup<'a> {
     pub(crate) engine: &'a ModelDisk,
     /// A process started from these disks before.
     pub(crate) is_formatted: bool,
-    /// Something that was synced is damaged, so replicas may be quarantined.
-    pub(crate) is_damaged: bool,
 }
 
 impl Process {
@@ -95,12 +95,12 @@ impl Process {
         let has_first = !startup.bootstrap.log_batch(store).ops.is_empty();
         let is_new = !startup.is_formatted
             && logs.iter().all(|(_, recovered)| recovered.shards.is_empty())
-            && !startup.is_damaged
             && has_first;
         if is_new || is_unformatted {
+            let found: Vec<_> = logs.iter().map(|(_, recovered)| recovered).collect();
             startup
                 .bootstrap
-                .write(&mut engine, store, &mut Controller::default())?;
+                .restore(&mut engine, store, &mut Controller::default(), &found)?;
             engine.durability().make_durable()?;
             if is_new {
                 let (log, _) = &mut logs[0];
@@ -113,6 +113,7 @@ impl Process {
         }
         let (logs, recovered): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
         let notes: Vec<String> = recovered.iter().flat_map(|of| of.notes.clone()).collect();
+        let has_unlisted_damage = recovered.iter().any(|of| of.unlisted_quarantined);
         // What a killed process left in memory must not be vouched for (P1).
         engine.durability().make_durable()?;
         let parts = recovered.into_iter().map(|recovered| {
@@ -142,6 +143,7 @@ impl Process {
             unread: Vec::new(),
             counters: Counters::default(),
             notes,
+            has_unlisted_damage,
         };
         let name = Bytes::from(format!("n{}", startup.identity.store));
         let register = Input::Register(Registration {
@@ -152,16 +154,6 @@ impl Process {
             roles: Default::default(),
         });
         process.input(register);
-        let status = process.status(times);
-        if let Some(replica) = status.iter().find(|replica| replica.rebuild.is_some())
-            && !startup.is_damaged
-        {
-            return Err(Stop::Broken(format!(
-                "shard {} is quarantined although no disk was damaged: {}",
-                replica.shard,
-                process.notes.join("; ")
-            )));
-        }
         Ok(process)
     }
 

@@ -5,12 +5,12 @@
 //! | `triggers` | faults that wait until the cluster stands in a certain way |
 //! | `batches` | faults that wait for a step of a transaction over shards |
 //! | `steps` | faults of several steps |
-//! | `rot` | bits of synced log records flip |
+//! | `damage` | bits of synced log records flip; a log or an engine is lost |
 //! | `shards`, `placement` | no faults: shards change their stores and are split, groups and stores come and go |
 
 mod batches;
+mod damage;
 mod placement;
-mod rot;
 mod shards;
 mod steps;
 mod triggers;
@@ -18,7 +18,7 @@ mod triggers;
 use quorate_storage::disk;
 use quorate_storage::engine::FailedWrite;
 
-use crate::cluster::{Asker, Cluster, Death, Event, FaultStep, Turn};
+use crate::cluster::{Asker, Cluster, Death, Event, FaultStep, Loss, Turn};
 use crate::operators::Operators;
 use crate::oracle::Oracles;
 use crate::plan::{Fault, Schedule, Strike};
@@ -223,8 +223,9 @@ impl Faults {
             Fault::LogFault => self.fail_log(cluster, node),
             Fault::EngineFault => self.fail_engine(cluster, node),
             Fault::Rot => {
-                self.rot(cluster, node);
+                self.damage(cluster, node, Loss::Bits);
             }
+            Fault::Damage => self.damage_and_restart(cluster, node),
             Fault::Partition => {
                 let pairs = self.division(cluster);
                 self.block(cluster, pairs);

@@ -35,6 +35,18 @@ impl Faults {
                 if is_held { &mut remove } else { &mut add }.push(store);
             }
         }
+        if cluster.sim.plan.uses(Fault::Damage) {
+            // The number of replicas stays, since a damaged one of two would be no minority.
+            let stores = cluster.stores(Service::Active).into_iter();
+            let free: Vec<StoreId> = stores.filter(|store| !held.contains(store)).collect();
+            let count = add.len().min(remove.len());
+            add.truncate(count);
+            remove.truncate(count);
+            if count == 0 && !free.is_empty() && !held.is_empty() {
+                add.push(*self.rng.pick(&free));
+                remove.push(*self.rng.pick(&held));
+            }
+        }
         let to = StoreId(self.rng.range(1, cluster.nodes.len() as u64));
         let change = match self.rng.below(8) {
             0 => Manage::Abort,

@@ -5,12 +5,12 @@ use quorate_storage::StoreId;
 
 use super::triggers::Due;
 use super::{Faults, others};
-use crate::cluster::{Cluster, Event, FaultStep, Step};
+use crate::cluster::{Cluster, Death, Event, FaultStep, Loss, Step};
 use crate::operators::Operators;
 use crate::plan::Fault;
 use crate::rng::Rng;
 
-fn plan(cluster: &mut Cluster, after_us: u64, step: Step, rng: Rng) {
+pub(super) fn plan(cluster: &mut Cluster, after_us: u64, step: Step, rng: Rng) {
     let next = FaultStep::Next { step, rng };
     cluster.sim.after(after_us, Event::Fault(Box::new(next)));
 }
@@ -33,6 +33,12 @@ impl Faults {
         match step {
             Step::Depose { node } => self.depose(cluster, node),
             Step::PowerLoss { node } => self.power_loss(cluster, node),
+            Step::Restart { node, left } => {
+                if cluster.nodes[node].is_up() {
+                    cluster.die(node, Death::any(&mut self.rng), "restarts");
+                }
+                self.start_and_restart(cluster, node, left);
+            }
             Step::CutOff { node } => self.cut_off(cluster, node),
             Step::StrikeMidChange { node } => {
                 let leads = cluster.controller_leader() == Some(node);
@@ -164,7 +170,8 @@ impl Faults {
         let node = *self.rng.pick(&between);
         let rng = self.rng.fork();
         self.plan_bursts(cluster, cluster.sim.now_us, rng);
-        let rots = cluster.sim.plan.uses(Fault::Rot) && self.rng.one_in(2) && self.rot(cluster, node);
+        let rots =
+            cluster.sim.plan.uses(Fault::Rot) && self.rng.one_in(2) && self.damage(cluster, node, Loss::Bits);
         if !rots {
             cluster.kill(node);
         }

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | transactions over shards end, and their keys can be read | `transactions` |
 //! | every shard accepts a write through every node, and every request is answered | |
+//! | every damaged replica is rebuilt, or removed from its shard | |
 //! | shards are where the config wants them | `placed` |
 //! | waits are served, and messages reach every node | `queues/last` |
 //! | transactions end, all ordered keys can be read, and the safe point rises | `ordered` |
@@ -84,6 +85,7 @@ impl World {
         self.do_all(property, began_us + requests_us, writes)?;
         let written_us = self.now_us();
         self.await_answers()?;
+        self.await_repairs()?;
         let property = "the controller answers once faults have ended";
         let until_us = self.now_us() + IDS_US;
         self.wait(property, until_us, 2_000, |world| Ok(world.unanswered()))?;
@@ -165,6 +167,18 @@ impl World {
             self.run_until(self.now_us() + look_us)?;
         }
         Ok(())
+    }
+
+    fn await_repairs(&mut self) -> Result<(), Violation> {
+        // Replicas need a snapshot, and the child of a split gets its own only after its parent.
+        let until_us = self.now_us() + 2 * EQUAL_TICKS * self.cluster.sim.plan.store.tick_us;
+        let property = "every damaged replica is rebuilt or replaced once faults have ended";
+        self.wait(property, until_us, 20_000, |world| {
+            Ok(world.cluster.members().into_iter().find_map(|node| {
+                let (shard, replica) = world.cluster.damaged_replica(node)?;
+                Some(format!("replica {replica} of shard {shard} on node {}", node + 1))
+            }))
+        })
     }
 
     fn finish_transactions(&mut self) -> Result<(), Violation> {

@@ -19,6 +19,11 @@ impl Durable {
         *known = index.max(*known);
     }
 
+    /// The index up to which a replica has acknowledged its log.
+    pub(crate) fn vouched_for(&self, at: At) -> Index {
+        self.0.get(&at).copied().unwrap_or_default()
+    }
+
     /// Its log was damaged, and it has noticed.
     pub(crate) fn forget(&mut self, at: At) {
         self.0.remove(&at);
@@ -41,7 +46,7 @@ impl Durable {
 
     /// A process found `after` where `before` was written.
     pub(crate) fn restarted(&mut self, at: At, before: &Mirror, after: &Mirror) -> Result<(), Violation> {
-        let vouched = self.0.get(&at).copied().unwrap_or_default();
+        let vouched = self.vouched_for(at);
         let violation = |what: String| {
             let detail = format!(
                 "shard {} on node {}: {what}; it had vouched up to {vouched}",

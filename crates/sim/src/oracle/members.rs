@@ -57,7 +57,7 @@ impl Members {
         shard: ShardId,
         index: Index,
         change: &ConfChange,
-        has_state: impl Fn(usize) -> bool,
+        has_state: impl Fn(usize, ReplicaId) -> bool,
     ) -> Result<(), Violation> {
         let judged = self.judged.entry(shard).or_default();
         if index <= *judged {
@@ -70,7 +70,7 @@ impl Members {
                 || self
                     .seen
                     .get(&(shard, replica))
-                    .is_some_and(|node| has_state(*node))
+                    .is_some_and(|node| has_state(*node, replica))
             {
                 continue;
             }
@@ -112,16 +112,19 @@ mod tests {
             ..ConfChange::default()
         };
         assert!(
-            oracle.applied(shard, Index(3), &change, |_| true).is_err(),
+            oracle.applied(shard, Index(3), &change, |_, _| true).is_err(),
             "nowhere"
         );
         assert_eq!(oracle.seen((2, shard), ReplicaId(4)), Ok(()));
-        assert!(oracle.applied(shard, Index(4), &change, |_| false).is_err());
+        assert!(oracle.applied(shard, Index(4), &change, |_, _| false).is_err());
         assert_eq!(
-            oracle.applied(shard, Index(4), &change, |_| false),
+            oracle.applied(shard, Index(4), &change, |_, _| false),
             Ok(()),
             "once"
         );
-        assert_eq!(oracle.applied(shard, Index(5), &change, |node| node == 2), Ok(()));
+        assert_eq!(
+            oracle.applied(shard, Index(5), &change, |node, _| node == 2),
+            Ok(())
+        );
     }
 }

@@ -5,6 +5,7 @@
 //! | --- | --- | --- |
 //! | one vote per term, remembered | Raft 5.2 | `votes` |
 //! | no vote during a rebuild, or right after a start | P3, L2 | `abstention` |
+//! | a replica that lacks what it acknowledged is quarantined | P3 | `debts` |
 //! | election safety | Raft 5.2 | `election_safety` |
 //! | leader append-only | Raft 5.3 | `append_only` |
 //! | a leader commits by counting in its own term | Raft 5.4.2 | `commit_rule` |
@@ -29,6 +30,7 @@ mod append_only;
 mod commit_rule;
 mod configs;
 pub(crate) mod coverage;
+mod debts;
 mod durability;
 mod election_safety;
 mod key_counts;
@@ -55,12 +57,14 @@ use quorate_storage::ShardId;
 use quorate_storage::log::LogOp;
 use quorate_store::{Bootstrap, ReplicaStatus, ShardRoute};
 
+use crate::cluster::Cluster;
 use crate::violation::Violation;
 
 use abstention::Abstention;
 use append_only::AppendOnly;
 use commit_rule::check_commit;
 use configs::Configs;
+use debts::Debts;
 use durability::Durable;
 use election_safety::ElectionSafety;
 use leader_completeness::LeaderCompleteness;
@@ -91,6 +95,7 @@ pub(crate) struct Oracles {
     shard_time: ShardTime,
     leases: Leases,
     durability: Durable,
+    debts: Debts,
     log_bounds: LogBounds,
     members: Members,
     pub(crate) configs: Configs,
@@ -111,6 +116,19 @@ impl Oracles {
         oracles
     }
 
+    /// The highest committed entry that a replica has acknowledged.
+    fn acknowledged_and_committed(&self, at: At) -> Index {
+        let Some(mirror) = self.mirrors.get(at) else {
+            return Index(0);
+        };
+        let is_committed = |index: &Index| {
+            let committed = self.leader_completeness.committed(at.1, *index);
+            *index <= mirror.base() || committed.is_some() && committed == mirror.get(*index)
+        };
+        let mut acknowledged = (0..=self.durability.vouched_for(at).0).rev().map(Index);
+        acknowledged.find(is_committed).unwrap_or_default()
+    }
+
     /// A process found this in its log when it started.
     fn found<'a>(
         &mut self,
@@ -119,6 +137,8 @@ impl Oracles {
         vote: (Term, Option<ReplicaId>),
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Result<(), Violation> {
+        self.debts
+            .seen(at, status.replica, status.last, status.rebuild.is_some())?;
         let base_term = self
             .leader_completeness
             .committed(at.1, status.log_base)
@@ -235,13 +255,14 @@ impl Oracles {
     }
 
     /// An entry was applied.
-    pub(crate) fn applied(&mut self, at: At, entry: &Entry) -> Result<bool, Violation> {
+    fn applied(&mut self, cluster: &Cluster, at: At, entry: &Entry) -> Result<bool, Violation> {
         if let Payload::ConfChange(change) = &entry.payload {
             let mirrors = &self.mirrors;
-            let has_state = |node| {
-                mirrors
-                    .get((node, at.1))
-                    .is_some_and(|mirror| mirror.last() > Index(0))
+            // Damage may take the state between the proposal of a change and its commit.
+            let has_state = |node: usize, replica| {
+                let mirror = mirrors.get((node, at.1));
+                mirror.is_some_and(|mirror| mirror.last() > Index(0))
+                    || cluster.nodes[node].damage.is_unsound(at.1, replica)
             };
             self.members.applied(at.1, entry.index, change, has_state)?;
         }
@@ -285,7 +306,8 @@ impl Oracles {
     ) -> Result<(), Violation> {
         let at = (node, status.shard);
         self.members.seen(at, status.replica)?;
-
+        self.debts
+            .seen(at, status.replica, status.last, status.rebuild.is_some())?;
         self.split_lease.seen(at, status)?;
         self.mirrors.entry(at).seen_term = status.term;
         if status.lease {

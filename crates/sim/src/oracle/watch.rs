@@ -35,6 +35,10 @@ impl Oracles {
             self.abstention
                 .started(node, state.alone_since_us + options.election_timeout_us());
         }
+        for at in self.mirrors.shards(node) {
+            let index = self.acknowledged_and_committed(at);
+            self.debts.restarted(at, index);
+        }
         let found = process.status(times);
         for replica in &found {
             let shard = replica.shard;
@@ -90,7 +94,7 @@ impl Oracles {
         self.check_abstention(cluster, node, turn)
     }
 
-    /// A rebuild begins only with a process, so one that goes on after the turn went on all through it.
+    /// A rebuild begins only with a process or a replica, so one that goes on after the turn went on all through it.
     fn check_abstention(&mut self, cluster: &Cluster, node: usize, turn: &Turn) -> Result<(), Violation> {
         for (_, message) in &turn.sends {
             let PeerMessage::Raft(envelope) = message else {
@@ -121,7 +125,7 @@ impl Oracles {
         let mut decided = None;
         for (shard, entry) in &turn.applied {
             cluster.sim.counts.applied += 1;
-            let is_first = self.applied((node, *shard), entry)?;
+            let is_first = self.applied(cluster, (node, *shard), entry)?;
             if is_first
                 && let Payload::Normal(data) = &entry.payload
                 && let Ok(command) = Command::decode(data)
@@ -168,6 +172,11 @@ impl Oracles {
         };
         process.stores().for_each(|store| store.validate());
         let (before, now) = (std::mem::take(&mut state.status), process.status(times));
+        let damage = state.damage.seen(&now, &mut cluster.sim.counts.damage);
+        damage.map_err(|what| {
+            let detail = format!("node {}: {what}", node + 1);
+            Violation::new("only a damaged replica is quarantined", detail)
+        })?;
         if turn.used_lease {
             Leases::check_used(node, before.iter().chain(&now).map(standing))?;
         }

@@ -48,7 +48,7 @@ impl Plan {
         let is_placed = spares > 0;
         let mut faults = faults_of(profile, store.leases, rng);
         faults.extend(operations_of(profile, workloads, placing, apart));
-        // Where disks rot nothing moves yet: see docs/internals/testing.md.
+        // Rot may hit several nodes, which are a minority only while nothing moves. `add_damage` is for shards that do.
         if faults.iter().any(|(fault, _)| fault.moves()) {
             faults.retain(|(fault, _)| *fault != Fault::Rot);
         }
@@ -135,6 +135,7 @@ impl Plan {
             job_us: None,
             has_lulls,
         };
+        plan.add_damage(seed, profile, options);
         if has_lulls {
             // As many operations, in less time.
             plan.load.think_us_max = plan.load.think_us_max * 2 / 3;

@@ -115,6 +115,8 @@ faults! {
     Upgrade = "upgrade",
     /// A node is struck at a step of a transaction over shards.
     MidBatch = "mid-batch",
+    /// A node loses its log or its engine, or bits flip in its log. It then restarts a few times (P3).
+    Damage = "damage",
 }
 
 impl Fault {

@@ -3,6 +3,7 @@
 //! what another would find.
 
 mod bulk;
+mod damage;
 mod derive;
 mod fault;
 mod options;

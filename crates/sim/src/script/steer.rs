@@ -5,7 +5,7 @@ use quorate_proto::PeerMessage;
 use quorate_storage::ShardId;
 use quorate_store::Input;
 
-use crate::cluster::{Death, Event, FilterId, Passing, Verdict};
+use crate::cluster::{Death, Event, FilterId, Loss, Passing, Verdict};
 use crate::violation::Violation;
 use crate::world::World;
 
@@ -133,12 +133,17 @@ impl World {
     /// A node goes down and finds synced records of its log damaged when it comes back. Returns whether it was done: storage
     /// loses what was synced on a minority of each shard's nodes at most, until they are rebuilt.
     pub fn rot(&mut self, node: usize) -> bool {
-        self.faults.rot(&mut self.cluster, node)
+        self.faults.damage(&mut self.cluster, node, Loss::Bits)
     }
 
     /// A node goes down and finds its engine empty when it comes back. Returns whether it was done, as for [`World::rot`].
     pub fn lose_engine(&mut self, node: usize) -> bool {
-        self.faults.lose_engine(&mut self.cluster, node)
+        self.faults.damage(&mut self.cluster, node, Loss::Engine)
+    }
+
+    /// A node goes down and finds no log when it comes back. Returns whether it was done, as for [`World::rot`].
+    pub fn lose_log(&mut self, node: usize) -> bool {
+        self.faults.damage(&mut self.cluster, node, Loss::Log)
     }
 
     /// Puts empty disks in place of a node's own while it is down. Started, it comes under its old id as another

@@ -234,8 +234,7 @@ fn regions_grow_apart_and_are_repaired(seed: u64) -> Result<(), Violation> {
         world.status(4).is_empty()
     })?;
     world.run_for(3 * SECOND)?;
-    // The simulator damages no log of several workers. Such a node loses its engine.
-    assert!(world.rot(3) || world.lose_engine(3));
+    assert!(world.rot(3));
     has_all(&mut world, 4)?;
     close(world)
 }

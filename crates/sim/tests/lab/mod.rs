@@ -38,6 +38,7 @@ mod lost_majority;
 mod many_keys;
 mod moves;
 mod recovery;
+mod repairs;
 mod schedulers;
 mod sessions;
 mod splits;

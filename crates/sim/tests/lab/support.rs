@@ -1,7 +1,9 @@
 //! Seeds, chance, and what every row checks.
 
+use quorate_proto::Manage;
 use quorate_random::SplitMix64;
 use quorate_sim::{SECOND, Violation, World};
+use quorate_storage::StoreId;
 
 /// Seeds of rows K, T and S in a full run.
 pub(crate) const CLUSTER_SEEDS: u64 = 30;
@@ -79,6 +81,30 @@ pub(crate) fn partitions(
     }
     world.heal_network();
     Ok(())
+}
+
+/// Changes the members of a shard, and waits until that is done.
+pub(crate) fn change(
+    world: &mut World,
+    shard: u64,
+    add: &[usize],
+    remove: &[usize],
+) -> Result<(), Violation> {
+    let stores = |nodes: &[usize]| nodes.iter().map(|node| StoreId(*node as u64 + 1)).collect();
+    for _ in 0..100 {
+        let leader = world.await_leader(shard)?;
+        let held = world.holders(shard);
+        let (add, remove): (Vec<_>, Vec<_>) = (stores(add), stores(remove));
+        if add.iter().all(|store| held.contains(store))
+            && !remove.iter().any(|store| held.contains(store))
+            && world.replica(leader, shard).is_some_and(|of| !of.changing)
+        {
+            return Ok(());
+        }
+        world.wish(leader, shard, Manage::Change { add, remove });
+        world.run_for(SECOND / 3)?;
+    }
+    panic!("shard {shard} does not get its new members")
 }
 
 /// Ends the row: no more faults, the cluster recovers, and what the clients saw is linearizable (H-06).

@@ -69,7 +69,6 @@ pub(crate) fn create<E: Engine>(
         applied,
         sessions: SessionTotals::default(),
         batch,
-        had_log: false,
         campaigns: nth == 0,
     };
     take_birth(host, shards, birth)

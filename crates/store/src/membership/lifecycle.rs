@@ -2,7 +2,8 @@
 //!
 //! **Creation** (P4): a leader sends a message to a replica that this store has never had. The store writes an empty
 //! replica to the engine. Once that is durable, the log gets its first records, and the replica begins to take part: it
-//! waits for a snapshot, and has no vote before.
+//! waits for a snapshot, and has no vote before. A replica that was lost with the engine is created in the same way, but in
+//! quarantine, and its log stays as it is (P3).
 //!
 //! **Removal** (M4): one batch writes the tombstone and deletes the replica's records. Once that is durable, the data
 //! is removed in slices, and then the log. If a crash interrupts this, the next start finishes it.
@@ -26,11 +27,11 @@ use crate::host::durability::Next;
 use crate::model::garbage::{Garbage, all_of};
 use crate::records::descriptor::{Applied, Descriptor, removed};
 use crate::records::forced::Forced;
-use crate::records::marks::{fresh_state, mark_record};
+use crate::records::marks::mark_record;
 use crate::records::tombstone::Tombstone;
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
-use crate::replica::stage::{Stage, Untrusted};
+use crate::replica::stage::Stage;
 use crate::shards::Shards;
 use crate::workers::roster::Roster;
 
@@ -62,8 +63,7 @@ impl UnknownShards {
             return Ok(());
         }
         let must_wait = roster.is_being_born(shard) || host.durability.is_erasing(shard);
-        let is_beyond_repair = roster.is_orphan(shard, to) && roster.lost_term(shard, to).is_none();
-        if must_wait || is_beyond_repair || host.is_stopping() {
+        if must_wait || host.is_stopping() {
             return Ok(());
         }
         let body = &envelope.message.body;
@@ -151,12 +151,14 @@ fn create<E: Engine>(
     let records = [descriptor.record(), applied.record(shard)];
     let records = records.into_iter().map(|(key, value)| (key, Some(value)));
     // P3: an orphan has lost what it acknowledged, so it must not vote until it has caught up.
-    let lost_term = roster.lost_term(shard, own);
+    let lost_term = roster.orphans_term(shard, own);
     let mark = lost_term.map(|term| mark_record(shard, Some(term)));
     let batch = host.write(records.chain(mark).collect())?;
     roster.written(&descriptor);
-    let state = lost_term.map_or_else(HardState::default, |term| fresh_state(term, Index(0)));
-    let untrusted = lost_term.map(Untrusted::since);
+    let state = HardState {
+        term: lost_term.unwrap_or_default(),
+        ..HardState::default()
+    };
     let raft = new_core(
         &host.options,
         &descriptor,
@@ -165,17 +167,18 @@ fn create<E: Engine>(
         (Index(0), Term(0)),
         Vec::new(),
     )?;
-    let stage = Stage::Creating {
-        batch,
-        had_log: false,
+    let stage = if lost_term.is_some() {
+        Stage::Asking(BTreeMap::new())
+    } else {
+        host.durability
+            .after_batch(batch, shard, Next::WriteFirstRecords(own));
+        Stage::Creating { batch }
     };
     let mut replica =
-        Replica::new(raft, descriptor, applied, SessionTotals::default()).beginning(stage, untrusted, None);
+        Replica::new(raft, descriptor, applied, SessionTotals::default()).beginning(stage, None, None);
     replica.note_addresses([leader]);
     shards.push(replica);
     shards.refresh();
-    host.durability
-        .after_batch(batch, shard, Next::WriteFirstRecords(own));
     host.counters.replicas_created += 1;
     Ok(())
 }
@@ -221,17 +224,18 @@ pub(crate) fn remove<E: Engine>(
         mark_record(shard, None),
         Forced::removed(shard),
     ];
+    // A new engine may have brought back an earlier replica than the last one that was removed.
+    let newest = roster.remove(shard, own);
     let tombstone = Tombstone {
-        replica: own,
+        replica: newest,
         info: info.clone(),
     };
     let (key, value) = tombstone.record();
     changes.push((key, Some(value)));
     shards.add_tombstone(tombstone);
     let batch = host.write(changes)?;
-    roster.remove(shard, own);
     let of = replica.descriptor();
-    let next = Next::Erase(own, all_of(of.spaces(), &of.span));
+    let next = Next::Erase(newest, all_of(of.spaces(), &of.span));
     host.durability.after_batch(batch, shard, next);
     shards.take_report(info);
     host.counters.replicas_removed += 1;

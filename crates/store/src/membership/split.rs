@@ -148,9 +148,14 @@ pub(crate) fn apply_split<E: Engine>(
     Ok(ended)
 }
 
-/// Whether this store is to have this replica of the new shard. It may have it already, without any state.
+/// Whether the split gives this store its replica of the new shard. The store may have it already, without any state.
+///
+/// A store that has lost its engine applies old splits again. Their first state would not give a replica back what it has
+/// acknowledged since, so such a replica is rebuilt from its peers instead (P3).
 fn is_wanted_here(roster: &Roster, child: ShardId, own: ReplicaId) -> bool {
-    !roster.is_removed(child, own) && roster.replica_of(child).is_none_or(|here| here == own)
+    !roster.is_removed(child, own)
+        && roster.orphans_term(child, own).is_none()
+        && roster.replica_of(child).is_none_or(|here| here == own)
 }
 
 /// The new shard as a store has it, with its sessions in `table`.
@@ -221,8 +226,7 @@ fn divide<E: Engine>(
     let batch = host.engine.write_prepared(rows, WriteBatch { changes })?;
     host.counters.splits += 1;
     roster.written(replica.descriptor());
-    if let Some(own) = own {
-        let had_log = roster.replica_of(shard).is_none() && roster.is_orphan(shard, own);
+    if own.is_some() {
         roster.written(&child);
         roster.set_being_born(shard, true);
         drop(roster);
@@ -231,7 +235,6 @@ fn divide<E: Engine>(
             applied,
             sessions: given,
             batch,
-            had_log,
             campaigns,
         };
         if host.worker().has(shard) {
@@ -259,7 +262,6 @@ pub(crate) fn take_birth<E: Engine>(
         applied,
         sessions,
         batch,
-        had_log,
         campaigns,
     } = birth;
     let (shard, own) = (child.shard, child.replica);
@@ -267,11 +269,9 @@ pub(crate) fn take_birth<E: Engine>(
     let before = empty.map_or(HardState::default(), |at| shards[at].raft.hard_state());
     let state = first_state(before);
     let raft = new_core(&host.options, &child, applied, state, FIRST, Vec::new())?;
-    let stage = Stage::Creating { batch, had_log };
-    // P3: the first state does not give an orphan back what it has lost.
-    let untrusted = empty.and_then(|at| shards[at].untrusted());
-    let mut replica = Replica::new(raft, child, applied, sessions).beginning(stage, untrusted, None);
-    if campaigns && untrusted.is_none() {
+    let stage = Stage::Creating { batch };
+    let mut replica = Replica::new(raft, child, applied, sessions).beginning(stage, None, None);
+    if campaigns {
         replica
             .changing
             .campaign_for(CAMPAIGN_TIMEOUTS * u64::from(host.options.election_ticks));
@@ -283,6 +283,10 @@ pub(crate) fn take_birth<E: Engine>(
         assert!(
             !old.is_initialized() && !old.is_installing(),
             "shard {shard}: its data is here before the split"
+        );
+        assert!(
+            !old.is_being_rebuilt(),
+            "shard {shard}: a split would end the quarantine of its replica"
         );
         let nothing = old.descriptor().spaces();
         replica.succeed(old);

@@ -12,10 +12,10 @@
 //!    everything that was ever committed. Once it has applied an entry of a term above `lost_term`, and its engine has
 //!    made that durable, its log has all of that too. The mark is removed, and the replica votes again.
 //!
-//! A replica that only the log knows, an orphan, has no voters to ask. But a sound log has its term, and that is
-//! `lost_term`. It is created again without any state, and begins at step 2.
+//! The voters are those of the newest membership that any peer reports, since the replica may have missed changes or lost them
+//! with its engine. A replica that only the log knows, an orphan, is created again without any state, and then begins at step 1.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_member::first_records;
@@ -31,6 +31,7 @@ use crate::records::marks::{fresh_state, load_mark, mark_record};
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
 use crate::replica::stage::{Stage, Untrusted, VotersTerm};
+use crate::replica::steps::Place;
 use crate::shards::Shards;
 
 /// Ticks between two questions to a voter that has not answered.
@@ -87,12 +88,73 @@ pub(crate) fn at_open(is_damaged: bool, mark: Option<Term>, term: Term) -> (Stag
     }
 }
 
-fn other_voters(replica: &Replica) -> impl Iterator<Item = ReplicaId> + '_ {
-    let conf_state = &replica.descriptor().conf_state;
-    let own = replica.descriptor().replica;
-    let voters = conf_state.voters.iter().chain(&conf_state.voters_outgoing);
-    voters.copied().filter(move |id| *id != own)
+/// The voters of a shard, by the newest membership that a quarantined replica knows.
+struct Voters {
+    conf_ver: u64,
+    /// A quorum is a majority of each of these sets. There is none if the replica knows no membership.
+    sets: Vec<Vec<Place>>,
+    own: ReplicaId,
 }
+
+impl Voters {
+    fn of(replica: &Replica) -> Self {
+        let descriptor = replica.descriptor();
+        let (conf_ver, mut sets) = match replica.newer_membership() {
+            // A report does not say how far a change has come. Either set may vote, as long as all of it are members.
+            Some((conf_ver, reported)) => {
+                let may_vote = |set: &&Vec<Place>| set.iter().all(|place| reported.members.contains(place));
+                let sets = [&reported.before, &reported.wanted].into_iter().filter(may_vote);
+                (*conf_ver, sets.cloned().collect::<Vec<_>>())
+            }
+            None => {
+                let conf = &descriptor.conf_state;
+                let places = |ids: &Vec<ReplicaId>| -> Vec<Place> {
+                    let members = descriptor.membership.members.iter().copied();
+                    members.filter(|(id, _)| ids.contains(id)).collect()
+                };
+                let sets = [&conf.voters, &conf.voters_outgoing].map(places);
+                (descriptor.epoch.conf_ver, sets.to_vec())
+            }
+        };
+        sets.retain(|set| !set.is_empty());
+        Self {
+            conf_ver,
+            sets,
+            own: descriptor.replica,
+        }
+    }
+
+    fn others(&self) -> BTreeSet<Place> {
+        let all = self.sets.iter().flatten().copied();
+        all.filter(|(id, _)| *id != self.own).collect()
+    }
+
+    fn is_quorum(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
+        let is_majority = |set: &Vec<Place>| 2 * set.iter().filter(|(id, _)| counts(*id)).count() > set.len();
+        !self.sets.is_empty() && self.sets.iter().all(is_majority)
+    }
+
+    /// Whether a voter has answered that it is sound, and has applied this membership.
+    fn is_sound(&self, answers: &Answers, id: ReplicaId) -> bool {
+        let answer = answers.get(&id);
+        answer.is_some_and(|answer| answer.is_sound && answer.conf_ver == self.conf_ver)
+    }
+
+    /// The other voters that have not given such an answer.
+    fn missing<'a>(&'a self, answers: &'a Answers) -> impl Iterator<Item = Place> + 'a {
+        let others = self.others().into_iter();
+        others.filter(move |(id, _)| !self.is_sound(answers, *id))
+    }
+
+    /// Whether the answers cover every term in which the replica may have voted or acknowledged.
+    fn have_answered(&self, answers: &Answers) -> bool {
+        // A newer membership may have other voters, whose terms would have to count too.
+        let has_answered = |(id, _): &Place| answers.get(id).is_some_and(|of| of.conf_ver <= self.conf_ver);
+        self.others().iter().all(has_answered) && self.is_quorum(|id| self.is_sound(answers, id))
+    }
+}
+
+type Answers = BTreeMap<ReplicaId, VotersTerm>;
 
 impl Replica {
     /// Whether its log has a membership change that it has not applied. Then there may be voters that it does not know,
@@ -105,20 +167,20 @@ impl Replica {
 
     /// How far it has been rebuilt; `None` if its data is sound.
     pub(crate) fn rebuild_status(&self) -> Option<RebuildStatus> {
-        let voters = match (self.stage(), self.untrusted()) {
-            (Stage::Asking(voters), _) => voters,
+        let answers = match (self.stage(), self.untrusted()) {
+            (Stage::Asking(answers), _) => answers,
             (Stage::StartingOver, _) => return Some(RebuildStatus::StartingOver),
             (_, Some(Untrusted { lost_term, .. })) => return Some(RebuildStatus::CatchingUp { lost_term }),
             (_, None) => return None,
         };
-        let own = self.descriptor().replica;
-        if !self.raft.is_quorum(&|id| id != own) {
-            return Some(RebuildStatus::Impossible);
-        }
-        let missing = other_voters(self)
-            .filter(|id| voters.get(id).is_none_or(|voter| !voter.is_sound))
-            .filter_map(|id| self.descriptor().store_of(id));
-        Some(RebuildStatus::WaitingFor(missing.collect()))
+        let voters = Voters::of(self);
+        Some(if voters.sets.is_empty() {
+            RebuildStatus::WaitingFor(self.stores_to_ask())
+        } else if voters.is_quorum(|id| id != voters.own) {
+            RebuildStatus::WaitingFor(voters.missing(answers).map(|(_, store)| store).collect())
+        } else {
+            RebuildStatus::Impossible
+        })
     }
 }
 
@@ -145,30 +207,36 @@ pub(crate) fn tick<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize
     Ok(())
 }
 
+/// Asks the voters for their terms, and every store that may hold the shard for its members.
 fn ask_terms<E: Engine>(host: &mut Host<E>, replica: &Replica) {
-    let Stage::Asking(voters) = replica.stage() else {
+    let Stage::Asking(answers) = replica.stage() else {
         return;
     };
-    let missing = other_voters(replica).filter(|id| voters.get(id).is_none_or(|voter| !voter.is_sound));
-    for to in missing {
-        if let Some(store) = replica.descriptor().store_of(to) {
-            let query = TermQuery {
-                shard: replica.descriptor().shard,
-                from: replica.descriptor().replica,
-                to,
-                process: host.process.number(),
-            };
-            host.send((store, PeerMessage::TermQuery(query)));
-        }
+    let shard = replica.descriptor().shard;
+    for store in replica.stores_to_ask() {
+        host.send((store, PeerMessage::ShardQuery { shard }));
+    }
+    for (to, store) in Voters::of(replica).missing(answers) {
+        let query = TermQuery {
+            shard,
+            from: replica.descriptor().replica,
+            to,
+            process: host.process.number(),
+        };
+        host.send((store, PeerMessage::TermQuery(query)));
     }
 }
 
-/// Answers a quarantined replica that asks for the term of the one here. `None` if the two do not agree about the
-/// members.
+/// Answers a quarantined replica that asks for the term of the one here. `None` if either of the two is no member.
+///
+/// The replica here need not know the asking one: it may be behind, or have lost its own state.
 pub(crate) fn answer_term(shards: &Shards, from: StoreId, query: TermQuery) -> Option<PeerMessage> {
     let replica = shards.get(query.shard)?;
     let descriptor = replica.descriptor();
-    if query.to != descriptor.replica || descriptor.store_of(query.from) != Some(from) {
+    if query.to != descriptor.replica
+        || descriptor.membership.has_removed(query.from)
+        || replica.address_of(query.from).is_some_and(|store| store != from)
+    {
         return None;
     }
     Some(PeerMessage::TermAnswer(TermAnswer {
@@ -196,31 +264,31 @@ pub(crate) fn term_answer<E: Engine>(
     let replica = &mut shards[at];
     let is_ours = answer.process == host.process.number()
         && answer.to == replica.descriptor().replica
-        && replica.descriptor().store_of(answer.from) == Some(from)
-        // With other members there may be other voters, whose terms would have to count too.
-        && answer.conf_ver == replica.descriptor().epoch.conf_ver;
+        && replica.address_of(answer.from) == Some(from);
     // A2: the log starts over behind the applied entries, so none may be on its way. The voter is asked again.
     if !is_ours || !replica.backlog.is_empty() {
         return Ok(());
     }
-    let (term, is_sound) = (answer.term, answer.is_sound);
-    replica.note_voters_term(answer.from, VotersTerm { term, is_sound });
+    let told = VotersTerm {
+        term: answer.term,
+        conf_ver: answer.conf_ver,
+        is_sound: answer.is_sound,
+    };
+    replica.note_voters_term(answer.from, told);
     mark_if_answered(host, shards, at)
 }
 
 /// Writes the mark once the voters have told their terms.
 fn mark_if_answered<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &shards[at];
-    let Stage::Asking(voters) = replica.stage() else {
+    let Stage::Asking(answers) = replica.stage() else {
         return Ok(());
     };
-    let is_complete = other_voters(replica).all(|id| voters.contains_key(&id));
-    let is_sound = |id: ReplicaId| voters.get(&id).is_some_and(|voter| voter.is_sound);
-    if !is_complete || !replica.raft.is_quorum(&is_sound) {
+    if !Voters::of(replica).have_answered(answers) {
         return Ok(());
     }
     let shard = replica.descriptor().shard;
-    let told = voters
+    let told = answers
         .values()
         .map(|voter| voter.term)
         .fold(replica.raft.term(), Term::max);
@@ -269,7 +337,8 @@ pub(crate) fn follow<E: Engine>(
     )?;
     let replica = Replica::new(raft, old.descriptor().clone(), old.applied(), old.sessions());
     let untrusted = Some(Untrusted::since(lost_term));
-    shards.replace(at, replica.beginning(Stage::Serving, untrusted, None));
+    let forced = old.recovery().forced;
+    shards.replace(at, replica.beginning(Stage::Serving, untrusted, forced));
     shards[at].mark_dirty(host);
     Ok(())
 }

@@ -98,15 +98,6 @@ impl Replica {
             is_unfit: self.is_being_rebuilt() || !is_settled,
         })
     }
-
-    /// The newest reported membership, if this replica has not applied it.
-    fn newer_membership(&self) -> Option<&(u64, Membership)> {
-        let own = self.descriptor().epoch.conf_ver;
-        self.recovery()
-            .newer
-            .as_ref()
-            .filter(|(conf_ver, _)| *conf_ver > own)
-    }
 }
 
 fn silent_us<E: Engine>(host: &Host<E>) -> u64 {
@@ -339,10 +330,7 @@ fn create_empty<E: Engine>(
     roster.written(&descriptor);
     let state = forced.raise(first_state(HardState::default()));
     let raft = new_core(&host.options, &descriptor, applied, state, FIRST, Vec::new())?;
-    let stage = Stage::Creating {
-        batch,
-        had_log: false,
-    };
+    let stage = Stage::Creating { batch };
     let replica = Replica::new(raft, descriptor, applied, totals).beginning(stage, None, Some(forced));
     shards.push(replica);
     shards.refresh();

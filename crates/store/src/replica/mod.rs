@@ -294,7 +294,7 @@ impl Replica {
             shard: descriptor.shard,
             span: descriptor.span.clone(),
             epoch: descriptor.epoch,
-            membership: descriptor.membership.clone(),
+            membership: steps::reported(&descriptor.conf_state, &descriptor.membership),
             leader: self.leader_store(),
             term: self.raft.term(),
             session_ms: self.session_ms(),
@@ -384,6 +384,12 @@ impl Replica {
 
     pub(crate) fn recovery(&self) -> &RecoveryState {
         &self.recovery
+    }
+
+    /// The newest membership that other stores have reported and its version, if this replica has not applied it.
+    pub(crate) fn newer_membership(&self) -> Option<&(u64, Membership)> {
+        let newer = self.recovery.newer.as_ref();
+        newer.filter(|(conf_ver, _)| *conf_ver > self.descriptor.epoch.conf_ver)
     }
 
     pub(crate) fn outage(&self) -> Option<Outage> {

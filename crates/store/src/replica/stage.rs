@@ -9,6 +9,8 @@ use quorate_storage::engine::BatchSeq;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct VotersTerm {
     pub(crate) term: Term,
+    /// The version of the membership that the voter has applied.
+    pub(crate) conf_ver: u64,
     pub(crate) is_sound: bool,
 }
 
@@ -16,9 +18,8 @@ pub(crate) struct VotersTerm {
 /// the next.
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// It is being created: this batch of the engine has its first state, and is not durable yet (P4). `had_log`: the
-    /// log knew the replica before, and the engine had lost it (P3).
-    Creating { batch: BatchSeq, had_log: bool },
+    /// It is being created: this batch of the engine has its first state, and is not durable yet (P4).
+    Creating { batch: BatchSeq },
     /// Its log was damaged. It asks the other voters for their terms (P3).
     Asking(BTreeMap<ReplicaId, VotersTerm>),
     /// Its log is being started over (P3).

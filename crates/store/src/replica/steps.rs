@@ -70,6 +70,16 @@ pub(crate) fn is_settled(conf: &ConfState, membership: &Membership) -> bool {
             .eq(conf.voters.iter().copied())
 }
 
+/// The membership as other stores are told of it. They do not get the configuration, so `before` names the former voters only
+/// while a change is under way. A damaged replica needs a quorum of every set that may vote (P3).
+pub(crate) fn reported(conf: &ConfState, membership: &Membership) -> Membership {
+    let mut reported = membership.clone();
+    if is_settled(conf, membership) {
+        reported.before.clone_from(&membership.wanted);
+    }
+    reported
+}
+
 /// Whether the change can be rolled back (M2): none of the former voters has been removed.
 pub(crate) fn can_roll_back(conf: &ConfState, membership: &Membership) -> bool {
     !is_joint(conf)

@@ -1,7 +1,5 @@
 //! The steps of a replica's life. Other parts decide when one is due; what it changes in the replica is here.
 
-use std::collections::BTreeMap;
-
 use quorate_member::entry_bytes;
 use quorate_proto::SessionTotals;
 use quorate_raft::{AppendWork, Entry, ReplicaId};
@@ -42,8 +40,7 @@ impl Replica {
     pub(crate) fn finish_creation(&mut self, is_durable: impl Fn(BatchSeq) -> bool) -> bool {
         self.stage = match self.stage {
             // A split has given it another first state.
-            Stage::Creating { batch, .. } if !is_durable(batch) => return false,
-            Stage::Creating { had_log: true, .. } => Stage::Asking(BTreeMap::new()),
+            Stage::Creating { batch } if !is_durable(batch) => return false,
             Stage::Creating { .. } => Stage::Serving,
             _ => return false,
         };
@@ -87,8 +84,12 @@ impl Replica {
     pub(crate) fn note_voters_term(&mut self, voter: ReplicaId, answer: VotersTerm) {
         if let Stage::Asking(voters) = &mut self.stage {
             let known = voters.entry(voter).or_insert(answer);
-            known.term = known.term.max(answer.term);
-            known.is_sound |= answer.is_sound;
+            let was_sound = known.is_sound && known.conf_ver == answer.conf_ver;
+            *known = VotersTerm {
+                term: known.term.max(answer.term),
+                conf_ver: answer.conf_ver,
+                is_sound: answer.is_sound || was_sound,
+            };
         }
     }
 

@@ -9,12 +9,14 @@ use quorate_raft::{ConfState, HardState, ReplicaId};
 use quorate_request::{SLOTS, Span};
 use quorate_shard::{Space, Txn};
 use quorate_storage::engine::{Engine, EngineError};
-use quorate_storage::log::{LogBatch, LogOp};
+use quorate_storage::log::{LogBatch, LogOp, Recovered};
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::model::rsm::{CONTROLLER, StateMachine, apply};
 use crate::records::atomic;
 use crate::records::descriptor::{Applied, Descriptor, FIRST, formatted_record, members_only};
+use crate::records::marks::mark_record;
+use crate::repair::losses::mark_in_new_engine;
 use crate::start::first_placement::first_placement;
 
 /// The first span of a shard, in a cluster that began with `shards` data shards. These are numbered from 1. The
@@ -114,6 +116,18 @@ impl Bootstrap {
         store: StoreId,
         machine: &mut dyn StateMachine,
     ) -> Result<(), EngineError> {
+        self.restore(engine, store, machine, &[])
+    }
+
+    /// [`Bootstrap::write`] for a store that has lost its engine and still has these logs. Replicas that cannot be restored
+    /// from them are quarantined (P3). The caller makes the engine durable, and leaves the logs as they are.
+    pub fn restore<E: Engine>(
+        &self,
+        engine: &mut E,
+        store: StoreId,
+        machine: &mut dyn StateMachine,
+        logs: &[&Recovered],
+    ) -> Result<(), EngineError> {
         let mut txn = Txn::new(engine);
         for (key, value) in [formatted_record(), atomic::record(true)] {
             txn.put(key, value);
@@ -125,6 +139,9 @@ impl Bootstrap {
                 stamp_ms: 0,
             };
             for (key, value) in [descriptor.record(), applied.record(descriptor.shard)] {
+                txn.put(key, value);
+            }
+            if let (key, Some(value)) = mark_record(descriptor.shard, mark_in_new_engine(&descriptor, logs)) {
                 txn.put(key, value);
             }
             if descriptor.shard == CONTROLLER {

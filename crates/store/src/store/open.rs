@@ -24,13 +24,13 @@ use crate::model::Services;
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::{CONTROLLER, StateMachine};
 use crate::records::atomic;
-use crate::records::descriptor::{self, Applied, Descriptor, FIRST};
+use crate::records::descriptor::{self, Applied, Descriptor};
 use crate::records::forced::Forced;
-use crate::records::marks::{fresh_state, load_mark};
+use crate::records::marks::load_mark;
 use crate::records::tombstone::Tombstone;
-use crate::repair::rebuild;
+use crate::repair::{losses, rebuild};
 use crate::replica::Replica;
-use crate::replica::consensus::{first_state, new_core};
+use crate::replica::consensus::new_core;
 use crate::requests::{Requests, spread};
 use crate::shards::Shards;
 use crate::shared::Shared;
@@ -38,6 +38,7 @@ use crate::snapshots::Snapshots;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
 use crate::workers::division::{WORKERS_MAX, Worker};
+use crate::workers::roster::Roster;
 use crate::workers::team::{Common, Team};
 
 impl<E: Engine> Store<E> {
@@ -93,15 +94,23 @@ impl<E: Engine> Store<E> {
         let mut garbage = garbage::unreferenced(&parts[0].0, &descriptors)?;
         let used = descriptors.iter().flat_map(|of| [of.space, of.sessions]);
         let left = garbage.iter().map(Garbage::space);
+        let (mut engines, rest): (Vec<E>, Vec<_>) = parts
+            .into_iter()
+            .map(|(engine, recovered, machine)| (engine, (recovered, machine)))
+            .unzip();
+        let logs: Vec<&Recovered> = rest.iter().map(|(recovered, _)| recovered).collect();
+        let mut roster = Roster::default();
+        losses::fill_roster(&mut roster, &engines[0], &descriptors, &logs)?;
+        losses::mark_lost_logs(&mut engines[0], &roster, &descriptors, &logs)?;
         let common = Common {
-            roster: Shared::default(),
+            roster: Shared::new(roster),
             next_space: Shared::new(used.chain(left).max().map_or(1, |space| space.0 + 1)),
             version: Shared::default(),
         };
         options.log_retention_store_bytes /= count as u64;
         let first_id = spread(process);
         let mut workers: Vec<Self> = Vec::new();
-        for (number, (engine, recovered, machine)) in parts.into_iter().enumerate() {
+        for (number, (engine, (recovered, machine))) in engines.into_iter().zip(rest).enumerate() {
             let worker = Worker { number, count };
             let first = workers.first().map(|first| &first.services);
             let mut store = Self {
@@ -156,55 +165,40 @@ impl<E: Engine> Store<E> {
     ) -> Result<(), StoreError> {
         let roster = self.host.roster().clone();
         let mut roster = roster.lock();
-        // Every replica in the engine also had records in the log (P4). If they are missing, its votes may be lost too (P3).
-        let lost = RecoveredShard {
-            quarantined: true,
-            ..RecoveredShard::default()
-        };
-        let is_damaged = recovered.unlisted_quarantined;
         let mut recovered = recovered.shards;
         for descriptor in descriptors {
-            let log = recovered.remove(&descriptor.shard).unwrap_or_else(|| {
-                if descriptor.is_new && !is_damaged {
-                    RecoveredShard::default()
-                } else {
-                    lost.clone()
-                }
-            });
-            // If the engine was lost and written again, it may hold replicas that were removed long ago.
-            let is_dead = log.tombstone.is_some_and(|dead| descriptor.replica <= dead);
-            let shard = descriptor.shard;
-            roster.found(&descriptor);
+            let (shard, own) = (descriptor.shard, descriptor.replica);
+            // If the engine was lost and written again, it may hold replicas that were removed long ago. The shard's records
+            // may then be a later replica's, and must stay untouched.
+            let is_dead = roster.is_removed(shard, own);
+            let mut log = recovered.remove(&shard).filter(|_| !is_dead).unwrap_or_default();
+            log.quarantined |= is_dead;
             let replica = self.open_replica(descriptor, log)?;
-            let is_removed = replica
-                .descriptor()
-                .membership
-                .has_removed(replica.descriptor().replica);
-            if let Some(info) = replica.info().filter(|_| is_dead || is_removed) {
+            let is_removed = is_dead || replica.descriptor().membership.has_removed(own);
+            if let Some(info) = replica.info().filter(|_| is_removed) {
                 self.host.errands.remove_replica(shard, info);
+            }
+            if replica.is_being_rebuilt() && !replica.is_initialized() {
+                roster.add_orphan(shard, own, replica.raft.term());
             }
             self.shards.push(replica);
         }
-        // Log records of replicas that the engine does not know stay untouched (P4), unless the replica was removed.
         for (shard, tombstone) in Tombstone::load_all(&self.host.engine)? {
             self.shards.take_report(tombstone.info.clone());
             if !self.host.worker().has(shard) {
                 continue;
             }
+            // The log needs the tombstone too, in case the engine is lost. It lacks it after a crash or after its own loss.
+            // Records of a later replica stay untouched (P4).
             let log = recovered.get(&shard);
-            let replica = log.and_then(|log| log.replica);
-            if let Some(replica) = replica.filter(|replica| *replica <= tombstone.replica) {
+            let replica = log.and_then(|log| log.replica).unwrap_or(tombstone.replica);
+            if roster.replica_of(shard).is_none()
+                && replica <= tombstone.replica
+                && log.is_none_or(|log| log.replica.is_some() || log.tombstone < Some(replica))
+            {
                 self.host.turn.log([LogOp::Tombstone { shard, replica }]);
             }
-            roster.remove(shard, tombstone.replica);
             self.shards.add_tombstone(tombstone);
-        }
-        // The engine may have been lost. Such a replica may have given votes and acknowledgements that are lost with it.
-        for (shard, log) in recovered {
-            if let Some(replica) = log.replica.filter(|replica| log.tombstone < Some(*replica)) {
-                let term = (!log.quarantined).then_some(log.hard_state.term);
-                roster.add_orphan(shard, replica, term);
-            }
         }
         self.shards.refresh();
         Ok(())
@@ -276,37 +270,39 @@ impl<E: Engine> Store<E> {
     }
 
     /// Finishes the creation of a replica (P4) if the engine has it and the log has no records of it. Returns the log with
-    /// these records.
+    /// these records. If the records were lost instead, the replica has a mark, and nothing is written (P3).
     fn write_missing_first_records(
         &mut self,
         descriptor: &Descriptor,
         applied: Applied,
         mark: Option<Term>,
-        mut log: RecoveredShard,
+        log: RecoveredShard,
     ) -> RecoveredShard {
         let (shard, own) = (descriptor.shard, descriptor.replica);
-        let is_of_orphan = mark.is_some_and(|lost_term| log.hard_state.term <= lost_term);
-        if applied.index == Index(0) && (log.replica != Some(own) || log.quarantined || is_of_orphan) {
-            // The replica has had neither a vote nor an entry, except for those that its mark stands for.
-            if let Some(replica) = log.replica.filter(|replica| *replica != own) {
-                self.host.turn.log([LogOp::Tombstone { shard, replica }]);
-            }
-            let base = (Index(0), Term(0));
-            let hard_state = mark.map_or_else(HardState::default, |term| fresh_state(term, Index(0)));
-            self.host.turn.log(first_records(shard, own, base, hard_state));
+        if log.replica == Some(own) {
+            return log;
+        }
+        if log.quarantined || mark.is_some() {
             return RecoveredShard {
-                hard_state,
+                quarantined: true,
                 ..RecoveredShard::default()
             };
         }
-        let is_split_child = descriptor.is_new && (applied.index, applied.term) == FIRST;
-        if is_split_child && log.replica.is_none() && !log.quarantined {
-            let state = first_state(HardState::default());
-            self.host.turn.log(first_records(shard, own, FIRST, state));
-            log.base = FIRST;
-            log.hard_state = state;
+        if let Some(replica) = log.replica {
+            self.host.turn.log([LogOp::Tombstone { shard, replica }]);
         }
-        log
+        let base = (applied.index, applied.term);
+        let hard_state = HardState {
+            term: applied.term,
+            vote: None,
+            commit: applied.index,
+        };
+        self.host.turn.log(first_records(shard, own, base, hard_state));
+        RecoveredShard {
+            hard_state,
+            base,
+            ..RecoveredShard::default()
+        }
     }
 }
 

@@ -263,13 +263,14 @@ impl<E: Engine> Store<E> {
         let is_elsewhere = replica
             .address_of(message.from)
             .is_some_and(|store| store != from);
-        if is_elsewhere || !replica.takes_part() {
+        if is_elsewhere {
             return Ok(());
         }
+        // A quarantined replica needs this too: the sender may be the only present member that it can ask.
         if replica.descriptor().store_of(message.from).is_none() {
             replica.note_addresses([(message.from, from)]);
         }
-        if is_ignored(&self.host, times, replica, &message.body) {
+        if !replica.takes_part() || is_ignored(&self.host, times, replica, &message.body) {
             return Ok(());
         }
         let (sender, term) = (message.from, message.term);

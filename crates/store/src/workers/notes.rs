@@ -128,8 +128,6 @@ pub(crate) struct Birth {
     pub(crate) sessions: SessionTotals,
     /// The batch of the engine that has the state.
     pub(crate) batch: BatchSeq,
-    /// The log knows the replica, but the engine had lost it. So its votes cannot be trusted (P3).
-    pub(crate) had_log: bool,
     /// This store led the shard that was split.
     pub(crate) campaigns: bool,
 }

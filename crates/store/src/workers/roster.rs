@@ -28,9 +28,9 @@ pub(crate) struct Roster {
     listed: BTreeMap<ShardId, Listed>,
     /// The newest replica of each shard that was removed from this store (M4).
     removed: BTreeMap<ShardId, ReplicaId>,
-    /// Replicas that the log knows and the engine does not, with their last term unless the log is damaged. Such a replica,
-    /// and those with lower ids, are never created as if they were new (P4).
-    orphans: BTreeMap<ShardId, (ReplicaId, Option<Term>)>,
+    /// Replicas that have lost their data, with the last term in their log. Such a replica never begins as a new one would,
+    /// since it may have voted and acknowledged entries (P3).
+    orphans: BTreeMap<ShardId, (ReplicaId, Term)>,
 }
 
 impl Roster {
@@ -105,12 +105,14 @@ impl Roster {
             .and_modify(|listed| listed.claimed = Span::NONE);
     }
 
-    /// The engine has the tombstone of a replica.
-    pub(crate) fn remove(&mut self, shard: ShardId, replica: ReplicaId) {
+    /// A replica was removed from this store. Returns the shard's newest one that was.
+    pub(crate) fn remove(&mut self, shard: ShardId, replica: ReplicaId) -> ReplicaId {
         if self.replica_of(shard) == Some(replica) {
             self.listed.remove(&shard);
         }
-        self.removed.insert(shard, replica);
+        let newest = self.removed.entry(shard).or_default();
+        *newest = replica.max(*newest);
+        *newest
     }
 
     /// Whether this replica, or a later one of the shard, was removed from this store.
@@ -118,20 +120,14 @@ impl Roster {
         self.removed.get(&shard).is_some_and(|left| replica <= *left)
     }
 
-    pub(crate) fn add_orphan(&mut self, shard: ShardId, replica: ReplicaId, term: Option<Term>) {
+    pub(crate) fn add_orphan(&mut self, shard: ShardId, replica: ReplicaId, term: Term) {
         self.orphans.insert(shard, (replica, term));
     }
 
-    /// The highest term in which this replica has voted or acknowledged, if it is an orphan and that is known.
-    pub(crate) fn lost_term(&self, shard: ShardId, replica: ReplicaId) -> Option<Term> {
+    /// The last term in this replica's log, if it is an orphan.
+    pub(crate) fn orphans_term(&self, shard: ShardId, replica: ReplicaId) -> Option<Term> {
         let (orphan, term) = *self.orphans.get(&shard)?;
-        term.filter(|_| orphan == replica)
-    }
-
-    pub(crate) fn is_orphan(&self, shard: ShardId, replica: ReplicaId) -> bool {
-        self.orphans
-            .get(&shard)
-            .is_some_and(|(orphan, _)| replica <= *orphan)
+        (orphan == replica).then_some(term)
     }
 
     /// Whether this store has had this replica, or may have had it.

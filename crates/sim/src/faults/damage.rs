@@ -1,0 +1,147 @@
+//! Damage at rest: while a machine is down, bits of synced log records flip, or its log or its engine is lost (P3, X-10).
+
+use quorate_raft::Index;
+use quorate_storage::disk::SimDisk;
+use quorate_storage::engine::ModelDisk;
+use quorate_storage::log;
+use quorate_store::ReplicaStatus;
+
+use super::Faults;
+use crate::cluster::{Cluster, Death, Event, Loss, Step};
+
+/// Bits flipped at most, in one log.
+const FLIPS_MAX: u64 = 4;
+/// Restarts that follow a damage, at most.
+const RESTARTS_MAX: u64 = 3;
+
+impl Faults {
+    /// Any kind of damage strikes, and the node then restarts a few times while it is repaired.
+    pub(super) fn damage_and_restart(&mut self, cluster: &mut Cluster, node: usize) {
+        let loss = *self
+            .rng
+            .pick(&[Loss::Bits, Loss::Log, Loss::Engine, Loss::Engine]);
+        if self.damage(cluster, node, loss) {
+            let left = self.rng.range(0, RESTARTS_MAX);
+            self.start_and_restart(cluster, node, left);
+        }
+    }
+
+    /// Starts a node soon. It will be stopped and started `left` more times.
+    pub(super) fn start_and_restart(&mut self, cluster: &mut Cluster, node: usize, left: u64) {
+        let timeout_us = cluster.sim.plan.store.election_timeout_us();
+        let back_us = self.rng.range_log(1_000, 2 * timeout_us);
+        cluster.sim.after(back_us, Event::Start { node });
+        if let Some(left) = left.checked_sub(1) {
+            let up_us = self.rng.range_log(timeout_us / 20, 2 * timeout_us);
+            let step = Step::Restart { node, left };
+            super::steps::plan(cluster, back_us + up_us, step, self.rng.fork());
+        }
+    }
+
+    /// The node goes down and finds its data damaged when it comes back. Returns whether it was done: damage strikes only
+    /// where the cluster promises to survive it.
+    pub(crate) fn damage(&mut self, cluster: &mut Cluster, node: usize, loss: Loss) -> bool {
+        if !is_survivable(cluster, node, loss) {
+            return false;
+        }
+        if cluster.nodes[node].is_up() {
+            let how = Death::any(&mut self.rng);
+            cluster.die(node, how, "is damaged");
+        }
+        cluster.sim.record(&[14, node as u64, loss as u64], || {
+            format!("n{} has a loss: {loss:?}", node + 1)
+        });
+        match loss {
+            Loss::Bits => {
+                let flips = cluster.sim.rng.range(1, FLIPS_MAX);
+                let flipped = (0..flips).filter(|_| self.flip_synced_bit(cluster, node));
+                if flipped.count() == 0 {
+                    return false;
+                }
+            }
+            Loss::Log => cluster.nodes[node].disks.log = SimDisk::new(self.rng.next_u64()),
+            Loss::Engine => cluster.nodes[node].disks.engine = ModelDisk::new(),
+        }
+        count(cluster, node, loss);
+        cluster.nodes[node].damage.strike(loss);
+        true
+    }
+
+    /// One bit of what the log's own records know to be synced. Damage to the newest record, which nothing
+    /// vouches for, cannot be told from a torn tail; headers name the store, and a log without them is refused.
+    /// Returns whether there was such a bit.
+    fn flip_synced_bit(&mut self, cluster: &mut Cluster, node: usize) -> bool {
+        let disks = &mut cluster.nodes[node].disks;
+        let segments: Vec<_> = disks
+            .log
+            .visible()
+            .into_iter()
+            .filter(|(name, _)| name.contains("raft-"))
+            .map(|(name, content)| (name, log::vouched(&content)))
+            .filter(|(_, vouched)| !vouched.is_empty())
+            .collect();
+        if segments.is_empty() {
+            return false;
+        }
+        let (name, vouched) = self.rng.pick(&segments);
+        let bit = self.rng.range(8 * vouched.start, 8 * vouched.end - 1);
+        cluster.sim.record(&[13, node as u64, bit], || {
+            format!("n{} bit {bit} of {name} flips", node + 1)
+        });
+        disks.log.flip_bit(name, bit);
+        true
+    }
+}
+
+/// Whether damage to this node leaves a majority of each shard sound, and the node with its log or its engine.
+fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
+    let is_damaged = |node: usize| cluster.damaged_replica(node).is_some();
+    let state = &cluster.nodes[node];
+    let is_in_other_place = |earlier| (earlier == Loss::Engine) != (loss == Loss::Engine);
+    if state.latest_status().is_empty()
+        || is_damaged(node) && state.damage.latest.is_some_and(is_in_other_place)
+    {
+        return false;
+    }
+    if !cluster.sim.plan.faults.iter().any(|(fault, _)| fault.moves()) {
+        return cluster.shards().iter().all(|shard| {
+            let holds = |other: &usize| {
+                let mut replicas = cluster.nodes[*other].latest_status().iter();
+                replicas.any(|of| of.shard.0 == *shard)
+            };
+            let others = || super::others(cluster, node).filter(holds);
+            let sound = others().filter(|other| !is_damaged(*other)).count();
+            !holds(&node) || 2 * sound > others().count() + 1
+        });
+    }
+    // Any two nodes may come to share a shard. And a new shard may not have reached all of its stores yet.
+    let others = || super::others(cluster, node);
+    let has_two_more = |own: &ReplicaStatus| {
+        let replicas = others().flat_map(|other| cluster.nodes[other].latest_status());
+        let with_data = replicas.filter(|of| of.shard == own.shard && of.applied > Index(0));
+        with_data.count() >= 2
+    };
+    let has_three = cluster
+        .bootstrap
+        .members()
+        .iter()
+        .all(|members| members.len() >= 3);
+    has_three && !others().any(is_damaged) && state.latest_status().iter().all(has_two_more)
+}
+
+/// Counts a damage, and the histories of the replicas that it hits.
+fn count(cluster: &mut Cluster, node: usize, loss: Loss) {
+    let (state, first_shards) = (&cluster.nodes[node], u64::from(cluster.sim.plan.shards));
+    let counts = &mut cluster.sim.counts.damage;
+    *match loss {
+        Loss::Bits => &mut counts.flipped_logs,
+        Loss::Log => &mut counts.lost_logs,
+        Loss::Engine => &mut counts.lost_engines,
+    } += 1;
+    counts.flipped_with_workers += u64::from(loss == Loss::Bits && state.workers > 1);
+    for replica in state.latest_status() {
+        counts.after_splits += u64::from(replica.shard.0 > first_shards && replica.version > 1);
+        counts.after_moves += u64::from(replica.conf_ver > 1);
+        counts.after_returns += u64::from(state.damage.has_returned(replica));
+    }
+}

@@ -1,0 +1,69 @@
+//! A replica that lacks a committed entry which it has acknowledged is damaged, and must be in quarantine (P3). Otherwise its
+//! vote could elect a leader without that entry. The oracle takes this from the acknowledgements that it has seen, so it does
+//! not depend on the store to notice damage.
+
+use std::collections::BTreeMap;
+
+use quorate_raft::{Index, ReplicaId};
+use quorate_storage::ShardId;
+
+use super::At;
+use crate::violation::Violation;
+
+#[derive(Debug, Default)]
+pub(crate) struct Debts {
+    /// The replica of a shard that a node had last.
+    latest: BTreeMap<At, ReplicaId>,
+    /// The highest committed index that a replica has acknowledged in an earlier process.
+    owed: BTreeMap<(ShardId, ReplicaId), Index>,
+}
+
+impl Debts {
+    /// A process starts. Before that, its replica of a shard has acknowledged the committed entries up to `index`.
+    pub(crate) fn restarted(&mut self, at: At, index: Index) {
+        if let Some(replica) = self.latest.get(&at) {
+            let owed = self.owed.entry((at.1, *replica)).or_default();
+            *owed = index.max(*owed);
+        }
+    }
+
+    /// A replica's log ends at `last`.
+    pub(crate) fn seen(
+        &mut self,
+        at: At,
+        replica: ReplicaId,
+        last: Index,
+        is_quarantined: bool,
+    ) -> Result<(), Violation> {
+        self.latest.insert(at, replica);
+        match self.owed.get(&(at.1, replica)) {
+            Some(owed) if last < *owed && !is_quarantined => {
+                let detail = format!(
+                    "shard {}: replica {replica} on node {} may vote with a log that ends at {last}; it has acknowledged \
+                     the committed entry {owed}",
+                    at.1,
+                    at.0 + 1
+                );
+                Err(Violation::new("a damaged replica is quarantined", detail))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_that_has_lost_an_acknowledged_entry_is_seen() {
+        let (at, mut oracle) = ((0, ShardId(1)), Debts::default());
+        assert_eq!(oracle.seen(at, ReplicaId(4), Index(9), false), Ok(()));
+        oracle.restarted(at, Index(7));
+        assert_eq!(oracle.seen(at, ReplicaId(4), Index(1), true), Ok(()));
+        oracle.restarted(at, Index(0));
+        assert!(oracle.seen(at, ReplicaId(4), Index(6), false).is_err());
+        assert_eq!(oracle.seen(at, ReplicaId(4), Index(7), false), Ok(()));
+        assert_eq!(oracle.seen(at, ReplicaId(5), Index(0), false), Ok(()));
+    }
+}

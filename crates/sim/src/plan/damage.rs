@@ -1,0 +1,32 @@
+//! The seeds in which stored data is damaged while shards split and move.
+
+use super::{Fault, Options, Plan, Profile};
+use crate::rng::Rng;
+
+impl Plan {
+    /// Gives a third of the seeds of some profiles [`Fault::Damage`]. Its subject is what a shard went through before, so
+    /// splits and moves are frequent in these seeds, and there is a store to move to.
+    ///
+    /// Seeds with groups are left out. A group may shrink to two stores, of which a damaged one is no minority.
+    pub(super) fn add_damage(&mut self, seed: u64, profile: Profile, options: &Options) {
+        let has_moves = matches!(profile, Profile::Everything | Profile::Moves | Profile::Splits);
+        let is_drawn = Rng::new(seed ^ 0xDA3A_6ED0).one_in(3);
+        if !(has_moves || profile == Profile::Disk) || self.spares > 0 || !is_drawn {
+            return;
+        }
+        let striking = self.faults.iter().filter(|(fault, _)| fault.strikes());
+        let weight = striking.map(|(_, weight)| weight).sum::<u64>().div_ceil(3);
+        self.faults.push((Fault::Damage, weight));
+        if !has_moves {
+            return;
+        }
+        self.nodes = options.nodes.unwrap_or(self.nodes.max(4));
+        self.first = self.nodes;
+        self.replicas = options.replicas.unwrap_or(3);
+        self.fault_gap_us = self.fault_gap_us.min(self.fault_us / 20).max(50_000);
+        self.faults.push((Fault::Members, 2 * weight));
+        if profile != Profile::Moves {
+            self.faults.push((Fault::Split, weight));
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! A replica is damaged after its shard has split or moved (P3). It must not vote, however often it restarts, and it must be
+//! rebuilt although no scheduler runs.
+
+use quorate_sim::script::{MessageKind, Verdict};
+use quorate_sim::{Call, SECOND, Setup, Violation, World};
+use quorate_store::RebuildStatus;
+
+use super::lost_majority::node_of;
+use super::support::{change, close};
+
+const PATIENCE_US: u64 = 60 * SECOND;
+const FIRST: u64 = 1;
+/// Its slot is 7629, so a split at slot 1000 gives it to the new shard.
+const KEY: &str = "k";
+
+type Loss = fn(&mut World, usize) -> bool;
+/// What happens to the shard of [`KEY`] and a node that holds it. Returns that shard's id afterwards.
+type History = fn(&mut World, usize) -> Result<u64, Violation>;
+
+rows! { with_one_worker_and_with_three:
+    the_child_of_a_split_loses_its_engine(split, World::lose_engine);
+    the_child_of_a_split_loses_its_log(split, World::lose_log);
+    a_shard_that_came_back_loses_its_engine(leave_and_return, World::lose_engine);
+    a_child_that_came_back_loses_its_engine(split_leave_and_return, World::lose_engine);
+    a_child_that_came_back_loses_its_log(split_leave_and_return, World::lose_log);
+}
+
+rows! { all_other_members_are_new:
+    a_lost_engine_is_rebuilt_from_new_members(World::lose_engine);
+    a_lost_log_is_rebuilt_from_new_members(World::lose_log);
+    a_log_with_flipped_bits_is_rebuilt_from_new_members(World::rot);
+}
+
+rows! { two_of_five_are_damaged: two_replicas_are_rebuilt_after_the_shard_has_grown(); }
+rows! { the_engine_is_lost_twice: an_engine_is_lost_again_during_the_rebuild(); }
+
+fn with_one_worker_and_with_three(seed: u64, history: History, loss: Loss) -> Result<(), Violation> {
+    a_write_is_on_one_sound_disk(2 * seed - 1, history, loss)?;
+    a_write_is_on_one_sound_disk(2 * seed, history, loss)
+}
+
+/// The only other copy of an acknowledged write is on a node that is down. A vote of the damaged replica would elect the
+/// third one, which lacks the write.
+fn a_write_is_on_one_sound_disk(seed: u64, history: History, loss: Loss) -> Result<(), Violation> {
+    let mut world = Setup::new(4).replicas(3).seed(seed).start();
+    world.await_leader(FIRST)?;
+    let damaged = holders(&world, FIRST)[1];
+    let shard = history(&mut world, damaged)?;
+    let mut others = holders(&world, shard);
+    others.retain(|node| *node != damaged);
+    let (leader, behind) = (others[0], others[1]);
+    world.transfer_leader(shard, leader)?;
+    put(&mut world, "old")?;
+    world.await_equal(shard, PATIENCE_US)?;
+    world.crash(behind);
+    put(&mut world, "new")?;
+    world.crash(leader);
+    world.crash_power(damaged);
+    assert!(loss(&mut world, damaged));
+    world.start_node(behind);
+    for _ in 0..3 {
+        world.start_node(damaged);
+        world.run_for(2 * SECOND)?;
+        assert_eq!(world.leader_of(shard), None, "the shard waits for its leader");
+        world.crash(damaged);
+    }
+    world.start_all();
+    let client = world.client("reader");
+    assert_eq!(world.ask(client, Call::get(KEY))?.bytes(), Some(&b"new"[..]));
+    close(world)
+}
+
+/// While a node is down, its shard splits and both other replicas of each half move. So no member that it knows is left.
+fn all_other_members_are_new(seed: u64, loss: Loss) -> Result<(), Violation> {
+    let mut world = Setup::new(5).replicas(3).seed(seed).log_entries(16).start();
+    fill(&mut world)?;
+    let old = holders(&world, FIRST);
+    let damaged = old[0];
+    world.crash(damaged);
+    let child = split(&mut world, damaged)?;
+    let new: Vec<usize> = (0..5).filter(|node| !old.contains(node)).collect();
+    for shard in [FIRST, child] {
+        change(&mut world, shard, &new, &old[1..])?;
+    }
+    fill(&mut world)?;
+    assert!(loss(&mut world, damaged));
+    world.start_node(damaged);
+    world.await_held_by(child, &[damaged, new[0], new[1]], PATIENCE_US)?;
+    close(world)
+}
+
+/// Both damaged replicas were among the first three, and know only these.
+fn two_of_five_are_damaged(seed: u64) -> Result<(), Violation> {
+    let mut world = Setup::new(5).replicas(3).seed(seed).log_entries(16).start();
+    world.await_leader(FIRST)?;
+    let old = holders(&world, FIRST);
+    let new: Vec<usize> = (0..5).filter(|node| !old.contains(node)).collect();
+    for shard in [0, FIRST] {
+        world.await_leader(shard)?;
+        let held = holders(&world, shard);
+        let add: Vec<usize> = (0..5).filter(|node| !held.contains(node)).collect();
+        change(&mut world, shard, &add, &[])?;
+    }
+    fill(&mut world)?;
+    for node in &old[..2] {
+        world.crash(*node);
+        assert!(world.lose_engine(*node));
+    }
+    world.start_all();
+    world.await_held_by(FIRST, &[old, new].concat(), PATIENCE_US)?;
+    close(world)
+}
+
+/// The replica has started its log over at the shard's first state, and the second loss takes the mark that says so.
+fn the_engine_is_lost_twice(seed: u64) -> Result<(), Violation> {
+    let mut world = Setup::new(3).seed(seed).log_entries(16).start();
+    fill(&mut world)?;
+    let filter = world.filter(|passing| match passing.kind() {
+        MessageKind::Append | MessageKind::SnapshotChunk if passing.to == 0 => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    let rebuild = |world: &World| world.replica(0, FIRST).and_then(|of| of.rebuild.clone());
+    assert!(world.lose_engine(0));
+    world.wait_until("the log is started over", PATIENCE_US, |world| {
+        matches!(rebuild(world), Some(RebuildStatus::CatchingUp { .. }))
+    })?;
+    assert!(world.lose_engine(0));
+    world.wait_until("the node is back", PATIENCE_US, |world| {
+        world.replica(0, FIRST).is_some()
+    })?;
+    assert!(rebuild(&world).is_some());
+    world.unfilter(filter);
+    close(world)
+}
+
+fn split(world: &mut World, _holder: usize) -> Result<u64, Violation> {
+    let leader = world.await_leader(FIRST)?;
+    world.split(leader, FIRST, 1000, 3);
+    world.wait_until("the shard is split", PATIENCE_US, |world| {
+        world.shards().len() == 3
+    })?;
+    let child = world.shards()[2];
+    world.await_leader(child)?;
+    Ok(child)
+}
+
+fn leave_and_return(world: &mut World, holder: usize) -> Result<u64, Violation> {
+    move_away_and_back(world, FIRST, holder)
+}
+
+fn split_leave_and_return(world: &mut World, holder: usize) -> Result<u64, Violation> {
+    let child = split(world, holder)?;
+    move_away_and_back(world, child, holder)
+}
+
+fn move_away_and_back(world: &mut World, shard: u64, holder: usize) -> Result<u64, Violation> {
+    let held = holders(world, shard);
+    let spare = (0..4).find(|node| !held.contains(node)).expect("one has none");
+    change(world, shard, &[spare], &[holder])?;
+    change(world, shard, &[holder], &[spare])?;
+    Ok(shard)
+}
+
+fn holders(world: &World, shard: u64) -> Vec<usize> {
+    world.holders(shard).into_iter().map(node_of).collect()
+}
+
+fn put(world: &mut World, value: &str) -> Result<(), Violation> {
+    let client = world.client("writer");
+    assert!(world.ask(client, Call::put(KEY, value))?.is_done());
+    Ok(())
+}
+
+/// Writes so much that short logs no longer begin at the first state.
+fn fill(world: &mut World) -> Result<(), Violation> {
+    let client = world.client("filler");
+    for count in 0..60 {
+        assert!(world.ask(client, Call::put(KEY, count.to_string()))?.is_done());
+    }
+    world.run_for(SECOND)
+}
