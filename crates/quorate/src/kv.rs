@@ -211,7 +211,7 @@ fn way_out(reason: &Reason) -> &'static str {
         Reason::Server(text) if text.contains(" no majority: ") => {
             "; start the other nodes, or see `quorate debug recover` if they are lost for good"
         }
-        Reason::Server(text) if !text.contains(" has no leader") => "",
+        Reason::Server(text) if !text.contains(" no leader ") => "",
         Reason::Server(_) | Reason::Silence { .. } | Reason::ConnectionLost { .. } => {
             "; `/readyz` on the HTTP port of each node tells its state"
         }

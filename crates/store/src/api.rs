@@ -137,8 +137,8 @@ pub enum ClientOutcome {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// No leader was found within the deadline.
-    #[error("shard {0} has no leader that a quorum follows")]
+    /// No leader was found, or none answered, within the deadline. The shard may have one that this node does not reach.
+    #[error("no leader of shard {0} answered in time")]
     NoLeader(ShardId),
     /// Fewer than a majority of the nodes that hold the shard can be reached from here, so it cannot have a leader.
     #[error("no majority: {reachable} of {of} nodes can be reached")]

@@ -61,7 +61,9 @@ pub fn unknown_reason(reason: UnknownReason) -> &'static str {
         UnknownReason::ConnectionLost => "the connection to the leader broke",
         UnknownReason::ShuttingDown => "the leader is shutting down",
         UnknownReason::LeaderChanged => "the leader changed, and the one before it did not answer",
-        UnknownReason::NoLeader => "the shard has lost its leader, and no other one was found in time",
+        UnknownReason::NoLeader => {
+            "contact with the shard's leader was lost, and no other one was found in time"
+        }
         UnknownReason::Snapshot => "the outcome was lost to a snapshot",
         UnknownReason::Removed => "the replica that took it was removed",
         UnknownReason::NoRoom => "its reply was dropped, because replies took more than clients_bytes_max",

@@ -36,7 +36,7 @@ fn outcomes_have_their_error_texts() {
             proxy,
             "SET a b",
             vec![no_leader()],
-            "NOTAPPLIED shard 3 has no leader that a quorum follows; the write was not applied",
+            "NOTAPPLIED no leader of shard 3 answered in time; the write was not applied",
         ),
         (
             proxy,
@@ -72,7 +72,7 @@ fn outcomes_have_their_error_texts() {
             proxy,
             "GET a",
             vec![no_leader()],
-            "CLUSTERDOWN shard 3 has no leader that a quorum follows",
+            "CLUSTERDOWN no leader of shard 3 answered in time",
         ),
         (
             proxy,
@@ -117,7 +117,7 @@ fn outcomes_have_their_error_texts() {
             proxy,
             "DEL a b",
             vec![no_leader(), NotApplied(Refusal::Busy)],
-            "NOTAPPLIED shard 3 has no leader that a quorum follows; the write was not applied",
+            "NOTAPPLIED no leader of shard 3 answered in time; the write was not applied",
         ),
         (
             proxy,
@@ -141,7 +141,7 @@ fn outcomes_have_their_error_texts() {
             proxy,
             "MGET a b",
             vec![done(), no_leader()],
-            "CLUSTERDOWN shard 3 has no leader that a quorum follows",
+            "CLUSTERDOWN no leader of shard 3 answered in time",
         ),
         (
             cluster,

@@ -86,6 +86,20 @@ impl Routed {
         self.own_session.is_some() && self.unsure.is_none()
     }
 
+    /// O3: the time before the deadline that is kept for the way to a leader and back, so that a refusal arrives in time.
+    /// Zero unless this is a client's write that can still be reported as not applied.
+    pub(crate) fn reserve_us(&self, election_timeout_us: u64) -> u64 {
+        let is_write = matches!(self.request.body, ForwardBody::Write(_));
+        if !is_write || self.unsure.is_some() || self.request.id.is_own() {
+            return 0;
+        }
+        match self.request.timeout_ms {
+            // It was restored by `again`.
+            0 => election_timeout_us / 2,
+            timeout_ms => (election_timeout_us / 2).min(u64::from(timeout_ms) * 1000 / 4),
+        }
+    }
+
     pub(crate) fn ticket(&self) -> Ticket {
         Ticket {
             id: self.request.id,

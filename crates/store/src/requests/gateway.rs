@@ -323,7 +323,6 @@ impl Requests {
             return None;
         } else {
             self.give_session(host, shards, times, place, &mut routed);
-            host.counters.forwards += 1;
         }
         self.forward(host, shards, times, (place, to), in_order, *routed);
         None
@@ -339,11 +338,33 @@ impl Requests {
         in_order: bool,
         routed: Routed,
     ) {
-        self.lanes.sent(&routed.ticket(), to);
-        let id = self.next_forward();
         let Some((shard, epoch)) = shards.epoch_of(place) else {
             unreachable!("{place:?} was looked up in this turn")
         };
+        // O3: a write that is on its way at its deadline has an unknown outcome. This one is still known not to be applied.
+        let reserve_us = routed.reserve_us(host.options.election_timeout_us());
+        if reserve_us > 0
+            && host
+                .deadlines
+                .is_late(routed.deadline_us, times.mono_us + reserve_us)
+        {
+            let refusal = if shards.leader_of(shard) == Some(to) {
+                Refusal::Behind
+            } else {
+                self.why_late(host, shards, &routed)
+            };
+            self.end_waiting(host, &routed, refusal);
+            self.lanes.examined(routed.ticket().lane);
+            return;
+        }
+        let mut timeout_us = routed.deadline_us.saturating_sub(times.mono_us);
+        if to != host.id() {
+            // If the leader proposes the write and then runs out of time, the reserve is left for asking again.
+            timeout_us = timeout_us.saturating_sub(reserve_us);
+            host.counters.forwards += 1;
+        }
+        self.lanes.sent(&routed.ticket(), to);
+        let id = self.next_forward();
         // Other stores may have reported a split that the worker has not applied. It would refuse their epoch again and again.
         let neighbor = shards.neighbor(shard).filter(|_| to == host.id());
         let epoch = neighbor.map_or(epoch, |neighbor| neighbor.descriptor.epoch);
@@ -351,7 +372,7 @@ impl Requests {
             id,
             shard,
             epoch,
-            timeout_ms: (routed.deadline_us.saturating_sub(times.mono_us) / 1000) as u32,
+            timeout_ms: (timeout_us / 1000) as u32,
             in_order,
             session: routed.request.session,
             body: routed.request.body.clone(),

@@ -70,8 +70,8 @@ impl Requests {
             })
     }
 
-    /// Why a request could not be sent in time.
-    fn why_late<E: Engine>(&self, host: &Host<E>, shards: &Shards, routed: &Routed) -> Refusal {
+    /// Why a request was not sent, or a read not answered, in time.
+    pub(super) fn why_late<E: Engine>(&self, host: &Host<E>, shards: &Shards, routed: &Routed) -> Refusal {
         match shards.shard_of(&routed.request) {
             None => Refusal::NoShard,
             Some(shard) if shards.is_in_store(shard) && shards.outage_of(shard).is_none() => Refusal::Behind,
@@ -129,7 +129,7 @@ impl Requests {
                 continue;
             };
             let outcome = if !forward.routed.ticket().write {
-                ClientOutcome::NotApplied(shards.why_no_leader(host, forward.shard))
+                ClientOutcome::NotApplied(self.why_late(host, shards, &forward.routed))
             } else if host.deadlines.is_late(forward.routed.deadline_us, times.mono_us) {
                 ClientOutcome::Unknown(UnknownReason::Timeout)
             } else {
