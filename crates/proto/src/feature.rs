@@ -65,7 +65,8 @@ pub enum Feature {
     RepairAfterChanges,
     /// A node can ask the others whether it may stop. It holds between two stores that know it, also before the switch.
     ReplicaHealth,
-    /// Requests reach a store through a third one while the direct link is cut.
+    /// Two stores connect through a third one while their link is cut. It holds among three that know it, also before the
+    /// switch.
     Relays,
     /// In a transaction over shards, the clock of each shard's leader decides the deadlines of its keys.
     ShardClocks,

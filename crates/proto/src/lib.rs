@@ -34,6 +34,7 @@ mod query;
 mod recovery;
 mod region;
 mod registration;
+mod relay;
 mod reply;
 mod roles;
 mod safe_point;
@@ -95,6 +96,7 @@ pub use registration::{
     ADDRESS_BYTES_MAX, Admission, GROUP, LABEL_BYTES_MAX, LABELS_MAX, Labels, Registered, Service,
     StoreRecord, ZONE, are_labels,
 };
+pub use relay::{CircuitBody, CircuitHello, CircuitMessage, SendOrder};
 pub use reply::{OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, double};
 pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};

@@ -7,6 +7,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use crate::clients::ClientsMessage;
 use crate::codec::{AtMost, Fixed, wire};
+use crate::relay::CircuitMessage;
 use crate::{
     Answer, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, PubSubMessage, Pulse,
     Query, Recovery, SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
@@ -72,6 +73,8 @@ wire! {
         Clients(Box<ClientsMessage>) = 20,
         /// Stands in for the heartbeats of shards that sleep.
         Pulse(Pulse) = 110,
+        /// Of a connection between two stores through a third one. The transport takes it, so no store gets it.
+        Circuit(Box<CircuitMessage>) = 160,
     }
 
     /// A Raft message of one shard.

@@ -321,6 +321,41 @@ fn pulses() {
 }
 
 #[test]
+fn circuits() {
+    let hello = Box::new(CircuitHello {
+        incarnation: quorate_storage::Incarnation(4),
+        process: 5,
+        versions: (11, 12),
+        client_address: "c:1".into(),
+        http_address: "h:2".into(),
+        settings: "leases=on".into(),
+    });
+    let data = |order, is_bulk| CircuitBody::Data {
+        order,
+        is_bulk,
+        message: Bytes::from_static(&[88, 1]),
+    };
+    let bodies = [
+        CircuitBody::Open(hello.clone()),
+        CircuitBody::Accept(hello),
+        CircuitBody::Close,
+        data(SendOrder::Free, true),
+        data(SendOrder::Before(6), false),
+        data(SendOrder::Behind(7), false),
+    ];
+    let messages = bodies.into_iter().enumerate().map(|(kind, body)| {
+        let message = CircuitMessage {
+            from: quorate_storage::StoreId(2),
+            to: quorate_storage::StoreId(1),
+            circuit: 3,
+            body,
+        };
+        (format!("circuit {kind}"), PeerMessage::Circuit(Box::new(message)))
+    });
+    check("circuit.hex", &peer_cases(messages), decode_peer);
+}
+
+#[test]
 fn heartbeats() {
     let mut g = Gen::new(30);
     let cases = peer_cases((0..8u64).map(|kind| (format!("heartbeat {kind}"), g.heartbeat(kind))));

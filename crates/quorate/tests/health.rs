@@ -147,6 +147,10 @@ fn a_cut_link_is_a_problem_and_the_node_between_must_not_stop() {
     cluster.wait_ready();
     proxy.block(0, 2);
     proxy.block(2, 0);
+    // Neither answer may change because the node between relays.
+    crate::support::until("the second node relays", || {
+        crate::support::metric(&cluster.nodes[0], "peer_relayed") == 1.0
+    });
     says(
         &cluster,
         1,

@@ -9,7 +9,7 @@ use quorate_resp::client::NodeView;
 use quorate_storage::engine::LsmEngine;
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReplicaStatus, Standing, Store, Times};
-use quorate_transport::{Peers, Strands};
+use quorate_transport::{Circuits, Peers, Strands};
 
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::Connections;
@@ -57,6 +57,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) connections: &'a Connections,
     pub(crate) log: &'a LogWriter,
     pub(crate) peers: Option<&'a Peers>,
+    pub(crate) circuits: Option<&'a Circuits>,
     pub(crate) strands: &'a Strands,
     pub(crate) latencies: &'a Latencies,
 }
@@ -298,6 +299,10 @@ fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaSta
         counters.peer_read_bytes += peers.bytes_in;
         counters.peer_written_bytes += peers.bytes_out;
         counters.peers_connected = from.view.peers_connected();
+    }
+    if let Some(circuits) = from.circuits {
+        counters.peers_relayed = circuits.count() as u64;
+        counters.peer_relayed_messages = circuits.messages_relayed();
     }
     counters.log_syncs = log.syncs;
     counters.log_sync_us = log.sync_us;

@@ -414,6 +414,7 @@ impl Reactor {
             connections: &self.connections,
             log: self.disk.log(),
             peers: self.links.as_ref().map(Links::peers),
+            circuits: self.links.as_ref().map(Links::circuits),
             strands: &self.strands,
             latencies: self.exchange.latencies(),
         };

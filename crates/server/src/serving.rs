@@ -110,6 +110,7 @@ mod tests {
                 peer_port: 0,
                 http_port: 0,
                 up: up.contains(&id.0),
+                is_relayed: false,
             });
             let routes = leaders.map(|leader| ShardRoute {
                 shard: ShardId(1),

@@ -9,7 +9,7 @@ use quorate_storage::Identity;
 use quorate_storage::engine::{Engine, LsmEngine};
 use quorate_store::Store;
 use quorate_store::rsm::StateMachine;
-use quorate_transport::{PeerConfig, Peers, Strands};
+use quorate_transport::{Circuits, PeerConfig, Peers, Strands};
 
 use crate::address_book::AddressBook;
 use crate::calls::Calls;
@@ -148,7 +148,14 @@ impl Node {
         let first = &mut workers[0];
         first.ports = ports;
         first.grpc_map = grpc_map;
-        first.links = Some(Links::new(peers, self.book, config, self.awaits_numbering));
+        let circuits = Circuits::new(identity.store, process);
+        first.links = Some(Links::new(
+            peers,
+            circuits,
+            self.book,
+            config,
+            self.awaits_numbering,
+        ));
         reactor::run_all(workers, started)
     }
 

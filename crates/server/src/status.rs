@@ -104,6 +104,8 @@ counters! {
             peer_read_bytes: "Read from other nodes.",
             peer_written_bytes: "Written to other nodes.",
             peers_connected as "quorate_peer_connected": "Other nodes connected now.",
+            peers_relayed as "quorate_peer_relayed": "Other nodes connected through a third one now, because the direct link is cut.",
+            peer_relayed_messages: "Messages that this node has passed on between two others whose link is cut.",
             certificate_expires_us as "quorate_certificate_expiry_timestamp_seconds": "When the node's certificate expires; 0 without one.",
             log_syncs: "Syncs of the Raft log.",
             log_sync_us as "quorate_log_sync_seconds_total": "Spent in syncs of the Raft log.",

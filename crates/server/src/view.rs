@@ -78,6 +78,7 @@ impl ViewKeeper {
                 peer_port: peer.map_or(0, |peer| peer.port),
                 http_port: 0,
                 up: false,
+                is_relayed: false,
             }
         });
         let view = NodeView {
@@ -199,9 +200,15 @@ impl ViewKeeper {
     }
 
     /// A peer has connected and reported its addresses.
-    pub(crate) fn peer_up(&mut self, store: StoreId, client_address: &str, http_address: &str) {
+    pub(crate) fn peer_up(
+        &mut self,
+        store: StoreId,
+        client_address: &str,
+        http_address: &str,
+        relay: Option<StoreId>,
+    ) {
         let info = self.info(store);
-        info.up = true;
+        (info.up, info.is_relayed) = (true, relay.is_some());
         match client_address.parse::<HostPort>() {
             Ok(client) => {
                 info.client_host = client.host;
@@ -224,7 +231,8 @@ impl ViewKeeper {
 
     /// A peer's connection broke. Its addresses stay: clients may still reach it.
     pub(crate) fn peer_down(&mut self, store: StoreId) {
-        self.info(store).up = false;
+        let info = self.info(store);
+        (info.up, info.is_relayed) = (false, false);
     }
 
     /// The entry of a store, which is added if it is missing.
@@ -239,6 +247,7 @@ impl ViewKeeper {
                 peer_port: 0,
                 http_port: 0,
                 up: false,
+                is_relayed: false,
             };
             stores.insert(at, info);
         }
@@ -331,6 +340,7 @@ fn own_info(id: StoreId, config: &ServerConfig) -> StoreInfo {
         peer_port: config.advertise_peer.port,
         http_port: config.advertise_http.port,
         up: true,
+        is_relayed: false,
     }
 }
 

@@ -60,6 +60,8 @@ counts! {
         coverage: Coverage,
         /// Damage to stored data, and its repair.
         damage: DamageCounts,
+        /// What happened while links were cut.
+        links: LinkCounts,
     }
 }
 
@@ -110,6 +112,20 @@ counts! {
         rebuilt: u64,
         /// How many of these replicas did not know their shard's members when they entered it.
         rebuilt_after_changes: u64,
+    }
+}
+
+counts! {
+    /// What happened while links were cut, in numbers.
+    LinkCounts {
+        /// Links that stayed cut through all checks of the second phase.
+        lasting_cuts: u64,
+        /// Lasting cuts that began without a reset, in one direction or in both.
+        silent_cuts: u64,
+        /// Messages that arrived through a third node.
+        relayed: u64,
+        /// Nodes that served commands over shards during a lasting cut.
+        nodes_served: u64,
     }
 }
 

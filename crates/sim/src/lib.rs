@@ -58,7 +58,7 @@ use quorate_random as rng;
 pub use batch::{Batch, Summary};
 pub use cluster::Traffic;
 pub use counts::{
-    Counts, Coverage, DamageCounts, GroupCounts, OrderedCounts, PlacementCounts, QueueCounts,
+    Counts, Coverage, DamageCounts, GroupCounts, LinkCounts, OrderedCounts, PlacementCounts, QueueCounts,
     TransactionCounts,
 };
 pub use heal::Recovery;

@@ -6,7 +6,7 @@ use crate::counts::Counts;
 use crate::heal::Recovery;
 use crate::linearizability::History;
 use crate::panics;
-use crate::plan::{Options, Plan, Profile};
+use crate::plan::{Fault, Options, Plan, Profile};
 use crate::violation::Violation;
 use crate::workload::Outcomes;
 use crate::world::World;
@@ -152,6 +152,10 @@ pub fn run_recorded(
 
 /// Faults, for as long as the plan says and until the clients have asked enough; then healing.
 fn both_phases(world: &mut World, plan: &Plan) -> Result<Option<Recovery>, Violation> {
+    if plan.uses(Fault::LastingCut) {
+        world.run_until(plan.fault_us / 3 * 2)?;
+        world.cut_any_link_for_good();
+    }
     world.run_until(plan.fault_us)?;
     let mut lengths = 1;
     let operations = |world: &World| world.outcomes().done_or_unknown();

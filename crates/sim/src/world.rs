@@ -5,7 +5,7 @@ use quorate_proto::{PeerMessage, Service};
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_store::{Bootstrap, ClientOutcome, RequestId, ShardRoute};
 
-use crate::cluster::{Clock, Cluster, Event, Network, Node, Sim, node_of};
+use crate::cluster::{Clock, Cluster, Event, Network, Node, Sim};
 use crate::counts::Counts;
 use crate::faults::Faults;
 use crate::load::Load;
@@ -204,6 +204,7 @@ impl World {
                 }
             }
             Event::Closed { side, other, number } => cluster.closed(side, other, number),
+            Event::Silent { a, b } => cluster.network.break_connection(&mut cluster.sim, a, b, 100_000),
             Event::Unblock { pairs } => {
                 for (from, to) in pairs {
                     cluster.network.unblock(from, to);
@@ -250,12 +251,7 @@ impl World {
         self.faults
             .turned(cluster, node, &turn, self.oracles.configs.newest().num);
         self.queues.turned(cluster, node, &mut turn)?;
-        for ((to, message), sender) in turn.sends.drain(..).zip(turn.senders.drain(..)) {
-            let Some(sender) = sender else { continue };
-            cluster
-                .network
-                .send(&mut cluster.sim, (node, sender), node_of(to), message);
-        }
+        cluster.send(node, &mut turn);
         for (id, outcome) in turn.replies.drain(..) {
             self.answered(node, id, &outcome)?;
         }

@@ -16,6 +16,9 @@ fn simulate(profile: Profile, seeds: std::ops::Range<u64>, options: &Options) {
     if let Some(failure) = summary.failures.first() {
         panic!("{failure}");
     }
+    if matches!(profile, Profile::Everything | Profile::Transactions) {
+        assert_links_stay_cut(&summary, profile);
+    }
     match profile {
         Profile::Transactions => assert_transactions_are_judged(&summary, summary.runs),
         Profile::Ordered => assert_ordered_keys_are_judged(&summary, summary.runs),
@@ -80,6 +83,19 @@ fn assert_groups_are_judged(summary: &Summary) {
         spread,
     ];
     assert!(kinds.iter().all(|count| *count > summary.runs / 4), "{seen}");
+}
+
+/// No property would notice that every link is whole again before progress is demanded.
+fn assert_links_stay_cut(summary: &Summary, profile: Profile) {
+    let seen = summary.counts.links;
+    println!("{seen:?}");
+    assert!(seen.lasting_cuts > summary.runs / 8, "{seen:?}");
+    assert!(seen.silent_cuts >= summary.runs / 16, "{seen:?}");
+    assert!(seen.relayed > 10 * seen.lasting_cuts, "{seen:?}");
+    assert!(
+        profile != Profile::Transactions || seen.nodes_served >= 2 * seen.lasting_cuts,
+        "{seen:?}"
+    );
 }
 
 /// Nor would any notice that no script ever runs. `runs` is about the number of seeds with this workload.

@@ -56,6 +56,15 @@ pub enum Input {
         /// The peer's timing. Older versions do not tell it, and are taken to have this store's.
         timing: Option<LeaseTiming>,
     },
+    /// As [`Input::PeerUp`], for a connection through a third store. It has no strands, so the first worker sends for all.
+    RelayedPeerUp {
+        /// The peer.
+        store: StoreId,
+        /// The protocol version of the connection.
+        version: u16,
+        /// The peer's timing.
+        timing: Option<LeaseTiming>,
+    },
     /// The connection to a peer broke. Messages in flight may or may not have arrived.
     PeerDown {
         /// The peer.

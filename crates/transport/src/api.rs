@@ -133,6 +133,8 @@ pub enum PeerEvent<M = PeerMessage> {
         version: u16,
         /// What it [tells of its settings](crate::Peers::tell_settings).
         settings: String,
+        /// The store in between, if this is a [circuit](crate::Circuits). A circuit has no strands.
+        relay: Option<StoreId>,
     },
     /// The Raft channel to a store broke. Messages in flight may or may not have arrived. Follows an [`PeerEvent::Up`]
     /// of the same store.

@@ -14,6 +14,8 @@
 //!
 //! A node with several workers also has a [`Strand`] to each peer for each further worker, which drives it as [`Strands`].
 //!
+//! While the link between two stores is cut, [`Circuits`] connects them through a third one.
+//!
 //! The frames can carry any [`PeerCodec`]: stores send [`PeerMessage`](quorate_proto::PeerMessage), members of a
 //! `quorate-node` group [`NodeMessage`](quorate_proto::NodeMessage).
 //!
@@ -23,6 +25,7 @@
 mod admission;
 mod api;
 mod backoff;
+mod circuits;
 mod close;
 mod connection;
 mod entries;
@@ -39,6 +42,7 @@ mod resolve;
 mod strands;
 
 pub use api::{Channel, FRAME_BYTES_MAX_DEFAULT, PeerCodec, PeerConfig, PeerEvent, PeerStats};
+pub use circuits::{Circuits, DirectLinks};
 pub use greeting::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 pub use inquiry::{Inquiry, inquire, inquire_with};
 pub use order::Order;

@@ -1,20 +1,11 @@
 //! The order that a message keeps with others, and the part of it that need not be copied.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, ClientsMessage, ForwardBody, NodeMessage, Op, Outcome, PeerMessage};
+pub use quorate_proto::SendOrder as Order;
+use quorate_proto::{
+    Answer, CircuitBody, ClientsMessage, ForwardBody, NodeMessage, Op, Outcome, PeerMessage,
+};
 use quorate_raft::{Message, MessageBody, Payload};
-
-/// Which messages of the same connection a message must not overtake. A long message travels in pieces, and those that
-/// may overtake it go between them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Order {
-    /// None.
-    Free,
-    /// None. But a later message with the same key may be [`Order::Behind`] this one.
-    Before(u64),
-    /// All earlier ones with the same key.
-    Behind(u64),
-}
 
 /// Byte strings from this length on are not copied.
 const TAIL_BYTES_MIN: usize = 64 << 10;
@@ -51,6 +42,10 @@ pub(crate) fn order_of_peer(message: &PeerMessage) -> Order {
         }
         // One that is overtaken counts as lost, which wakes shards.
         PeerMessage::Pulse(_) => Order::Behind(u64::MAX - 2),
+        PeerMessage::Circuit(message) => match message.body {
+            CircuitBody::Data { order, .. } => order,
+            _ => Order::Free,
+        },
         _ => Order::Free,
     }
 }
@@ -86,6 +81,10 @@ macro_rules! tails {
                     ForwardBody::Write(
                         Op::Set { value, .. } | Op::Append { value, .. } | Op::SetRange { value, .. },
                     ) => Some(value),
+                    _ => None,
+                },
+                PeerMessage::Circuit(message) => match &$($mutable)? message.body {
+                    CircuitBody::Data { message, .. } => Some(message),
                     _ => None,
                 },
                 PeerMessage::Response(response) => match &$($mutable)? response.outcome {
@@ -222,6 +221,16 @@ mod tests {
                     sent_at_us: 5,
                     message: append(length),
                 }),
+                PeerMessage::Circuit(Box::new(quorate_proto::CircuitMessage {
+                    from: quorate_storage::StoreId(1),
+                    to: quorate_storage::StoreId(2),
+                    circuit: 3,
+                    body: CircuitBody::Data {
+                        order: Order::Behind(4),
+                        is_bulk: false,
+                        message: vec![1; length].into(),
+                    },
+                })),
             ];
             let is_long = length >= TAIL_BYTES_MIN;
             for message in &messages {

@@ -27,6 +27,7 @@ fn three_stores_find_each_other_and_say_who_they_are() {
                 client_address: format!("client-{b}:1"),
                 http_address: format!("http-{b}:2"),
                 settings: String::new(),
+                relay: None,
             };
             let events = &net.node(a).events;
             let bound = events

@@ -11,6 +11,7 @@ mod followers;
 mod health;
 mod holds;
 mod key_spaces;
+mod links;
 mod listeners;
 mod message_order;
 mod ordered;
@@ -121,6 +122,7 @@ pub fn mutants() -> Vec<Mutant> {
         workers::MUTANTS,
         sleep::MUTANTS,
         zones::MUTANTS,
+        links::MUTANTS,
     ]
     .concat()
 }

@@ -59,8 +59,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "K3: what a worker has for one strand goes out on the next",
         suite: "workers",
         check: "a strand ends with its connection",
-        file: "crates/store/src/store/workers.rs",
-        original: "`host.out.sends.retain(|(to, _)| *to != store);`",
+        file: "crates/store/src/store/peers.rs",
+        original: "`self.host.out.sends.retain(|(to, _)| *to != store);`",
         replacement: "",
     },
     Mutant {

@@ -45,7 +45,7 @@ struct Answer {
     /// The version of the cluster as the store knows it, and the newest that it supports. Older releases tell neither.
     cluster_versions: Option<(u64, u64)>,
     warnings: Vec<String>,
-    /// The stores to which it has no connection.
+    /// The stores to which it has no direct connection.
     unconnected: BTreeSet<u64>,
     /// The shards whose replica there is being rebuilt, and cannot vote.
     rebuilding: BTreeSet<u64>,
@@ -182,7 +182,7 @@ impl Seen {
         (self.cluster_version()? < by_all).then_some(by_all)
     }
 
-    /// The pairs of stores that are both up, and have no connection.
+    /// The pairs of stores that are both up, and have no direct connection.
     fn cut_links(&self) -> BTreeSet<(u64, u64)> {
         let up = &ids(&self.stores, "store", |_| true) - &self.down;
         let mut links = BTreeSet::new();
@@ -458,7 +458,9 @@ impl Answer {
             version,
             cluster_versions: number("quorate_cluster_version").zip(number("quorate_cluster_version_max")),
             warnings,
-            unconnected: ids(&stores, "store", |row| row.number("up") == Some(0)),
+            unconnected: ids(&stores, "store", |row| {
+                row.number("up") == Some(0) || row.number("relayed") == Some(1)
+            }),
             rebuilding: ids(&replicas, "shard", |row| !row.text("rebuild").is_empty()),
             held: ids(&replicas, "shard", |row| {
                 row.number("held-ms") > Some(HELD_MS_MAX)

@@ -15,6 +15,7 @@
 //! in ten of the pieces between clients and nodes is lost, but only one in two hundred between nodes, where a piece has
 //! many messages and a connection takes a moment to come back.
 
+mod cut_link;
 mod generic;
 mod groups;
 mod keys;

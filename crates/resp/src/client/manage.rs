@@ -191,7 +191,7 @@ pub(super) fn stores(session: &mut ClientSession, args: &Args, ctx: &ClientConte
         for info in stores {
             let holds = routes.clone().filter(|route| route.stores.contains(&info.id));
             let leads = routes.clone().filter(|route| route.leader == Some(info.id));
-            writer.map(7);
+            writer.map(7 + usize::from(info.is_relayed));
             writer.bulk(b"store");
             writer.int(info.id.0 as i64);
             writer.bulk(b"host");
@@ -206,6 +206,10 @@ pub(super) fn stores(session: &mut ClientSession, args: &Args, ctx: &ClientConte
             writer.int(holds.count() as i64);
             writer.bulk(b"leads");
             writer.int(leads.count() as i64);
+            if info.is_relayed {
+                writer.bulk(b"relayed");
+                writer.int(1);
+            }
         }
     });
     Ok(())

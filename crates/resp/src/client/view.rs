@@ -122,6 +122,8 @@ pub struct StoreInfo {
     pub http_port: u16,
     /// Whether this node is connected to it.
     pub up: bool,
+    /// Whether that connection leads through a third node, because the direct link is cut.
+    pub is_relayed: bool,
 }
 
 /// Gauges of the node.

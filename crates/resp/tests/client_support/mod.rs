@@ -166,6 +166,7 @@ pub fn view(starts: &[u16]) -> NodeView {
         peer_port: 8000 + id as u16,
         http_port: 9000 + id as u16,
         up: true,
+        is_relayed: false,
     };
     NodeView {
         store: StoreId(1),

@@ -8,7 +8,7 @@ use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
 use quorate_store::{BULK_ANSWER_BYTES_MIN, Input};
 use quorate_tls::node::NodeTls;
-use quorate_transport::{Channel, PeerEvent, Peers, Strand};
+use quorate_transport::{Channel, Circuits, PeerEvent, Peers, Strand};
 
 use super::Reactor;
 use super::settings::Comparison;
@@ -28,10 +28,14 @@ const BULK_BYTES_WAITING_MAX: usize = 64 << 20;
 /// The connections to the other nodes. The first worker has them, and gives the others their strands.
 pub(crate) struct Links {
     peers: Peers,
+    circuits: Circuits,
     /// The cluster's version. Peers that do not know it are refused.
     version: u16,
     book: AddressBook,
     comparison: Comparison,
+    /// The events of the direct connections, until `circuits` has seen them.
+    direct_events: Vec<PeerEvent>,
+    /// The events of direct connections and circuits alike, for the store.
     events: Vec<PeerEvent>,
     /// The events of new peers, which wait until their bindings are durable (P7). A peer that gets no answers sends little.
     unbound: BTreeMap<StoreId, Vec<PeerEvent>>,
@@ -44,6 +48,7 @@ pub(crate) struct Links {
 
 impl Reactor {
     pub(super) fn take_peer_events(&mut self) -> Result<(), RunError> {
+        self.links.iter_mut().for_each(Links::run_circuits);
         self.inherit_numbering()?;
         let Some(links) = &mut self.links else {
             return Ok(());
@@ -73,17 +78,29 @@ impl Reactor {
                     http_address,
                     version,
                     settings,
+                    relay,
                     ..
                 } => {
                     has_changed = true;
-                    self.view.peer_up(store, &client_address, &http_address);
-                    links.learn_address(store, &mut self.view)?;
+                    self.view.peer_up(store, &client_address, &http_address, relay);
+                    if relay.is_none() {
+                        links.learn_address(store, &mut self.view)?;
+                    }
                     let told = Told(settings);
                     let timing = told.timing();
                     if let Some(map) = &mut self.grpc_map {
                         map.peer_up(store, &told);
                     }
                     links.comparison.peer_up(store, told);
+                    if relay.is_some() {
+                        let up = Input::RelayedPeerUp {
+                            store,
+                            version,
+                            timing,
+                        };
+                        self.store.handle(self.times, up)?;
+                        continue;
+                    }
                     self.store.handle(
                         self.times,
                         Input::PeerUp {
@@ -196,6 +213,7 @@ impl Reactor {
 impl Links {
     pub(crate) fn new(
         mut peers: Peers,
+        circuits: Circuits,
         book: AddressBook,
         settings: &ServerConfig,
         awaits_numbering: bool,
@@ -203,9 +221,11 @@ impl Links {
         peers.tell_settings(Told::of(settings, !awaits_numbering).0);
         Self {
             peers,
+            circuits,
             book,
             version: CLUSTER_VERSION_MIN,
             comparison: Comparison::new(awaits_numbering),
+            direct_events: Vec::new(),
             events: Vec::new(),
             unbound: BTreeMap::new(),
             held_strands: BTreeMap::new(),
@@ -215,7 +235,7 @@ impl Links {
 
     #[cold]
     fn hold(&mut self, store: StoreId, event: PeerEvent) {
-        if matches!(event, PeerEvent::Up { .. }) {
+        if matches!(event, PeerEvent::Up { relay: None, .. }) {
             self.held_strands
                 .entry(store)
                 .or_default()
@@ -237,6 +257,15 @@ impl Links {
 
     pub(super) fn peers(&self) -> &Peers {
         &self.peers
+    }
+
+    pub(super) fn circuits(&self) -> &Circuits {
+        &self.circuits
+    }
+
+    fn run_circuits(&mut self) {
+        self.peers
+            .run_circuits(&mut self.circuits, &mut self.direct_events, &mut self.events);
     }
 
     pub(super) fn comparison(&mut self) -> &mut Comparison {
@@ -262,11 +291,13 @@ impl Links {
     }
 
     pub(super) fn on_event(&mut self, event: &Event, now_us: u64) {
-        self.peers.on_event(event, now_us, &mut self.events);
+        self.peers.on_event(event, now_us, &mut self.direct_events);
     }
 
     pub(super) fn on_timer(&mut self, now_us: u64) {
-        self.peers.on_timer(now_us, &mut self.events);
+        self.peers.on_timer(now_us, &mut self.direct_events);
+        let stores = self.book.peers().keys().copied();
+        self.circuits.on_timer(now_us, stores, &self.peers);
     }
 
     /// The settings of the peers that have just connected.
@@ -278,19 +309,21 @@ impl Links {
     }
 
     pub(super) fn reconnect(&mut self) {
-        self.peers.reconnect(&mut self.events);
+        self.peers.reconnect(&mut self.direct_events);
+        self.run_circuits();
     }
 
     pub(super) fn sever(&mut self, store: StoreId, reason: String) {
-        self.peers.sever(store, reason, &mut self.events);
+        self.peers.sever(store, reason, &mut self.direct_events);
     }
 
     pub(super) fn has_events(&self) -> bool {
-        !self.events.is_empty()
+        !self.events.is_empty() || !self.direct_events.is_empty()
     }
 
     pub(super) fn free_buffers(&mut self) {
         self.peers.free_buffers();
+        self.direct_events.shrink_to_fit();
         self.events.shrink_to_fit();
     }
 
@@ -312,13 +345,13 @@ impl Links {
             return;
         }
         for (to, message) in sends.drain(..) {
+            let mut send = |channel| self.peers.send_routed(&self.circuits, to, channel, &message);
             // A message that cannot be sent counts as lost: Raft repeats its messages, and requests have deadlines.
             let _ = match message {
                 // If the bulk connection is down, a snapshot uses the other one. A heartbeat that waits for a chunk
                 // does less harm than a lost chunk, which is noticed only after seconds.
                 PeerMessage::SnapshotChunk(_) | PeerMessage::SnapshotAck(_) => {
-                    self.peers.send(to, Channel::Bulk, &message)
-                        || self.peers.send(to, Channel::Raft, &message)
+                    send(Channel::Bulk) || send(Channel::Raft)
                 }
                 // Large values use the bulk connection too, because many at once would delay the heartbeats.
                 PeerMessage::Response(Response {
@@ -353,23 +386,26 @@ impl Links {
                 | PeerMessage::FirstRegion(_)
                 | PeerMessage::Atomic(_)
                 | PeerMessage::Pulse(_)
-                | PeerMessage::Recover(_) => self.peers.send(to, Channel::Raft, &message),
+                | PeerMessage::Circuit(_)
+                | PeerMessage::Recover(_) => send(Channel::Raft),
             };
         }
         self.send_bulk_responses(now_us);
-        self.peers.flush(&mut self.events);
+        self.peers.flush(&mut self.direct_events);
     }
 
     /// Sends the responses with large values for which their peers have room, oldest first.
     fn send_bulk_responses(&mut self, now_us: u64) {
-        let peers = &mut self.peers;
+        let (peers, circuits) = (&mut self.peers, &self.circuits);
         self.bulk_responses.retain(|(until_us, to, message)| {
-            let waiting = [Channel::Bulk, Channel::Raft].map(|channel| peers.pending_bytes(*to, channel));
+            let hop = circuits.relay_to(*to).unwrap_or(*to);
+            let waiting = [Channel::Bulk, Channel::Raft].map(|channel| peers.pending_bytes(hop, channel));
             if waiting.iter().any(|bytes| *bytes > BULK_BYTES_WAITING_MAX) {
                 return now_us < *until_us;
             }
             // As above, one that cannot be sent counts as lost.
-            let _ = peers.send(*to, Channel::Bulk, message) || peers.send(*to, Channel::Raft, message);
+            let mut send = |channel| peers.send_routed(circuits, *to, channel, message);
+            let _ = send(Channel::Bulk) || send(Channel::Raft);
             false
         });
     }

@@ -42,6 +42,8 @@ pub(crate) enum Event {
     },
     /// A side learns that a connection ended.
     Closed { side: usize, other: usize, number: u64 },
+    /// A connection on a link that is cut for good has been silent for so long that the transport gives it up.
+    Silent { a: usize, b: usize },
     /// These directions of the network work again.
     Unblock { pairs: Vec<(usize, usize)> },
     /// A fault strikes or goes on, unless faults have ended.

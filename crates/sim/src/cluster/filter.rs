@@ -46,6 +46,7 @@ impl Passing<'_> {
             | PeerMessage::Users(_)
             | PeerMessage::Atomic(_)
             | PeerMessage::Pulse(_)
+            | PeerMessage::Circuit(_)
             | PeerMessage::Survivors(_) => None,
             PeerMessage::FirstRegion(first) => Some(first.shard),
             PeerMessage::Recover(recovery) => Some(recovery.shard),
@@ -130,6 +131,8 @@ pub enum MessageKind {
     PubSub,
     /// Stands in for the heartbeats of shards that sleep.
     Pulse,
+    /// Of a connection through a third node.
+    Circuit,
 }
 
 impl MessageKind {
@@ -171,6 +174,7 @@ impl MessageKind {
             PeerMessage::Survivors(_) => MessageKind::Survivors,
             PeerMessage::Atomic(_) => MessageKind::Atomic,
             PeerMessage::Pulse(_) => MessageKind::Pulse,
+            PeerMessage::Circuit(_) => MessageKind::Circuit,
             PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
             PeerMessage::Recover(_) => MessageKind::Recover,
             PeerMessage::Users(_) => MessageKind::Users,

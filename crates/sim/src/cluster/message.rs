@@ -1,6 +1,6 @@
 //! Messages as traces show them, and as they come off the wire.
 
-use quorate_proto::{ForwardBody, Outcome, PeerMessage, PubSubMessage, ShardHeartbeat};
+use quorate_proto::{CircuitBody, ForwardBody, Outcome, PeerMessage, PubSubMessage, ShardHeartbeat};
 use quorate_raft::{Message, MessageBody};
 use quorate_storage::ShardId;
 
@@ -11,6 +11,8 @@ pub(crate) enum Channel {
     Requests,
     Bulk,
     PubSub,
+    /// What opens and closes circuits. No later message of a circuit overtakes it.
+    Circuits,
 }
 
 impl Channel {
@@ -21,8 +23,20 @@ impl Channel {
             }
             PeerMessage::SnapshotChunk(_) | PeerMessage::SnapshotAck(_) => Channel::Bulk,
             PeerMessage::PubSub(_) => Channel::PubSub,
+            PeerMessage::Circuit(_) => Channel::Circuits,
             _ => Channel::Consensus,
         }
+    }
+}
+
+/// The message that a message of a circuit carries, if any.
+pub(crate) fn carried(message: &PeerMessage) -> Option<PeerMessage> {
+    match message {
+        PeerMessage::Circuit(circuit) => match &circuit.body {
+            CircuitBody::Data { message, .. } => PeerMessage::decode(message.clone()).ok(),
+            _ => None,
+        },
+        _ => None,
     }
 }
 
@@ -74,6 +88,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         PeerMessage::Atomic(is_on) => 15 << 60 ^ 1 << 58 ^ u64::from(*is_on),
         PeerMessage::Pulse(pulse) => 15 << 60 ^ 1 << 57 ^ pulse.number << 20 ^ pulse.news.len() as u64,
         PeerMessage::FirstRegion(first) => 15 << 60 ^ 1 << 59 ^ first.shard.0,
+        PeerMessage::Circuit(circuit) => circuit.circuit,
         PeerMessage::Recover(recovery) => 15 << 60 ^ recovery.shard.0,
         PeerMessage::SnapshotRequest(request) => 12 << 60 ^ request.id,
         PeerMessage::SnapshotReport(report) => 13 << 60 ^ report.id << 4 ^ report.state as u64,
@@ -147,6 +162,11 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::Atomic(is_on) => format!("atomic: {is_on}"),
         PeerMessage::Pulse(pulse) => format!("{pulse:?}"),
         PeerMessage::FirstRegion(first) => format!("{first:?}"),
+        PeerMessage::Circuit(circuit) => {
+            let body =
+                carried(message).map_or_else(|| format!("{:?}", circuit.body), |carried| text(&carried));
+            format!("circuit n{} to n{}: {body}", circuit.from, circuit.to)
+        }
         PeerMessage::Recover(recovery) => format!("{recovery:?}"),
         PeerMessage::SnapshotAck(ack) => {
             format!(

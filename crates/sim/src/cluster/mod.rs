@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `sim`, `event`, `queue` | what all parts share: the plan, virtual time, chance, the trace |
 //! | `node`, `disks`, `damage`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
-//! | `network`, `message`, `filter`, `batch_step` | connections and messages |
+//! | `network`, `relaying`, `message`, `filter`, `batch_step` | connections and messages |
 //! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
 //! | `requests`, `translation` | requests as Redis commands, and replies as outcomes |
 //! | `deadlines` | every request is answered in time |
@@ -26,6 +26,7 @@ mod network;
 mod node;
 mod process;
 mod queue;
+mod relaying;
 mod requests;
 mod scripts;
 mod sessions;
@@ -35,7 +36,7 @@ mod turn;
 mod views;
 mod worker;
 
-use quorate_proto::{CLUSTER_VERSION_MAX, PeerMessage, Service, SnapshotState};
+use quorate_proto::{CLUSTER_VERSION_MAX, CircuitBody, PeerMessage, Service, SnapshotState};
 use quorate_store::{Bootstrap, Input};
 
 use crate::violation::Violation;
@@ -51,7 +52,7 @@ pub(crate) use event::{
 };
 pub use filter::{FilterId, MessageKind, Passing, Verdict};
 pub(crate) use network::Network;
-pub use network::Traffic;
+pub use network::{LinkFailure, Traffic};
 pub(crate) use node::{Node, node_of};
 pub(crate) use process::Process;
 pub(crate) use requests::CONNECTION_LOST;
@@ -349,16 +350,47 @@ impl Cluster {
         }
     }
 
+    /// Sends what a turn has for other nodes: directly, or through the relay of a circuit.
+    pub(crate) fn send(&mut self, node: usize, turn: &mut Turn) {
+        let Some(Process { relaying, .. }) = &mut self.nodes[node].process else {
+            return;
+        };
+        for (to, _, message) in relaying.circuits.take_sends() {
+            self.network.send(&mut self.sim, (node, 0), node_of(to), message);
+        }
+        for ((to, message), sender) in turn.sends.drain(..).zip(turn.senders.drain(..)) {
+            let Some(sender) = sender else { continue };
+            // Only the first worker has circuits.
+            let (to, message) = if sender == 0 {
+                relaying.route(to, message)
+            } else {
+                (to, message)
+            };
+            self.network
+                .send(&mut self.sim, (node, sender), node_of(to), message);
+        }
+    }
+
     /// Whether a message that arrives counts: its connection is still open.
     pub(crate) fn arrives(&mut self, from: usize, to: usize, number: u64, message: &PeerMessage) -> bool {
         // A real connection holds messages until their receiver knows of it. To lose them is one more fault, but not for
-        // those that nothing sends again, and not once faults have ended.
-        if self.sim.is_healing || matches!(message, PeerMessage::PubSub(_)) {
+        // those that nothing sends again, not for requests in a run without faults, and not once faults have ended.
+        let is_kept = match message {
+            PeerMessage::PubSub(_) => true,
+            PeerMessage::Request(_) => self.sim.plan.faults.is_empty(),
+            _ => false,
+        };
+        if self.sim.is_healing || is_kept {
             self.opened(to, from, number);
         }
         let arrives = self.nodes[to].is_up() && self.network.open_number(to, from) == Some(number);
         if arrives {
             self.sim.counts.messages += 1;
+            if let PeerMessage::Circuit(circuit) = message
+                && let CircuitBody::Data { message, .. } = &circuit.body
+            {
+                self.sim.counts.links.relayed += u64::from(node_of(circuit.to) == to && !message.is_empty());
+            }
             let is_delivered = matches!(message, PeerMessage::SnapshotReport(report) if report.state == SnapshotState::Delivered);
             self.sim.counts.snapshots_by_followers += u64::from(is_delivered);
         }

@@ -14,12 +14,36 @@ use quorate_storage::ShardId;
 use super::event::Event;
 use super::filter::{Filters, Passing, Verdict};
 use super::message::{self, Channel};
+use super::node::node_of;
 use super::sim::Sim;
 use crate::plan::{Delays, NetPlan};
 use crate::rng::Rng;
 
 /// Longer messages travel in pieces, and others between those.
 const PIECE_BYTES: u64 = 8_000;
+
+/// How long the transport keeps a connection on which nothing arrives.
+const SILENCE_US: u64 = 3_000_000;
+
+/// How a link fails for good.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LinkFailure {
+    /// The connection is reset, and no new one can be made.
+    Reset,
+    /// Packets are dropped in both directions, and nobody is told.
+    Silent,
+    /// The same in one direction only.
+    OneWay,
+}
+
+/// The link that is cut for good. Unlike other faults it outlasts [`Network::recover`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Severed {
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+    pub(crate) how: LinkFailure,
+    pub(crate) at_us: u64,
+}
 
 /// One direction between two nodes, as the sender sees it.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +52,7 @@ struct Link {
     open: Option<u64>,
     /// How many faults keep most messages from getting through.
     blocked: u32,
-    /// Nothing gets through, by order of a script.
+    /// Nothing gets through, by order of a script: not through a third node either.
     is_cut: bool,
     /// What each message takes in addition, and until when.
     slow: (u64, u64),
@@ -71,6 +95,7 @@ pub(crate) struct Network {
     links: Vec<Link>,
     /// By the smaller node of the pair, then the other.
     connections: Vec<Connection>,
+    severed: Option<Severed>,
 }
 
 impl Network {
@@ -83,6 +108,7 @@ impl Network {
             nodes,
             links: vec![Link::default(); nodes * nodes],
             connections: vec![Connection::default(); nodes * nodes],
+            severed: None,
         }
     }
 
@@ -161,7 +187,37 @@ impl Network {
 
     pub(crate) fn is_blocked(&self, from: usize, to: usize) -> bool {
         let link = self.link(from, to);
-        link.blocked > 0 || link.is_cut
+        link.blocked > 0 || link.is_cut || self.is_severed(from, to)
+    }
+
+    /// Cuts one link until [`Network::mend`]. Its nodes may still reach each other through a third.
+    pub(crate) fn sever(&mut self, sim: &mut Sim, from: usize, to: usize, how: LinkFailure) {
+        sim.record(&[160, from as u64, to as u64, how as u64], || {
+            format!(
+                "the link from n{} to n{} is cut for good: {how:?}",
+                from + 1,
+                to + 1
+            )
+        });
+        let at_us = sim.now_us;
+        self.severed = Some(Severed { from, to, how, at_us });
+        let silent_us = if how == LinkFailure::Reset { 0 } else { SILENCE_US };
+        sim.after(silent_us, Event::Silent { a: from, b: to });
+    }
+
+    pub(crate) fn mend(&mut self) {
+        self.severed = None;
+    }
+
+    pub(crate) fn severed(&self) -> Option<Severed> {
+        self.severed
+    }
+
+    fn is_severed(&self, from: usize, to: usize) -> bool {
+        self.severed.is_some_and(|cut| {
+            (cut.from, cut.to) == (from, to)
+                || (cut.to, cut.from) == (from, to) && cut.how != LinkFailure::OneWay
+        })
     }
 
     /// Every message of one direction takes so much longer for a while.
@@ -241,6 +297,13 @@ impl Network {
         to: usize,
         message: PeerMessage,
     ) {
+        if let PeerMessage::Circuit(circuit) = &message
+            && self.link(node_of(circuit.from), node_of(circuit.to)).is_cut
+        {
+            return;
+        }
+        let carried = message::carried(&message);
+        let content = carried.as_ref().unwrap_or(&message);
         let bulk = &sim.plan.bulk;
         let bytes = if self.counts_bytes || bulk.bytes_per_ms > 0 {
             message::encoded_len(&message)
@@ -249,17 +312,22 @@ impl Network {
         };
         let sent = Sent {
             sender,
-            channel: Channel::of(&message),
-            is_answer: message::is_answer(&message),
+            channel: Channel::of(content),
+            is_answer: message::is_answer(content),
             takes_us: if bytes >= PIECE_BYTES {
                 bulk.takes_us(bytes)
             } else {
                 0
             },
-            appends_to: message::appends_to(&message),
+            appends_to: message::appends_to(content),
         };
         let now_us = sim.now_us;
         let mut arrivals = self.arrivals(now_us, from, to, sent);
+        if carried.is_some()
+            && let Some(&opened_us) = self.link(from, to).last_us.get(&(sender, Channel::Circuits))
+        {
+            arrivals.at_us = arrivals.at_us.map(|at| at.map(|at| at.max(opened_us)));
+        }
         let traffic = &mut self.link_mut(from, to).traffic;
         traffic.messages += 1;
         traffic.bytes += bytes;
@@ -320,7 +388,7 @@ impl Network {
     fn arrivals(&mut self, now_us: u64, from: usize, to: usize, sent: Sent) -> Arrivals {
         let Some(number) = self
             .open_number(from, to)
-            .filter(|number| self.is_current(from, to, *number))
+            .filter(|number| self.is_current(from, to, *number) && !self.is_severed(from, to))
         else {
             return Arrivals::lost();
         };

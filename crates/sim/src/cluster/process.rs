@@ -15,9 +15,12 @@ use quorate_storage::log::{LogOptions, LogSet, OpenError};
 use quorate_storage::{Identity, ShardId, StoreId};
 use quorate_store::rsm::StateMachine;
 use quorate_store::{
-    Bootstrap, Counters, Input, Registration, ReplicaStatus, Store, StoreOptions, Times, worker_of,
+    Bootstrap, Counters, Input, LeaseTiming, Registration, ReplicaStatus, Store, StoreOptions, Times,
+    worker_of,
 };
+use quorate_transport::PeerEvent;
 
+use super::relaying::Relaying;
 use super::sessions::{Arrival, Sessions};
 use super::turn::{Connection, Stop, Turn};
 use super::worker::{ROUNDS_MAX, Worker};
@@ -33,6 +36,17 @@ fn open_failed(disk: &SimDisk, error: &OpenError) -> Stop {
     }
 }
 
+/// See [`Process::knows`].
+fn knows(store: &mut Store<ModelEngine>, peer: Identity, disk: &ModelDisk) -> Result<bool, Stop> {
+    if let Some(known) = store.bindings()?.get(&peer.store) {
+        return Ok(*known == peer.incarnation);
+    }
+    store.bind_peer(peer.store, peer.incarnation)?;
+    disk.begin_make_durable();
+    store.engine().durability().make_durable()?;
+    Ok(true)
+}
+
 /// A running process.
 pub(crate) struct Process {
     pub(crate) workers: Vec<Worker>,
@@ -45,6 +59,7 @@ pub(crate) struct Process {
     link_count: u64,
     /// What has come on strands, by its reader. It waits while the first worker has yet to hand strands out.
     unread: Vec<(usize, Input)>,
+    pub(crate) relaying: Relaying,
     /// Of all workers, after the last turn.
     pub(crate) counters: Counters,
     pub(crate) notes: Vec<String>,
@@ -141,6 +156,7 @@ impl Process {
             links: BTreeMap::new(),
             link_count: 0,
             unread: Vec::new(),
+            relaying: Relaying::new(startup.identity, startup.process),
             counters: Counters::default(),
             notes,
             has_unlisted_damage,
@@ -194,8 +210,46 @@ impl Process {
         })
     }
 
-    /// Gives an input to the workers that it is for.
+    /// Takes an input. Those from direct connections may concern the circuits.
     pub(crate) fn input(&mut self, input: Input) {
+        for input in self.relaying.take(input) {
+            self.distribute(input);
+        }
+    }
+
+    /// Lets the circuits work before a turn. `timing_of` is what the server reads from a peer's settings.
+    pub(crate) fn run_circuits(
+        &mut self,
+        times: Times,
+        disk: &ModelDisk,
+        timing_of: impl Fn(StoreId) -> LeaseTiming,
+    ) -> Result<(), Stop> {
+        let (first, mut stop) = (&mut self.workers[0].store, None);
+        let tick_at_us = (times.mono_us >= self.next_tick_us).then_some(times.mono_us);
+        let events = self.relaying.run(tick_at_us, |peer| {
+            stop.is_none()
+                && knows(first, peer, disk).unwrap_or_else(|why| {
+                    stop = Some(why);
+                    false
+                })
+        });
+        for event in events {
+            self.distribute(match event {
+                PeerEvent::Up { store, version, .. } => Input::RelayedPeerUp {
+                    store,
+                    version,
+                    timing: Some(timing_of(store)),
+                },
+                PeerEvent::Down { store } => Input::PeerDown { store },
+                PeerEvent::Message { from, message } => Input::Peer { from, message },
+                other => unreachable!("no circuit reports {other:?}"),
+            });
+        }
+        stop.map_or(Ok(()), Err)
+    }
+
+    /// Gives an input to the workers that it is for.
+    fn distribute(&mut self, input: Input) {
         let count = self.workers.len();
         let number = match &input {
             Input::Tick | Input::Shutdown => {
@@ -204,7 +258,7 @@ impl Process {
                     .iter_mut()
                     .for_each(|worker| worker.inbox.push_back(input.clone()));
             }
-            Input::PeerUp { store, .. } => {
+            Input::PeerUp { store, .. } | Input::RelayedPeerUp { store, .. } => {
                 self.link_count += 1;
                 self.links.insert(*store, self.link_count);
                 0
@@ -238,14 +292,7 @@ impl Process {
 
     /// Whether a peer is the one that was first seen under its id; from now on it is, if none was (P7).
     pub(crate) fn knows(&mut self, peer: Identity, disk: &ModelDisk) -> Result<bool, Stop> {
-        let store = &mut self.workers[0].store;
-        if let Some(known) = store.bindings()?.get(&peer.store) {
-            return Ok(*known == peer.incarnation);
-        }
-        store.bind_peer(peer.store, peer.incarnation)?;
-        disk.begin_make_durable();
-        store.engine().durability().make_durable()?;
-        Ok(true)
+        knows(&mut self.workers[0].store, peer, disk)
     }
 
     /// One turn. What it gave before it stopped counts.

@@ -270,6 +270,7 @@ fn view_of(identity: Identity, machines: u64, secret: u64) -> NodeView {
         peer_port: 0,
         http_port: 0,
         up: true,
+        is_relayed: false,
     };
     NodeView {
         store: identity.store,

@@ -154,7 +154,9 @@ impl Worker {
         }
         while let Some(input) = self.inbox.pop_front() {
             match input {
-                Input::PeerUp { store, .. } => turn.peers.push((store, true)),
+                Input::PeerUp { store, .. } | Input::RelayedPeerUp { store, .. } => {
+                    turn.peers.push((store, true))
+                }
                 Input::PeerDown { store } => turn.peers.push((store, false)),
                 Input::Shutdown => sessions.stop(self, times, turn)?,
                 // A change of members or a split has no deadline.

@@ -298,6 +298,7 @@ impl Faults {
             | Fault::Reordering
             | Fault::DieAtStart
             | Fault::LargeValues
+            | Fault::LastingCut
             | Fault::SmallDisk
             | Fault::Upgrade => {}
         }

@@ -4,6 +4,7 @@
 //! | what is awaited | file |
 //! | --- | --- |
 //! | transactions over shards end, and their keys can be read | `transactions` |
+//! | if one link stays cut: commands over shards succeed through every node, and all below holds too | `cut_link` |
 //! | every shard accepts a write through every node, and every request is answered | |
 //! | every damaged replica is rebuilt, or removed from its shard | |
 //! | shards are where the config wants them | `placed` |
@@ -15,6 +16,7 @@
 //! | what has moved or was deleted has left nothing behind | `left` |
 
 mod batches;
+mod cut_link;
 mod equal;
 mod left;
 mod map;
@@ -67,6 +69,7 @@ impl World {
     pub fn heal_and_check(&mut self) -> Result<Recovery, Violation> {
         self.callers.stop_programs();
         self.cluster.recover();
+        self.outlast_cut()?;
         let plan = &self.cluster.sim.plan;
         let tick_us = plan.store.tick_us;
         let requests_us = plan.store.election_timeout_us() * PROGRESS_TIMEOUTS;
@@ -75,6 +78,7 @@ impl World {
 
         // First, since they may flush what the others write.
         self.finish_transactions()?;
+        self.serve_across_cut()?;
         let began_us = self.now_us();
         let cluster = &self.cluster;
         let writes = self

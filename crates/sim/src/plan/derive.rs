@@ -147,6 +147,9 @@ impl Plan {
             plan.load_with_transactions(options, apart);
         }
         plan.upgrade = UpgradePlan::derive(seed, &plan).filter(|_| plan.uses(Fault::Upgrade));
+        if matches!(profile, Profile::Everything | Profile::Transactions) && seed % 2 == 1 {
+            plan.faults.push((Fault::LastingCut, 0));
+        }
         plan
     }
 

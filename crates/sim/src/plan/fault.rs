@@ -113,6 +113,8 @@ faults! {
     SmallDisk = "small-disk",
     /// All through: the cluster begins with an older release, and its nodes are upgraded one after the other.
     Upgrade = "upgrade",
+    /// One link is cut, and stays so when all other faults end.
+    LastingCut = "lasting-cut",
     /// A node is struck at a step of a transaction over shards.
     MidBatch = "mid-batch",
     /// A node loses its log or its engine, or bits flip in its log. It then restarts a few times (P3).
@@ -141,6 +143,7 @@ impl Fault {
                 | Fault::LargeValues
                 | Fault::SmallDisk
                 | Fault::Upgrade
+                | Fault::LastingCut
         )
     }
 }

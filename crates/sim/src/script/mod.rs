@@ -44,7 +44,9 @@ mod setup;
 mod steer;
 mod transactions;
 
-pub use crate::cluster::{BatchStep, Connection, FilterId, MessageKind, Passing, Ticket, Verdict};
+pub use crate::cluster::{
+    BatchStep, Connection, FilterId, LinkFailure, MessageKind, Passing, Ticket, Verdict,
+};
 pub use crate::queues::Commands;
 pub use call::{Call, CallId, ClientId, Ended, Next, Operation, Program, Retry};
 pub(crate) use clients::{Callers, FIRST};

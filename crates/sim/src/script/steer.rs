@@ -5,7 +5,7 @@ use quorate_proto::PeerMessage;
 use quorate_storage::ShardId;
 use quorate_store::Input;
 
-use crate::cluster::{Death, Event, FilterId, Loss, Passing, Verdict};
+use crate::cluster::{Death, Event, FilterId, LinkFailure, Loss, Passing, Verdict};
 use crate::violation::Violation;
 use crate::world::World;
 
@@ -187,7 +187,7 @@ impl World {
 
 /// The network between nodes.
 impl World {
-    /// Cuts one direction: what `from` sends to `to` is lost.
+    /// Cuts one direction: what `from` sends to `to` is lost, also if it goes through a third node.
     pub fn cut_one_way(&mut self, from: usize, to: usize) {
         self.cluster.network.cut(from, to, true);
     }
@@ -199,6 +199,17 @@ impl World {
         self.cluster
             .network
             .break_connection(&mut self.cluster.sim, a, b, 100_000);
+    }
+
+    /// Cuts the direct link between two nodes until [`World::mend_link`], even through [`World::heal_and_check`]. They may
+    /// still reach each other through a third. Only one link can be cut in this way.
+    pub fn sever_link(&mut self, from: usize, to: usize, how: LinkFailure) {
+        self.cluster.network.sever(&mut self.cluster.sim, from, to, how);
+    }
+
+    /// Ends [`World::sever_link`].
+    pub fn mend_link(&mut self) {
+        self.cluster.network.mend();
     }
 
     /// Restores the link between two nodes.

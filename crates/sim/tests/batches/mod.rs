@@ -25,6 +25,7 @@ macro_rules! scenes {
 mod clients;
 mod decisions;
 mod holds;
+mod links;
 mod messages;
 mod progress;
 mod quiet;
@@ -40,6 +41,7 @@ pub(crate) fn run(seed: u64) -> Played {
         progress::SCENES,
         quiet::SCENES,
         messages::SCENES,
+        links::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

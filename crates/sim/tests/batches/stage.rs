@@ -137,6 +137,12 @@ impl Stage {
         Ok(self.world.replies(connection).swap_remove(count - 1))
     }
 
+    /// The replies to all commands of the connection.
+    pub(super) fn replies(&mut self, sent: Sent) -> Result<Vec<String>, Violation> {
+        self.reply(sent)?;
+        Ok(self.world.replies(sent.0))
+    }
+
     pub(super) fn ask(&mut self, node: usize, commands: &str) -> Result<String, Violation> {
         let sent = self.send(node, commands);
         self.reply(sent)

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
 use quorate_storage::StoreId;
 
+use crate::workers::notes::Path;
+
 /// The peers that are connected.
 #[derive(Debug, Default)]
 pub(crate) struct PeerTable {
@@ -23,10 +25,18 @@ struct PeerLink {
     number: u64,
     since_us: u64,
     version: u16,
+    path: Path,
 }
 
 impl PeerTable {
-    pub(crate) fn up(&mut self, store: StoreId, version: u16, has_other_timing: bool, since_us: u64) {
+    pub(crate) fn up(
+        &mut self,
+        store: StoreId,
+        path: Path,
+        version: u16,
+        has_other_timing: bool,
+        since_us: u64,
+    ) {
         self.down(store);
         self.other_timing.extend(has_other_timing.then_some(store));
         self.has_met_older |= version < CLUSTER_VERSION_MAX;
@@ -38,6 +48,7 @@ impl PeerTable {
                 number,
                 since_us,
                 version,
+                path,
             },
         );
     }
@@ -54,6 +65,11 @@ impl PeerTable {
     pub(crate) fn all_up(&self) -> impl Iterator<Item = StoreId> + '_ {
         self.up.keys().copied()
     }
+    /// The peers that are connected without a relay.
+    pub(crate) fn all_direct(&self) -> impl Iterator<Item = StoreId> + '_ {
+        let direct = self.up.iter().filter(|(_, link)| link.path == Path::Direct);
+        direct.map(|(store, _)| *store)
+    }
     pub(crate) fn is_up(&self, store: StoreId) -> bool {
         self.up.contains_key(&store)
     }
@@ -64,7 +80,8 @@ impl PeerTable {
 
     /// Whether a peer is connected, and each worker has a connection of its own to it.
     pub(crate) fn has_strands(&self, store: StoreId) -> bool {
-        self.version(store) >= Some(Feature::Strands.since())
+        let link = self.up.get(&store);
+        link.is_some_and(|link| link.path == Path::Direct && link.version >= Feature::Strands.since())
     }
 
     /// The protocol version of a peer's connection; `None` if it is not connected.

@@ -20,7 +20,8 @@ impl<E: Engine> Store<E> {
         report.is_stopping |= host.is_stopping();
         report.is_slow |= host.health_status().is_slow;
         if host.worker().is_first() {
-            report.peers = host.peers.all_up().collect();
+            // A circuit may lead through the node that wants to stop.
+            report.peers = host.peers.all_direct().collect();
         }
         let replicas = self.shards.iter();
         for replica in replicas.filter(|replica| replica.descriptor().replica_on(asker).is_some()) {

@@ -102,7 +102,7 @@ use crate::store::telling::Telling;
 use crate::time::{SteadyClock, Times};
 use crate::users::{self, UserCopy};
 use crate::workers::division::FIRST_WORKER;
-use crate::workers::notes::Note;
+use crate::workers::notes::{Note, Path};
 
 /// All shards of one node, or those of one of its workers ([`Store::open_workers`]).
 pub struct Store<E: Engine> {
@@ -143,14 +143,12 @@ impl<E: Engine> Store<E> {
                 store,
                 version,
                 timing,
-            } => {
-                self.host.team.tell_all(Note::PeerUp {
-                    store,
-                    version,
-                    timing,
-                });
-                self.peer_up(times, store, version, timing)?;
-            }
+            } => self.connected(times, store, Path::Direct, version, timing)?,
+            Input::RelayedPeerUp {
+                store,
+                version,
+                timing,
+            } => self.connected(times, store, Path::Relayed, version, timing)?,
             Input::PeerDown { store } => {
                 self.host.team.tell_all(Note::PeerDown { store });
                 self.peer_down(store);

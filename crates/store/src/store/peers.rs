@@ -17,20 +17,39 @@ use crate::repair::rebuild::{answer_term, term_answer};
 use crate::replica::Replica;
 use crate::requests::ForLeader;
 use crate::time::Times;
-use crate::workers::notes::Note;
+use crate::workers::notes::{Note, Path};
 
 impl<E: Engine> Store<E> {
+    /// The driver reports a new connection, of which all workers must know.
+    pub(super) fn connected(
+        &mut self,
+        times: Times,
+        store: StoreId,
+        path: Path,
+        version: u16,
+        timing: Option<LeaseTiming>,
+    ) -> Result<(), StoreError> {
+        self.host.team.tell_all(Note::PeerUp {
+            store,
+            path,
+            version,
+            timing,
+        });
+        self.peer_up(times, store, path, version, timing)
+    }
+
     pub(super) fn peer_up(
         &mut self,
         times: Times,
         store: StoreId,
+        path: Path,
         version: u16,
         timing: Option<LeaseTiming>,
     ) -> Result<(), StoreError> {
         let has_other_timing = timing.is_some_and(|timing| timing != self.host.options.lease_timing());
         self.host
             .peers
-            .up(store, version, has_other_timing, times.mono_us);
+            .up(store, path, version, has_other_timing, times.mono_us);
         if self.host.worker().is_first() {
             self.users.ask(&mut self.host, store, times.mono_us);
             self.control.tell_atomic(&mut self.host, store);
@@ -52,6 +71,8 @@ impl<E: Engine> Store<E> {
     }
 
     pub(super) fn peer_down(&mut self, store: StoreId) {
+        // K3: the driver would send them on the next connection, where they could overtake what was lost with this one.
+        self.host.out.sends.retain(|(to, _)| *to != store);
         self.host.peers.down(store);
         self.users.peer_down(store);
         self.naps.peer_down(store);
@@ -184,7 +205,7 @@ impl<E: Engine> Store<E> {
                 pubsub.message(host, here, from, *message)
             })?,
             // The driver has the connections, and takes these itself.
-            PeerMessage::Clients(_) => {}
+            PeerMessage::Clients(_) | PeerMessage::Circuit(_) => {}
             PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
             PeerMessage::FirstRegion(first) => host.errands.instruct(Instruction::FirstRegion(first)),
             PeerMessage::Recover(recovery) => host.errands.instruct(Instruction::Recover(recovery)),

@@ -67,14 +67,11 @@ impl<E: Engine> Store<E> {
             }
             Note::PeerUp {
                 store,
+                path,
                 version,
                 timing,
-            } => self.peer_up(times, store, version, timing)?,
-            Note::PeerDown { store } => {
-                // K3: the driver would send them on the next strand.
-                host.out.sends.retain(|(to, _)| *to != store);
-                self.peer_down(store);
-            }
+            } => self.peer_up(times, store, path, version, timing)?,
+            Note::PeerDown { store } => self.peer_down(store),
             Note::Condition(condition) => {
                 host.version.note(condition.version);
                 host.deadlines.hold_up_until(condition.held_up_until_us);

@@ -101,6 +101,7 @@ impl Worker {
             PeerMessage::Heartbeat(_)
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
+            | PeerMessage::Circuit(_)
             | PeerMessage::Survivors(_)
             | PeerMessage::Atomic(_)
             | PeerMessage::Recover(_)

@@ -47,6 +47,7 @@ pub(crate) enum Note {
     },
     PeerUp {
         store: StoreId,
+        path: Path,
         version: u16,
         timing: Option<LeaseTiming>,
     },
@@ -141,4 +142,12 @@ pub(crate) struct UserLease {
     pub(crate) doubt_us: u64,
     pub(crate) grace_end_us: u64,
     pub(crate) came_late: bool,
+}
+
+/// How a peer is connected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Path {
+    Direct,
+    /// Through a third store (ADR 29).
+    Relayed,
 }

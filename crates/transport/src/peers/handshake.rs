@@ -210,6 +210,7 @@ impl<M: PeerCodec> Peers<M> {
                 http_address,
                 version,
                 settings,
+                relay: None,
             });
         }
     }

@@ -3,6 +3,7 @@
 mod dialing;
 mod handshake;
 mod reading;
+mod relaying;
 mod stranding;
 mod timer;
 

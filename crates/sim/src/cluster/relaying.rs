@@ -1,0 +1,115 @@
+//! A process's circuits: the shipped code that connects two nodes through a third, driven as the server drives it.
+
+use bytes::Bytes;
+use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, CircuitHello, CircuitMessage, PeerMessage};
+use quorate_storage::{Identity, StoreId};
+use quorate_store::Input;
+use quorate_transport::{Channel, Circuits, DirectLinks, PeerEvent};
+
+pub(crate) struct Relaying {
+    pub(crate) circuits: Circuits,
+    identity: Identity,
+    process: u64,
+    /// Messages of circuits that wait for the next turn, each with the node that it came from last.
+    arrived: Vec<(StoreId, CircuitMessage)>,
+}
+
+/// Answers the questions of [`Circuits`]. Simulated connections have neither certificates nor buffers.
+struct Links<F> {
+    identity: Identity,
+    process: u64,
+    knows: F,
+}
+
+impl<F: FnMut(Identity) -> bool> DirectLinks for Links<F> {
+    fn circuit_hello(&self) -> CircuitHello {
+        CircuitHello {
+            incarnation: self.identity.incarnation,
+            process: self.process,
+            versions: (CLUSTER_VERSION_MIN, CLUSTER_VERSION_MAX),
+            client_address: Bytes::new(),
+            http_address: Bytes::new(),
+            settings: Bytes::new(),
+        }
+    }
+
+    fn admit(&mut self, store: StoreId, hello: &CircuitHello, _: &mut Vec<PeerEvent>) -> bool {
+        (self.knows)(Identity {
+            cluster: self.identity.cluster,
+            store,
+            incarnation: hello.incarnation,
+        })
+    }
+
+    fn may_relay(&self, _: StoreId, _: StoreId) -> bool {
+        true
+    }
+}
+
+impl Relaying {
+    pub(super) fn new(identity: Identity, process: u64) -> Self {
+        Self {
+            circuits: Circuits::new(identity.store, process),
+            identity,
+            process,
+            arrived: Vec::new(),
+        }
+    }
+
+    /// Shows the circuits an input from a direct connection. Returns what the store gets in its place.
+    pub(super) fn take(&mut self, input: Input) -> impl Iterator<Item = Input> + use<> {
+        let mut ended = Vec::new();
+        let input = match input {
+            Input::Peer {
+                from,
+                message: PeerMessage::Circuit(message),
+            } => {
+                self.arrived.push((from, *message));
+                None
+            }
+            Input::PeerUp { store, version, .. } => {
+                self.circuits.connected(store, version, &mut ended);
+                Some(input)
+            }
+            Input::PeerDown { store } => {
+                self.arrived.retain(|(from, _)| *from != store);
+                self.circuits.disconnected(store, &mut ended);
+                Some(input)
+            }
+            input => Some(input),
+        };
+        let down = |event| match event {
+            PeerEvent::Down { store } => Input::PeerDown { store },
+            other => unreachable!("a direct connection only ends circuits: {other:?}"),
+        };
+        ended.into_iter().map(down).chain(input)
+    }
+
+    /// Takes the messages that have arrived, and the time if a tick is due. `knows` is the check of P7.
+    pub(super) fn run(
+        &mut self,
+        tick_at_us: Option<u64>,
+        knows: impl FnMut(Identity) -> bool,
+    ) -> Vec<PeerEvent> {
+        let mut links = Links {
+            identity: self.identity,
+            process: self.process,
+            knows,
+        };
+        let mut events = Vec::new();
+        for (hop, message) in self.arrived.drain(..) {
+            self.circuits.receive(hop, message, &mut links, &mut events);
+        }
+        if let Some(now_us) = tick_at_us {
+            let stores = (1..self.identity.store.0).map(StoreId);
+            self.circuits.on_timer(now_us, stores, &links);
+        }
+        events
+    }
+
+    /// The next hop of a message for a store, and the message as it goes there.
+    pub(crate) fn route(&self, to: StoreId, message: PeerMessage) -> (StoreId, PeerMessage) {
+        let wrapped = self.circuits.wrap(to, Channel::Raft, &message);
+        wrapped.unwrap_or((to, message))
+    }
+}

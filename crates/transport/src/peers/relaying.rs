@@ -1,0 +1,131 @@
+//! Joins [`Circuits`] to the direct connections that carry them.
+
+use bytes::Bytes;
+use quorate_proto::{CircuitHello, PeerMessage};
+use quorate_storage::{Identity, StoreId};
+
+use super::Peers;
+use crate::connection::Connection;
+use crate::greeting::Hello;
+use crate::inquiry::UNBORN;
+use crate::{Channel, Circuits, DirectLinks, PeerEvent, admission};
+
+impl Peers {
+    /// Moves the events of the direct connections to `out`. Messages of circuits are replaced by the events of those
+    /// circuits, or passed on if this store is their relay. Connections that break meanwhile are reported in `direct`.
+    #[inline]
+    pub fn run_circuits(
+        &mut self,
+        circuits: &mut Circuits,
+        direct: &mut Vec<PeerEvent>,
+        out: &mut Vec<PeerEvent>,
+    ) {
+        let is_plain = |event: &PeerEvent| match event {
+            PeerEvent::Message { message, .. } => !matches!(message, PeerMessage::Circuit(_)),
+            _ => false,
+        };
+        // Mostly no event concerns a circuit, and none has to be moved.
+        if out.is_empty() && direct.iter().all(is_plain) {
+            std::mem::swap(direct, out);
+        }
+        for event in direct.drain(..) {
+            match event {
+                PeerEvent::Message {
+                    from,
+                    message: PeerMessage::Circuit(message),
+                } => {
+                    circuits.receive(from, *message, self, out);
+                    continue;
+                }
+                PeerEvent::Up { store, version, .. } => circuits.connected(store, version, out),
+                PeerEvent::Down { store } => circuits.disconnected(store, out),
+                PeerEvent::Message { .. } | PeerEvent::Refused { .. } | PeerEvent::Bind { .. } => {}
+            }
+            out.push(event);
+        }
+        let sends = circuits.take_sends();
+        for (to, channel, message) in &sends {
+            // If the Raft channel takes nothing, it is about to be reported as down, which ends its circuits.
+            if !self.send(*to, *channel, message) && *channel == Channel::Bulk {
+                self.send(*to, Channel::Raft, message);
+            }
+        }
+        if !sends.is_empty() {
+            self.flush(direct);
+        }
+    }
+
+    /// [`Peers::send`] to a store that is connected directly or by a circuit.
+    #[inline]
+    pub fn send_routed(
+        &mut self,
+        circuits: &Circuits,
+        to: StoreId,
+        channel: Channel,
+        message: &PeerMessage,
+    ) -> bool {
+        match circuits.wrap(to, channel, message) {
+            Some((relay, wrapped)) => self.send(relay, channel, &wrapped),
+            None => self.send(to, channel, message),
+        }
+    }
+}
+
+impl DirectLinks for Peers {
+    fn circuit_hello(&self) -> CircuitHello {
+        CircuitHello {
+            incarnation: self.config.identity.incarnation,
+            process: self.config.process,
+            versions: self.versions,
+            client_address: Bytes::from(self.config.client_address.clone()),
+            http_address: Bytes::from(self.config.http_address.clone()),
+            settings: Bytes::from(self.settings.clone()),
+        }
+    }
+
+    fn admit(&mut self, store: StoreId, hello: &CircuitHello, out: &mut Vec<PeerEvent>) -> bool {
+        let (own, incarnation) = (self.config.identity, hello.incarnation);
+        // The relay has checked the cluster in its own handshake with the store.
+        let theirs = Hello {
+            identity: Identity {
+                cluster: own.cluster,
+                store,
+                incarnation,
+            },
+            ..self.hello(own.store, Channel::Raft)
+        };
+        let expected = Some((store, Channel::Raft));
+        if let Err(refusal) = admission::check(
+            own,
+            self.versions,
+            &self.bindings,
+            expected,
+            hello.versions,
+            &theirs,
+        ) {
+            let what = "refusing a relayed peer";
+            if self
+                .repeats
+                .is_news(self.now_us, what, Some(store), None, &refusal.reason)
+            {
+                tracing::warn!(%store, reason = refusal.reason, "refusing a relayed peer");
+            }
+            return false;
+        }
+        if incarnation == UNBORN {
+            return false;
+        }
+        if self.bindings.insert(store, incarnation).is_none() {
+            out.push(PeerEvent::Bind { store, incarnation });
+        }
+        true
+    }
+
+    fn may_relay(&self, from: StoreId, to: StoreId) -> bool {
+        // Otherwise a store without a certificate could reach one that demands it, or secrets could leave TLS.
+        let is_encrypted = |store| self.up(store, Channel::Raft).map(Connection::is_encrypted);
+        // A circuit ends well before it would overflow the relay's own connection, which would then be closed.
+        let has_room = |channel| self.pending_bytes(to, channel) <= self.pending_bytes_max / 2;
+        is_encrypted(from) == is_encrypted(to) && Channel::ALL.into_iter().all(has_room)
+    }
+}
