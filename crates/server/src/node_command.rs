@@ -141,6 +141,7 @@ mod tests {
             (
                 descriptor.shard,
                 RecoveredShard {
+                    replica: Some(descriptor.replica),
                     hard_state,
                     base: FIRST,
                     ..RecoveredShard::default()

@@ -360,6 +360,7 @@ impl Node {
         };
         let shards = first.descriptors(own).into_iter().map(|descriptor| {
             let shard = RecoveredShard {
+                replica: Some(descriptor.replica),
                 hard_state,
                 base: FIRST,
                 ..RecoveredShard::default()
