@@ -232,5 +232,8 @@ wire! {
         /// A database that has keys was to get a shard of its own.
         #[error("ERR the database has keys, and only an empty one can get a shard of its own")]
         DatabaseNotEmpty = 88,
+        /// A read has panicked (O4). Unlike the others this is never the answer of an entry.
+        #[error("ERR internal error: the request has met a bug in the server, and has changed nothing")]
+        Internal = 130,
     }
 }

@@ -59,6 +59,8 @@ pub enum Feature {
     LargeKeys,
     /// Idle shards stop their heartbeats.
     Sleep,
+    /// A forwarded read that panics is answered with an error of its own.
+    InternalErrors,
     /// Each worker has connections of its own. It holds between two stores that know it, also before the switch.
     Strands,
     /// A quarantined replica learns the members of its shard from the replicas that it asks for their terms.
@@ -107,7 +109,8 @@ impl Feature {
             Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups | Feature::ScriptReads => 9,
             Feature::CrossShard => 10,
             Feature::LargeKeys | Feature::Sleep | Feature::Strands => 11,
-            Feature::RepairAfterChanges
+            Feature::InternalErrors
+            | Feature::RepairAfterChanges
             | Feature::ReplicaHealth
             | Feature::Relays
             | Feature::ShardClocks

@@ -313,6 +313,9 @@ impl Reactor {
         self.follow_users()?;
         self.send();
         self.scripts.release_applied(&self.store);
+        while let Some(message) = self.store.effects().panics.pop() {
+            tracing::error!(panic = %message, "a request has met a bug; the node goes on; please report this");
+        }
         if !self.store.effects().rounds.is_empty() {
             for round in self.store.effects().rounds.drain(..) {
                 let users = Arc::clone(&self.view.view().access.users);

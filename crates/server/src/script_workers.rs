@@ -138,7 +138,7 @@ impl ScriptThreads {
                 worker
                     .interpreter
                     .report_version(RedisVersion::of(round.cluster_version()));
-                // As a panic of the reactor would. Otherwise the shard would wait for its round for ever.
+                // The panics of requests end within the round. Any other ends the node, or the shard would wait for its round for ever.
                 let ran = catch_unwind(AssertUnwindSafe(|| round.run(&mut worker)));
                 let rounded = ran.unwrap_or_else(|_| std::process::abort());
                 // First, so that the shard's next round finds this thread.

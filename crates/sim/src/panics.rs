@@ -11,7 +11,7 @@ thread_local! {
     static SAID: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs `simulate`. A panic becomes its text and place, and is not printed.
+/// Runs `simulate`. A panic becomes its text and place, and is not printed. That holds also for one that the store has contained.
 pub(crate) fn caught<T>(simulate: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -27,7 +27,8 @@ pub(crate) fn caught<T>(simulate: impl FnOnce() -> T) -> Result<T, String> {
     IS_WATCHED.set(true);
     let result = panic::catch_unwind(AssertUnwindSafe(simulate));
     IS_WATCHED.set(false);
-    result.map_err(|_| SAID.take())
+    let said = SAID.take();
+    result.ok().filter(|_| said.is_empty()).ok_or(said)
 }
 
 #[cfg(test)]
@@ -42,5 +43,11 @@ mod tests {
             said.contains("one is not two") && said.contains("panics.rs"),
             "{said}"
         );
+    }
+
+    #[test]
+    fn a_panic_that_is_caught_within_counts_too() {
+        let said = caught(|| panic::catch_unwind(|| panic!("contained")).is_err()).unwrap_err();
+        assert!(said.contains("contained"), "{said}");
     }
 }

@@ -84,6 +84,7 @@ counters! {
             proposals: "Entries proposed here.",
             scripts: "Commands and transactions with scripts that shards led here have run.",
             script_rounds: "Rounds of scripts begun here.",
+            request_panics: "Bugs that a read, script or transaction has met here. Each failed at most that request; the log has it.",
             jobs as "quorate_store_jobs": "Jobs that run beside the reactors now, or wait for a thread.",
             short_jobs: "Jobs for reads that needed the disk.",
             medium_jobs: "Jobs for reads that passed the reactor's budget.",

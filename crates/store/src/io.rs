@@ -179,6 +179,8 @@ pub struct Effects {
     pub notices: Vec<Notice>,
     /// Messages for this node's subscribers, in order.
     pub published: Vec<Published>,
+    /// The messages of panics that have failed a request instead of the node (O4). A server logs them, and a test fails.
+    pub panics: Vec<String>,
 }
 
 impl Effects {
@@ -198,6 +200,7 @@ impl Effects {
             jobs,
             notices,
             published,
+            panics,
         } = self;
         sends.is_empty()
             && log.is_empty()
@@ -209,6 +212,7 @@ impl Effects {
             && jobs.is_empty()
             && notices.is_empty()
             && published.is_empty()
+            && panics.is_empty()
     }
 }
 

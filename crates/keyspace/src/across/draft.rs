@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use quorate_proto::{BatchId, Feature, HoldTicket, Outcome, Prepare, Publication, RowRange, Work};
 use quorate_request::{Address, SLOTS};
+use quorate_shard::panics;
+use quorate_storage::engine::EngineError;
 
 use super::fetched::{Fetched, Need};
 use super::likeness::Likeness;
@@ -52,6 +54,8 @@ pub struct Draft {
     pub refusal: Option<&'static str>,
     /// Whether it takes no further one.
     pub is_full: bool,
+    /// The panics that its passes have [contained](panics::contain). The caller takes them out and reports them.
+    pub panics: Vec<EngineError>,
     written: Written,
     stalls: u32,
     reads: BTreeMap<Region, RowRange>,
@@ -115,7 +119,16 @@ impl Draft {
             let is_stalled = missed.is_empty() && self.stalls > STALLS_MAX;
             view.likeness
                 .replace((is_stalled && self.stalls.is_multiple_of(2)).then(Likeness::default));
-            let trial = Trial::run(transaction, refusal, (&txn, &view), setting, runner);
+            let mut run = |refusal| Trial::run(transaction, refusal, (&txn, &view), setting, runner);
+            let trial = panics::contain(|| Ok(run(refusal))).unwrap_or_else(|panic| {
+                self.panics.push(panic);
+                // O4: only a run that would have counted fails its transaction. Any other comes again, on true rows.
+                if !missed.is_empty() || view.has_needs() {
+                    return None;
+                }
+                self.refusal = Some(panics::REPLY);
+                run(self.refusal)
+            });
             if is_stalled && self.fetched.bytes() < AROUND_BYTES_MAX {
                 view.read_around(self.stalls - STALLS_MAX);
             }

@@ -1,4 +1,4 @@
-//! What a command does when it reads an element that is not fetched yet.
+//! What a command does when it reads an element that is not fetched yet (C13).
 //!
 //! The elements of a collection must agree with each other and with the counts in its key, and commands rely on that. So an element
 //! is never guessed: the read fails, and the command is undone. That alone would take a pass for each element. Three things let

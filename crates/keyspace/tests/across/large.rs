@@ -3,16 +3,13 @@
 //! `QUORATE_COMMANDS` sets the number of commands, and `QUORATE_SEED` the first seed. Each seed has a thousand commands, and
 //! starts on an empty database.
 
-#[path = "../../../resp/tests/resp_parity_types/large.rs"]
-mod generator;
-
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Resp};
 use quorate_testing::RedisServer;
 
-use self::generator::Large;
+use super::generator::Large;
 use super::shards::{Part, Shards};
 use super::{run_of, script_of};
 use crate::redis::peer::Redis;
@@ -105,7 +102,7 @@ fn large_values_over_slots_get_the_replies_of_one_shard() {
 }
 
 #[test]
-#[ignore = "needs QUORATE_REDIS_8"]
+#[ignore = "needs Redis 8"]
 fn large_values_over_slots_get_the_replies_of_redis_8() {
     let fresh_seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
     compare(fresh_seed, 10_000, || {

@@ -1,5 +1,6 @@
 //! Transactions over shards, as their coordinator runs them. None declares a key, so all rows are found by misses.
 
+mod generator;
 mod large;
 mod shards;
 
@@ -276,6 +277,19 @@ fn a_script_that_repeats_an_undone_command_is_cut_off() {
         shards.calls,
         shards.passes
     );
+}
+
+#[test]
+fn a_panic_fails_its_transaction_and_no_other_of_the_batch() {
+    let mut shards = Shards::new();
+    let failing = script_of(&parse("incr a; incr b; panic").commands, 1);
+    let replies = shards.run(&[parse("incr a"), failing, parse("incr a; incr b")]);
+    assert_eq!(
+        Vec::from_iter(replies.iter().map(text_of)),
+        [":1", &format!("-{}", quorate_shard::panics::REPLY), ":2 :1"]
+    );
+    // The first one was in a pass that had missed both keys, and so did not count.
+    assert_eq!(shards.panics, 2);
 }
 
 #[test]

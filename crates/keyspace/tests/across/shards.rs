@@ -21,6 +21,8 @@ use crate::redis::line;
 /// Small, so that answers are often cut short.
 const ANSWER_BYTES_MAX: usize = 32 << 10;
 
+const INJECTED_PANIC: &str = "the script has called `panic`";
+
 /// Stands in for Lua. A script with arguments is one of [`script_of`](super::script_of). A script without any reads the keys `n0`,
 /// `n1` and so on up to the first one that is absent, and replies with their number.
 #[derive(Default)]
@@ -38,6 +40,7 @@ impl Scripts {
                 let command;
                 (command, rest) = words.split_at(number(length));
                 self.calls += 1;
+                assert!(command[0] != "panic", "{INJECTED_PANIC}");
                 replies.reply(&shard.call(command.to_vec())?);
             }
         }
@@ -215,6 +218,8 @@ pub(super) struct Shards {
     pub(super) fetched_bytes: usize,
     /// The commands that scripts have called, in all passes.
     pub(super) calls: usize,
+    /// How often a script has called `panic`. Any other panic in a pass fails the test.
+    pub(super) panics: usize,
 }
 
 impl Shards {
@@ -233,6 +238,7 @@ impl Shards {
             passes: 0,
             fetched_bytes: 0,
             calls: 0,
+            panics: 0,
         }
     }
 
@@ -268,6 +274,10 @@ impl Shards {
             };
             let mut needs = with_setting(Space(0).into(), self.now_ms, pass).concat();
             self.calls += scripts.calls;
+            for panic in draft.panics.drain(..) {
+                assert_eq!(panic.reason, INJECTED_PANIC, "a pass has panicked");
+                self.panics += 1;
+            }
             if needs.is_empty() {
                 return draft;
             }

@@ -84,6 +84,7 @@ mod store {
     pub(crate) mod health;
     pub(crate) mod holds;
     pub(crate) mod jobs;
+    pub(crate) mod panics;
     pub(crate) mod scene;
     pub(crate) mod shortcut;
 }
@@ -136,6 +137,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             let scenes = [
                 &store::holds::SCENES.concat()[..],
                 store::jobs::SCENES,
+                store::panics::SCENES,
                 store::shortcut::SCENES,
                 store::converting::SCENES,
             ];

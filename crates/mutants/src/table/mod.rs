@@ -15,6 +15,7 @@ mod links;
 mod listeners;
 mod message_order;
 mod ordered;
+mod panics;
 mod persistence;
 mod pipelines;
 mod placement;
@@ -116,6 +117,7 @@ pub fn mutants() -> Vec<Mutant> {
         trees::MUTANTS,
         followers::MUTANTS,
         read_jobs::MUTANTS,
+        panics::MUTANTS,
         holds::MUTANTS,
         health::MUTANTS,
         batches::MUTANTS,

@@ -1,4 +1,4 @@
-//! The random comparison of `quorate-resp` with Redis, on a real node and with keys in many shards.
+//! The random comparisons of `quorate-resp` and `quorate-keyspace` with Redis, on a real node and with keys in many shards.
 //!
 //! `QUORATE_PARITY_COMMANDS` sets the number of commands (default 3,000), and `QUORATE_PARITY_SEED` the seed.
 
@@ -7,6 +7,8 @@ mod beside;
 #[path = "../../../resp/tests/resp_parity_types/generator.rs"]
 #[allow(dead_code, reason = "other test programs use the rest")]
 mod generator;
+#[path = "../../../keyspace/tests/across/generator.rs"]
+mod large;
 #[path = "../../../resp/tests/resp_parity_types/mix.rs"]
 mod mix;
 #[path = "../../../keyspace/tests/redis/reply.rs"]
@@ -30,6 +32,14 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
+    fn new(cluster: &Cluster, redis: &RedisServer) -> Self {
+        Self {
+            ours: TcpStream::connect(cluster.nodes[0].addr()).unwrap(),
+            redis: redis.connect(),
+            begun: Instant::now(),
+        }
+    }
+
     fn ask_ours(&mut self, request: &[u8]) -> Vec<u8> {
         ask(&mut self.ours, request)
     }
@@ -59,6 +69,10 @@ fn ask(stream: &mut (impl Read + Write), request: &[u8]) -> Vec<u8> {
     }
 }
 
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
+}
+
 fn encode(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::new();
     quorate_client::resp::encode(&mut bytes, words);
@@ -68,17 +82,12 @@ fn encode(words: &[&[u8]]) -> Vec<u8> {
 #[test]
 #[ignore = "needs redis-server"]
 fn keys_without_tags_get_the_replies_of_redis() {
-    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let (cluster, redis) = (Cluster::alone_with(super::PATIENT), RedisServer::start());
     super::open(&cluster, 0);
     let mut generator = generator::Generator::new(setting("QUORATE_PARITY_SEED", 1));
     generator.has_tags = false;
     for protocol in ["2", "3"] {
-        let pair = Pair {
-            ours: TcpStream::connect(cluster.nodes[0].addr()).unwrap(),
-            redis: redis.connect(),
-            begun: Instant::now(),
-        };
+        let pair = Pair::new(&cluster, &redis);
         let commands = setting("QUORATE_PARITY_COMMANDS", 3_000) / 2;
         mix::compare(
             beside::Beside::new(pair),
@@ -86,5 +95,31 @@ fn keys_without_tags_get_the_replies_of_redis() {
             (protocol, "0"),
             commands,
         );
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn large_values_get_the_replies_of_redis_8() {
+    let (cluster, redis) = (
+        Cluster::alone_with(super::PATIENT),
+        RedisServer::named_by("QUORATE_REDIS_8"),
+    );
+    super::open(&cluster, 0);
+    let seeds = setting("QUORATE_PARITY_COMMANDS", 3_000).div_ceil(large::Large::COMMANDS);
+    for seed in (setting("QUORATE_PARITY_SEED", 1)..).take(seeds as usize) {
+        println!("QUORATE_PARITY_SEED={seed}");
+        // With a tag, transactions are applied by a shard's replicas and not run by the coordinator. Empty braces are no tag.
+        let mut large = large::Large::new(seed, if seed.is_multiple_of(3) { "{k}" } else { "{}" });
+        let mut beside = beside::Beside::new(Pair::new(&cluster, &redis));
+        beside.run(&beside::words(&["flushall"]));
+        while beside.compared < large::Large::COMMANDS {
+            let commands = large.transaction();
+            match large.rng.below(8) {
+                0 => commands.iter().for_each(|command| beside.run(command)),
+                1..4 => beside.script(&commands),
+                _ => beside.transaction(commands, "exec"),
+            }
+        }
     }
 }

@@ -369,6 +369,14 @@ impl Drop for Cluster {
                 let from = lines.len().saturating_sub(15);
                 eprintln!("--- end of node {}'s log\n{}", node.id, lines[from..].join("\n"));
             }
+            return;
+        }
+        // A node outlives the panic of a request, which no test may overlook.
+        for node in &self.nodes {
+            let log = std::fs::read(node.log()).unwrap_or_default();
+            let log = String::from_utf8_lossy(&log);
+            let report = log.lines().find(|line| line.contains("a request has met a bug"));
+            assert_eq!(report, None, "node {}", node.id);
         }
     }
 }

@@ -90,6 +90,7 @@ impl Looks {
     /// Takes an answer. Of a first look it returns what GET or EXISTS would have answered.
     pub(super) fn take(&mut self, part: usize, answer: Answer) -> Option<Answer> {
         match self.stage {
+            Stage::First if matches!(answer, Answer::Error(_)) => return Some(answer),
             Stage::First => {
                 let found = self.take_first(part, &answer);
                 self.has_changed |= found.is_none();

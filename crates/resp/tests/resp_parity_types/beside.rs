@@ -52,13 +52,37 @@ impl Beside {
         let [mut ours, mut theirs] = [OURS, REDIS].map(|side| self.ask_all(side, &all));
         let ends = (ours.pop().unwrap(), theirs.pop().unwrap());
         assert_eq!(ours, theirs, "{all:?}");
-        match &ends {
+        self.compare_each(&all[1..], &ends.0, &ends.1);
+    }
+
+    /// Runs commands in one Lua script, which declares only the first key.
+    #[allow(dead_code, reason = "only real nodes have an interpreter")]
+    pub(crate) fn script(&mut self, commands: &[Vec<String>]) {
+        const SOURCE: &str = "local replies, at = {}, 1
+            while at <= #ARGV do
+                replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at]))
+                at = at + 1 + ARGV[at]
+            end
+            return replies";
+        let key = commands.iter().flatten().find(|word| word.starts_with('{'));
+        let mut eval = words(&["eval", SOURCE, "1", key.map_or("none", String::as_str)]);
+        for command in commands {
+            eval.push(command.len().to_string());
+            eval.extend_from_slice(command);
+        }
+        let [ours, theirs] = [OURS, REDIS].map(|side| self.ask(side, &eval));
+        self.compare_each(commands, &ours, &theirs);
+    }
+
+    /// Compares the replies of a transaction or a script.
+    fn compare_each(&mut self, commands: &[Vec<String>], ours: &Reply, theirs: &Reply) {
+        match (ours, theirs) {
             (Reply::Many(header, ours), Reply::Many(other, theirs)) if header == other => {
-                for ((command, ours), theirs) in all[1..].iter().zip(ours).zip(theirs) {
+                for ((command, ours), theirs) in commands.iter().zip(ours).zip(theirs) {
                     self.compare(command, ours, theirs);
                 }
             }
-            (ours, theirs) => assert_eq!(ours, theirs, "{all:?}"),
+            _ => assert_eq!(ours, theirs, "{commands:?}"),
         }
     }
 

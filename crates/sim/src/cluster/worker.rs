@@ -11,7 +11,7 @@ use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_raft::Entry;
 use quorate_storage::ShardId;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
-use quorate_storage::engine::{BatchSeq, Engine, ModelEngine};
+use quorate_storage::engine::{BatchSeq, Engine, ModelDisk, ModelEngine};
 use quorate_storage::log::RaftLog;
 use quorate_store::{
     ClientOutcome, ClientRequest, Input, LogToken, ReadFrom, RequestId, Shortcut, Store, Target, Times,
@@ -244,6 +244,13 @@ impl Worker {
     fn take_effects(&mut self, turn: &mut Turn) -> Result<(), Stop> {
         let worker = self.store.worker();
         let effects = self.store.effects();
+        if let Some(message) = effects
+            .panics
+            .drain(..)
+            .find(|message| message != ModelDisk::INJECTED_PANIC)
+        {
+            return Err(Stop::Broken(format!("a request has panicked (O4): {message}")));
+        }
         turn.sends.append(&mut effects.sends);
         turn.notices.append(&mut effects.notices);
         // All workers get the messages. The node's subscribers are clients of the last.

@@ -125,6 +125,13 @@ impl World {
         self.cluster.nodes[node].disks.slow = (factor, self.now_us() + for_us);
     }
 
+    /// Lets the lookups of keys with this ending panic on all nodes. Unlike any other panic of a request, that fails no check.
+    pub fn panic_at_reads_of(&mut self, ending: Option<&'static [u8]>) {
+        for node in &self.cluster.nodes {
+            node.disks.engine.panic_at_reads_of(ending);
+        }
+    }
+
     /// No sync completes for a while.
     pub fn stall_disk(&mut self, node: usize, for_us: u64) {
         self.cluster.nodes[node].disks.stalled_until_us = self.now_us() + for_us;

@@ -27,6 +27,7 @@ mod decisions;
 mod holds;
 mod links;
 mod messages;
+mod panics;
 mod progress;
 mod quiet;
 mod stage;
@@ -42,6 +43,7 @@ pub(crate) fn run(seed: u64) -> Played {
         quiet::SCENES,
         messages::SCENES,
         links::SCENES,
+        panics::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

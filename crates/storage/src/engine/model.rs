@@ -54,6 +54,8 @@ struct DiskState {
     /// One try in so many is postponed, and what decides which.
     cold: Option<(u64, SplitMix64)>,
     waiting_reads: u64,
+    /// Reads of the keys that end with this panic.
+    poison: Option<&'static [u8]>,
     /// Fails the write at which the countdown reaches zero.
     write_fault: Option<(u64, FailedWrite)>,
     /// Fails the "make durable" at which the countdown reaches zero.
@@ -91,6 +93,9 @@ impl Op {
 }
 
 impl ModelDisk {
+    /// The message of a panic that [`ModelDisk::panic_at_reads_of`] has asked for.
+    pub const INJECTED_PANIC: &str = "injected panic";
+
     /// An empty disk.
     pub fn new() -> Self {
         Self::default()
@@ -159,6 +164,17 @@ impl ModelDisk {
         self.lock().cold = (one_in > 0).then(|| (one_in, SplitMix64::new(seed)));
     }
 
+    /// Lets each lookup of a key with this ending panic, as a bug in its reader would, until the next call.
+    pub fn panic_at_reads_of(&self, ending: Option<&'static [u8]>) {
+        self.lock().poison = ending;
+    }
+
+    fn get(&self, map: &Map, key: &[u8]) -> Option<Bytes> {
+        let is_poisoned = self.lock().poison.is_some_and(|ending| key.ends_with(ending));
+        assert!(!is_poisoned, "{}", Self::INJECTED_PANIC);
+        map.get(key).cloned()
+    }
+
     /// Whether the next try is postponed, and if it is a scan, after how many pairs at the latest.
     fn next_cold(&self) -> Option<usize> {
         let mut state = self.lock();
@@ -170,7 +186,7 @@ impl ModelDisk {
     fn try_get(&self, map: &Map, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self.next_cold() {
             Some(_) => Err(EngineError::postponed()),
-            None => Ok(map.get(key).cloned()),
+            None => Ok(self.get(map, key)),
         }
     }
 
@@ -381,7 +397,7 @@ fn scan<'a>(
 impl View for ModelEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.disk.lock().waiting_reads += 1;
-        Ok(self.content().map.get(key).cloned())
+        Ok(self.disk.get(&self.content().map, key))
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
@@ -481,7 +497,7 @@ pub struct ModelSnapshot {
 impl View for ModelSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.disk.lock().waiting_reads += 1;
-        Ok(self.map.get(key).cloned())
+        Ok(self.disk.get(&self.map, key))
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {

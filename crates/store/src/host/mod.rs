@@ -16,6 +16,7 @@ pub(crate) mod durability;
 pub(crate) mod errands;
 pub(crate) mod health;
 mod jobs;
+mod panics;
 mod peers;
 mod post;
 pub(crate) mod process;
@@ -25,7 +26,7 @@ mod wellness;
 
 use bytes::Bytes;
 use quorate_member::{LogToken, LogWrites};
-use quorate_proto::{Feature, Outcome, PeerMessage, Response, UnknownReason};
+use quorate_proto::{Answer, CommandError, Feature, Outcome, PeerMessage, Response, UnknownReason};
 use quorate_request::Span;
 use quorate_shard::Spaces;
 use quorate_storage::engine::{BatchSeq, Engine, EngineError, WriteBatch};
@@ -225,6 +226,14 @@ impl<E: Engine> Host<E> {
                         if store != self.id() =>
                     {
                         Outcome::Unknown(UnknownReason::Timeout)
+                    }
+                    Outcome::Done(Answer::Error(CommandError::Internal))
+                        if store != self.id() && !self.knows(Feature::InternalErrors) =>
+                    {
+                        match self.knows(Feature::CrossShard) {
+                            true => Outcome::Late { silent: None },
+                            false => Outcome::Busy,
+                        }
                     }
                     outcome => outcome,
                 };

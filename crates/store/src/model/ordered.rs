@@ -53,7 +53,9 @@ pub(super) fn apply(txn: &mut Txn<'_>, of: &Descriptor, op: &Op) -> Result<Answe
 
 pub(super) fn serve(view: &dyn View, of: &Descriptor, read: &PendingRead) -> Result<Served, EngineError> {
     let answer = match &read.query {
-        Query::Ordered(call) => quorate_ordered::read(view, shard_of(of), call)?.into(),
+        Query::Ordered(call) => {
+            quorate_shard::panics::contain(|| quorate_ordered::read(view, shard_of(of), call))?.into()
+        }
         _ => Answer::Nil,
     };
     if read.bytes_max.is_some_and(|max| answer.bytes() > max as usize) {

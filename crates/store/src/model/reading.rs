@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_keyspace::{KeyCounts, Part, ReadTime};
 use quorate_proto::Answer;
-use quorate_shard::{Budgeted, Spaces};
+use quorate_shard::{Budgeted, Spaces, panics};
 use quorate_storage::engine::{Engine, EngineError, View};
 
 /// The engine at one moment.
@@ -60,8 +60,8 @@ impl Reading {
         &*self.view
     }
 
-    /// `view` lies over [`Reading::view`].
+    /// `view` lies over [`Reading::view`]. A panic becomes an error (O4).
     pub(crate) fn run(&self, view: &Budgeted<'_, dyn View>) -> Result<Found, EngineError> {
-        (self.work)(view)
+        panics::contain(|| (self.work)(view))
     }
 }

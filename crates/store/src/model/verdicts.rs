@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Op, Outcome};
 use quorate_raft::Index;
+use quorate_storage::engine::EngineError;
 
 use super::reading::Reading;
 use crate::pending::jobs::JobKind;
@@ -59,6 +60,8 @@ pub(crate) enum Released {
 /// A request that a model keeps no longer, and of which nothing was proposed.
 pub(crate) enum Returned {
     Answered(Waiter, Answer),
+    /// Its command has panicked when it was tried out (O4).
+    Panicked(Waiter, EngineError),
     /// These two are for another leader, or another shard.
     Read(PendingRead),
     Write(NewWrite),

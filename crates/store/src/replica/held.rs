@@ -1,6 +1,6 @@
 //! Lends a replica's model what it needs, and sends back the requests that the model has held.
 
-use quorate_proto::{Feature, Op, Outcome, Query, SessionWrite};
+use quorate_proto::{Answer, CommandError, Feature, Op, Outcome, Query, SessionWrite};
 use quorate_raft::ProposeError;
 use quorate_storage::engine::{Engine, EngineError};
 
@@ -150,6 +150,10 @@ impl Replica {
         for request in returned {
             match request {
                 Returned::Answered(waiter, answer) => host.answer(waiter, Outcome::Done(answer)),
+                Returned::Panicked(waiter, panic) => {
+                    host.note_panic(panic);
+                    host.answer(waiter, Outcome::Done(Answer::Error(CommandError::Internal)));
+                }
                 Returned::Read(read) => self.retry_read(host, read),
                 Returned::LateWrite(write) if write.request.is_none() => {
                     // After Busy it is sent again, and may be on its way at its deadline, which makes it UNKNOWN.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use quorate_proto::{Answer, ForwardBody, Outcome, Query, ReadIndex};
 use quorate_shard::Budgeted;
 use quorate_shard::counts::KeyCounts;
+use quorate_shard::panics::contain;
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 
@@ -163,7 +164,9 @@ impl<E: Engine> Store<E> {
         }
         let (rows, mut counts) = (self.host.allowance.rows(), KeyCounts::default());
         let (view, applied) = (Budgeted::new(&self.host.engine, rows), replica.applied());
-        let answer = model::serve_as_follower(&view, descriptor, applied, wall_ms, &read.query, &mut counts);
+        let answer = contain(|| {
+            model::serve_as_follower(&view, descriptor, applied, wall_ms, &read.query, &mut counts)
+        });
         self.host.allowance.spend(rows - view.left());
         Ok(match answer {
             Err(error) if error.is_postponed() => {
@@ -171,10 +174,9 @@ impl<E: Engine> Store<E> {
                     model::reading_as_follower(&self.host.engine, descriptor, applied, wall_ms, &read.query);
                 Served::Job(reading, JobKind::after(&view))
             }
-            answer => match answer? {
-                Some(answer) => self.services.answer_within(answer, counts, read.bytes_max),
-                None => Served::Elsewhere,
-            },
+            Err(error) => self.host.fail_read(error)?,
+            Ok(Some(answer)) => self.services.answer_within(answer, counts, read.bytes_max),
+            Ok(None) => Served::Elsewhere,
         })
     }
 

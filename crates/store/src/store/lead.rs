@@ -254,6 +254,7 @@ impl<E: Engine> Store<E> {
         self.host.allowance.spend(used);
         match served {
             Ok(Served::Reading(reading)) => self.try_reading(times, at, read, reading),
+            Err(error) => self.host.fail_read(error),
             served => served,
         }
     }

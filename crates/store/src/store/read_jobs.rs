@@ -85,7 +85,8 @@ impl<E: Engine> Store<E> {
         let kind = JobKind::after(&view);
         match found {
             Err(error) if error.is_postponed() => Ok(Served::Job(reading, kind)),
-            found => Ok(self.conclude(times, Some((at, read)), read.bytes_max, &reading, found?)),
+            Err(error) => self.host.fail_read(error),
+            Ok(found) => Ok(self.conclude(times, Some((at, read)), read.bytes_max, &reading, found)),
         }
     }
 
@@ -184,12 +185,13 @@ impl<E: Engine> Store<E> {
             let served = match (found, kind) {
                 (Err(error), JobKind::Short) if error.is_postponed() => Served::Job(reading, JobKind::Medium),
                 (Err(error), JobKind::Medium) if error.is_postponed() => Served::Job(reading, JobKind::Long),
-                (found, _) => self.conclude(
+                (Err(error), _) => self.host.fail_read(error)?,
+                (Ok(found), _) => self.conclude(
                     times,
                     self.leader_for(&reader),
                     reader.bytes_max(),
                     &reading,
-                    found?,
+                    found,
                 ),
             };
             self.keep_in_line(times, place, reader, served);

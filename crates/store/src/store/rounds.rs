@@ -78,13 +78,20 @@ impl<E: Engine> Store<E> {
     ///
     /// As [`Store::handle`].
     pub fn round_ended(&mut self, times: Times, rounded: Rounded) -> Result<(), StoreError> {
-        let rounded = match rounded.0 {
+        let mut rounded = match rounded.0 {
             RoundEnd::Shard(rounded) => rounded,
-            RoundEnd::Batch(passed) => {
+            RoundEnd::Batch(mut passed) => {
+                passed
+                    .panics
+                    .drain(..)
+                    .for_each(|panic| self.host.note_panic(panic));
                 self.coordinator.passed(passed, times.mono_us);
                 return Ok(());
             }
         };
+        if let Some(panic) = rounded.panic.take() {
+            self.host.note_panic(panic);
+        }
         let Some(at) = self.shards.find(rounded.shard) else {
             return Ok(());
         };

@@ -415,6 +415,9 @@ impl Node {
             assert_eq!(self.store.engine().waiting_reads(), waiting_reads, "J5");
             self.store.validate();
             let effects = self.store.effects();
+            for message in effects.panics.drain(..) {
+                assert_eq!(message, ModelDisk::INJECTED_PANIC, "a request has panicked");
+            }
             sends.append(&mut effects.sends);
             self.replies
                 .extend(effects.replies.drain(..).map(|(_, outcome)| outcome));

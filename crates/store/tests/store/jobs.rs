@@ -1,6 +1,7 @@
 //! What happens between the view of a read and the end of its job (rules J).
 
-use quorate_proto::{Answer, ForwardBody, Held, Library, Look, Looked, Query, Reply, SecondLook, Wait};
+use bytes::Bytes;
+use quorate_proto::{Answer, ForwardBody, Held, Library, Look, Looked, Query, Reply, Run, SecondLook, Wait};
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{ClientOutcome, Job, JobKind, ReadFrom, Refusal, kv};
 
@@ -273,7 +274,7 @@ fn a_cold_swap_breaks_only_the_watches_of_keys_that_it_brings(scene: &mut Scene)
 }
 
 /// Runs the arguments of a script as a command.
-struct Caller;
+pub(super) struct Caller;
 
 impl Runner for Caller {
     fn compile(&mut self, _: &[u8], _: &[u8]) -> Result<(), Vec<u8>> {
@@ -293,21 +294,27 @@ impl Runner for Caller {
     }
 }
 
-fn a_large_entry_of_a_round_is_proposed_only_for_its_own_script(scene: &mut Scene) {
-    let set = |key, text: &str| {
-        let mut run = command(&["set", key]);
-        let call = ScriptCall {
-            caller: &"".into(),
-            source: Some(&"call".into()),
-            mode: ScriptMode::Run,
-            digest: &"0".repeat(40).into(),
-            function: None,
-            keys: &[key.into()],
-            args: &["set".into(), key.into(), text.to_owned().into()],
-        };
-        run.commands = vec![call.command()];
-        run.into_body(0, true)
+/// A script for [`Caller`]. The command's first argument is its key.
+pub(super) fn script(words: &[&str]) -> Run {
+    let args = Vec::from_iter(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())));
+    let call = ScriptCall {
+        caller: &"".into(),
+        source: Some(&"call".into()),
+        mode: ScriptMode::Run,
+        digest: &"0".repeat(40).into(),
+        function: None,
+        keys: &args[1..2],
+        args: &args,
     };
+    Run {
+        keys: call.keys.to_vec(),
+        commands: vec![call.command()],
+        ..command(&["", ""])
+    }
+}
+
+fn a_large_entry_of_a_round_is_proposed_only_for_its_own_script(scene: &mut Scene) {
+    let set = |key: &str, text: &str| script(&["set", key, text]).into_body(0, true);
     let large = "v".repeat(70_000);
     for (timeout_ms, a, b) in [
         (200, "first", value("2")),

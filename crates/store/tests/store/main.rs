@@ -20,6 +20,7 @@ mod jobs;
 mod log_size;
 mod memory;
 mod order;
+mod panics;
 mod removals;
 mod scene;
 mod shortcut;

@@ -54,6 +54,7 @@ impl Spread {
         let slot = self.waits.remove(&number)?;
         match outcome {
             ClientOutcome::Done(Answer::Ok) => self.promised = Some(slot),
+            ClientOutcome::Done(Answer::Error(_)) => {}
             ClientOutcome::Done(_) if !self.waits.is_empty() => return None,
             _ => {}
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorate_keyspace::across::{Draft, Signals};
-use quorate_proto::{Answer, BatchId, Held, Outcome, Work};
+use quorate_proto::{Answer, BatchId, CommandError, Held, Outcome, Work};
 
 use super::decisions::Decisions;
 use super::io::{Outbox, Surroundings};
@@ -83,7 +83,7 @@ pub(super) enum End {
 
 impl Batch {
     pub(super) fn new(id: BatchId, members: Vec<Member>, now_us: u64) -> Self {
-        Self {
+        let mut batch = Self {
             id,
             members,
             draft: Box::default(),
@@ -94,7 +94,11 @@ impl Batch {
             is_open: true,
             is_killed: false,
             failure: None,
+        };
+        if batch.members[0].has_panicked {
+            batch.refuse_next(quorate_shard::panics::REPLY);
         }
+        batch
     }
 
     pub(super) fn is_deciding(&self) -> bool {
@@ -283,6 +287,14 @@ impl Batch {
         let ClientOutcome::Done(answer) = outcome else {
             return self.fail(End::Silent(slot));
         };
+        if *answer == Answer::Error(CommandError::Internal) {
+            // O4: the shard cannot tell whose rows it has panicked at, so each transaction is tried in a batch of its own.
+            let is_alone = self.members.len() == 1;
+            for member in &mut self.members {
+                (member.is_alone, member.has_panicked) = (true, is_alone);
+            }
+            return self.fail(End::Refused);
+        }
         let Some(held) = Held::of(answer).filter(|held| self.participants.join(held)) else {
             return self.fail(End::Refused);
         };

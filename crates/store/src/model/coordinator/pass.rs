@@ -8,6 +8,7 @@ use quorate_keyspace::across::{Draft, Need, Signals, Transaction};
 use quorate_keyspace::scripts::{Runner, Setting};
 use quorate_proto::{BatchId, KeyEvents};
 use quorate_shard::Space;
+use quorate_storage::engine::EngineError;
 
 use crate::model::redis::audience::Audience;
 
@@ -29,6 +30,7 @@ pub(crate) struct Passed {
     pub(super) draft: Box<Draft>,
     /// See [`Draft::pass`].
     pub(super) missed: Vec<Vec<Need>>,
+    pub(crate) panics: Vec<EngineError>,
 }
 
 impl Pass {
@@ -46,7 +48,13 @@ impl Pass {
             counts: &RefCell::default(),
         };
         let missed = draft.pass(&self.transactions, setting, &self.signals, runner);
-        Passed { batch, draft, missed }
+        let panics = std::mem::take(&mut draft.panics);
+        Passed {
+            batch,
+            draft,
+            missed,
+            panics,
+        }
     }
 }
 

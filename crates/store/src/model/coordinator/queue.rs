@@ -34,6 +34,8 @@ pub(crate) struct Member {
     pub(super) waits_for: Option<ShardId>,
     /// Whether it needs a batch of its own.
     pub(super) is_alone: bool,
+    /// Whether a shard has panicked at the rows that it needs, so that its next batch only refuses it.
+    pub(super) has_panicked: bool,
 }
 
 impl Member {
@@ -60,6 +62,7 @@ impl Member {
             needs: Vec::new(),
             failures: 0,
             waits_for: None,
+            has_panicked: false,
         }
     }
 

@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use quorate_keyspace::commands::{self, LAST_IDS};
 use quorate_proto::{
-    Answer, ForwardBody, Op, Query, Reply, ReplyWriter, Run, Session, Token, UnknownReason, Wait,
+    Answer, CommandError, ForwardBody, Op, Query, Reply, ReplyWriter, Run, Session, Token, UnknownReason,
+    Wait,
 };
 
 use crate::api::{ClientOutcome, Refusal};
@@ -148,6 +149,9 @@ impl Blocked {
             }
             (Stage::Waiting, ClientOutcome::Done(Answer::Ok)) if self.until_us > 0 => {
                 self.go(Stage::Taking, now_us)
+            }
+            (_, outcome @ ClientOutcome::Done(Answer::Error(CommandError::Internal))) => {
+                BlockedStep::End { outcome, is_write }
             }
             (Stage::Waiting, ClientOutcome::Done(_)) => self.go_on(now_us),
             (Stage::Taking | Stage::Settling, ClientOutcome::Done(Answer::Reply(reply)))

@@ -2,6 +2,7 @@
 
 use quorate_keyspace::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, Query};
+use quorate_shard::panics::contain;
 use quorate_storage::engine::{Engine, View};
 
 use crate::model::context::ShardState;
@@ -9,7 +10,7 @@ use crate::model::services::Services;
 use crate::time::Times;
 
 impl<E: Engine> Services<E> {
-    /// `None` for any other read, for a key that must be removed first (T2), and if the view fails. The ordinary way then
+    /// `None` for any other read, for a key that must be removed first (T2), and if the read fails or panics. The ordinary way then
     /// meets the same, and knows what to do.
     #[inline]
     pub(crate) fn read_key(
@@ -36,7 +37,7 @@ impl<E: Engine> Services<E> {
         };
         let mut counts = KeyCounts::default();
         let Ok(Read::Answer(answer)) =
-            kv::query_counting(view, shard.descriptor.spaces(), time, query, &mut counts)
+            contain(|| kv::query_counting(view, shard.descriptor.spaces(), time, query, &mut counts))
         else {
             return None;
         };

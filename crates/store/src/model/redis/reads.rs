@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_keyspace::{self as kv, KeyCounts, Read, ReadTime, watches};
 use quorate_proto::{Answer, BackupQuery, Look, Query, ScanPosition};
 use quorate_request::Address;
+use quorate_shard::panics::contain;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, View};
 
@@ -58,7 +59,7 @@ impl Redis {
             Query::Look(ref look) => return Ok(self.serve_look(context, time, read, look)),
             Query::SecondLook(ref look) => return Ok(Served::answer(self.looks.second(shard, look))),
             Query::Run(_) | Query::RunIn(_) => {
-                if let Some(part) = kv::part(view, spaces, time, &read.query, None)? {
+                if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
                     let first = (part, || -> SharedView { Arc::new(engine.snapshot()) });
                     let (replies, counts) = (
                         &mut context.services.long_replies,
@@ -72,7 +73,7 @@ impl Redis {
         let part = own_part(descriptor, &read.query);
         let (query, mut counts) = (part.as_ref().unwrap_or(&read.query), KeyCounts::default());
         Ok(
-            match kv::query_counting(view, spaces, time, query, &mut counts)? {
+            match contain(|| kv::query_counting(view, spaces, time, query, &mut counts))? {
                 Read::Answer(mut answer) => {
                     if part.is_some() {
                         go_on_at(descriptor.span.slots().end, &mut answer);

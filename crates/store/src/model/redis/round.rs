@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_keyspace::scripts::{self, Runner, Setting};
 use quorate_keyspace::{self as kv, EntryTime, Generations, KeyCounts};
-use quorate_proto::{Command, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
+use quorate_proto::{Answer, Command, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
 use quorate_shard::sessions::{self, Standing};
-use quorate_shard::{Spaces, Txn};
+use quorate_shard::{Spaces, Txn, panics};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
 
@@ -49,13 +49,15 @@ pub(crate) struct Rounded {
     /// Whether the write behind those has a script that needs the coordinator.
     pub(super) next_leaves: bool,
     pub(crate) counts: KeyCounts,
+    /// Set if the last of the writes has panicked. Its effects are an error reply.
+    pub(crate) panic: Option<EngineError>,
 }
 
 impl Round {
     /// Runs at least the first write, and others as long as there is time.
     pub(crate) fn run(self, runner: &mut dyn Runner) -> Rounded {
-        let (counts, mut next_leaves) = (RefCell::default(), false);
-        let mut effects = self.effects(runner, &counts, &mut next_leaves);
+        let (counts, mut next_leaves, mut panic) = (RefCell::default(), false, None);
+        let mut effects = self.effects(runner, &counts, &mut next_leaves, &mut panic);
         let last = effects
             .as_mut()
             .ok()
@@ -67,6 +69,7 @@ impl Round {
             last,
             next_leaves,
             counts: counts.take(),
+            panic,
         }
     }
 
@@ -95,6 +98,7 @@ impl Round {
         runner: &mut dyn Runner,
         counts: &RefCell<KeyCounts>,
         next_leaves: &mut bool,
+        panic: &mut Option<EngineError>,
     ) -> Result<Vec<Option<Ran>>, EngineError> {
         let setting = Setting {
             spaces: self.spaces,
@@ -122,23 +126,21 @@ impl Round {
                 effects.push(scripts::scripted(op).map(repeat));
                 continue;
             }
-            let run = |(database, run)| scripts::run(&txn, setting, (database, slot), run, runner);
-            let ran = scripts::scripted(op).map(run).transpose()?;
-            if matches!(ran, Some(None)) {
-                *next_leaves = true;
-                break;
-            }
-            let ran = ran.flatten();
-            let answer = match &ran {
-                Some(ran) => scripts::apply(&mut txn, self.spaces, ran)?,
-                None => kv::apply(
-                    &mut txn,
-                    self.spaces.data,
-                    self.time,
-                    &mut Generations::new(space),
-                    op,
-                )?,
-            };
+            let (ran, answer) =
+                match panics::contain(|| self.run_write(&mut txn, setting, (op, slot), runner)) {
+                    Ok(Some(done)) => done,
+                    Ok(None) => {
+                        *next_leaves = true;
+                        break;
+                    }
+                    // O4: the transaction may have a part of the write, so the later ones wait for the next round.
+                    Err(error) if panics::is_panic(&error) => {
+                        effects.push(Some(scripts::nothing(slot, panics::REPLY.as_bytes())));
+                        *panic = Some(error);
+                        break;
+                    }
+                    Err(error) => return Err(error),
+                };
             if let (Some(write), Some(Standing::New(place))) = (session, standing) {
                 let address = kv::address_of_op(op);
                 sessions::record(&mut txn, space, &mut totals, place, write, address, &answer);
@@ -156,6 +158,26 @@ impl Round {
             }
         }
         Ok(effects)
+    }
+
+    /// Applies a write to `txn`. Returns its effects if it has a script, and its answer; `None` if it needs the coordinator.
+    fn run_write(
+        &self,
+        txn: &mut Txn<'_>,
+        setting: Setting<'_>,
+        (op, slot): (&Op, u16),
+        runner: &mut dyn Runner,
+    ) -> Result<Option<(Option<Ran>, Answer)>, EngineError> {
+        let Some((database, run)) = scripts::scripted(op) else {
+            let mut generations = Generations::new(self.spaces.sessions);
+            let answer = kv::apply(txn, self.spaces.data, self.time, &mut generations, op)?;
+            return Ok(Some((None, answer)));
+        };
+        let Some(ran) = scripts::run(txn, setting, (database, slot), run, runner)? else {
+            return Ok(None);
+        };
+        let answer = scripts::apply(txn, self.spaces, &ran)?;
+        Ok(Some((Some(ran), answer)))
     }
 }
 

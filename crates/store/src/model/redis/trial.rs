@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_keyspace::waits::{Prospect, try_out};
 use quorate_keyspace::{self as kv, EntryTime};
 use quorate_proto::{Op, SessionTotals, SessionWrite, Wait};
-use quorate_shard::{Spaces, Txn, sessions};
+use quorate_shard::{Spaces, Txn, panics, sessions};
 use quorate_storage::engine::{EngineError, View};
 
 use super::promises::{Line, lines_of};
@@ -40,6 +40,8 @@ pub(super) struct Tried {
     pub(super) woken: Vec<(Turn, bool)>,
     /// What must wait until there are fewer promises.
     pub(super) left: Untried,
+    /// The panics, each with its wait unless that has a promise already.
+    pub(super) failed: Vec<(Option<Turn>, EngineError)>,
 }
 
 /// Whether the command of a wait takes what it finds.
@@ -60,16 +62,28 @@ fn reads_stream(wait: &Wait) -> bool {
 
 impl Trial {
     /// `next` gives the first of the untried waits behind a turn.
-    pub(super) fn run<'w>(
+    pub(super) fn run<'v, 'w>(
         self,
-        view: &dyn View,
+        view: &'v dyn View,
         promised: impl ExactSizeIterator<Item = &'w Wait>,
         mut left: Untried,
         mut next: impl FnMut(&Untried, Turn) -> Option<(Turn, &'w Wait)>,
     ) -> Result<Tried, EngineError> {
         let (mut txn, mut promises) = (Txn::new(view), promised.len());
+        let mut failed = Vec::new();
+        let mut try_wait = |txn: &mut Txn<'v>, turn: Option<Turn>, wait: &Wait| {
+            match panics::contain(|| try_out(txn, self.spaces, self.time, wait)) {
+                Err(error) if panics::is_panic(&error) => {
+                    // O4: the earlier pops are forgotten with it. At worst a client is woken in vain, and waits again.
+                    *txn = Txn::new(view);
+                    failed.push((turn, error));
+                    Ok(None)
+                }
+                prospect => prospect.map(Some),
+            }
+        };
         for wait in promised {
-            try_out(&mut txn, self.spaces, self.time, wait)?;
+            try_wait(&mut txn, None, wait)?;
         }
         let (mut woken, mut last) = (Vec::new(), (0, 0));
         while promises < PROMISES_MAX {
@@ -82,8 +96,10 @@ impl Trial {
             let has_answer = is_new && self.has_answer(&txn, wait)?;
             let prospect = if has_answer {
                 Prospect::Something
+            } else if let Some(prospect) = try_wait(&mut txn, Some(turn), wait)? {
+                prospect
             } else {
-                try_out(&mut txn, self.spaces, self.time, wait)?
+                continue;
             };
             if prospect == Prospect::Something || prospect == Prospect::OtherType && is_new {
                 let is_promised = !has_answer && takes(wait);
@@ -96,7 +112,7 @@ impl Trial {
                 }
             }
         }
-        Ok(Tried { woken, left })
+        Ok(Tried { woken, left, failed })
     }
 
     /// Whether there is room for another promise.

@@ -124,6 +124,13 @@ impl Redis {
     fn take_tried(&mut self, times: Times, tried: Tried, woken: &mut Vec<Returned>) {
         self.waits.new_on_trial.clear();
         self.waits.try_later(tried.left);
+        for (turn, panic) in tried.failed {
+            let held = turn.and_then(|turn| self.waits.remove(turn));
+            woken.push(Returned::Panicked(
+                held.map_or(Waiter::None, |held| held.read.waiter),
+                panic,
+            ));
+        }
         for (turn, is_promised) in tried.woken {
             let Some(Held { wait, read }) = self.waits.remove(turn) else {
                 // It has left while the job ran, so what it would have taken is there for another.

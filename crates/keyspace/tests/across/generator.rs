@@ -1,5 +1,5 @@
-//! Random transactions on values that grow and shrink across every change of their encoding. The tests of `quorate-keyspace` and
-//! of real nodes use this too.
+//! Random transactions on values that grow and shrink across every change of their encoding. The tests of real nodes
+//! use this too.
 //!
 //! | change | at |
 //! | --- | --- |
