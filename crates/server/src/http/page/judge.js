@@ -128,6 +128,8 @@ function findings({ here, nodes, shards, controller }, status, controllerError) 
   for (const fault of here.disagreements) add("bad", DISAGREE, sentence(fault));
   ofNodes("down", "warn", "is down", "are down", "Start the process again, or replace the machine.", "node");
   ofNodes("out of reach", "warn", "is out of reach", "are out of reach", "Look at the process, and at the network from here.", "node");
+  const relayed = here.counters.peers_relayed;
+  if (relayed) add("warn", `This node reaches ${some(relayed, "node")} only through another`, "Repair the network between their peer ports.", "node");
   const lacking = shards.filter((shard) => shard.isLed && shard.lacks);
   if (lacking.length || controller?.lacks) {
     const more = unled.length ? "more " : "";
