@@ -83,14 +83,13 @@ pub fn row_of_given_away(space: Space) -> Vec<u8> {
     crate::home::table_key(space)
 }
 
-/// Records that an empty database has left that shard.
+/// Records that a database has left that shard.
 ///
 /// # Errors
 ///
 /// The engine's, and damage found in it.
 pub fn give_away(txn: &mut Txn<'_>, space: Space, database: u8) -> Result<(), EngineError> {
-    Databases::load(txn, space)?.give_away(txn, database);
-    Ok(())
+    Databases::load(txn, space)?.give_away(txn, database)
 }
 
 /// Writes the first state of a database's own shard.

@@ -91,9 +91,15 @@ impl Databases {
         gone.map(Whole::Database).fold(Wholes::NONE, Wholes::with)
     }
 
-    pub(crate) fn give_away(&mut self, txn: &mut Txn<'_>, database: u8) {
+    /// Marks a database as gone to another shard. Keys that it has here are swept like those of a flush.
+    pub(crate) fn give_away(&mut self, txn: &mut Txn<'_>, database: u8) -> Result<(), EngineError> {
+        if !self.is_empty(txn, database)? {
+            let generation = self.generations[place(database)];
+            txn.put(self.home(database).buried_key(0, generation), Bytes::new());
+        }
         self.generations[place(database)] = GIVEN_AWAY;
         self.save(txn);
+        Ok(())
     }
 
     /// Makes an empty shard this database's own.

@@ -63,7 +63,8 @@ pub enum Feature {
     InternalErrors,
     /// Each worker has connections of its own. It holds between two stores that know it, also before the switch.
     Strands,
-    /// A quarantined replica learns the members of its shard from the replicas that it asks for their terms.
+    /// A forced recovery names the databases that have left the shard. It holds between two stores that know it, also before
+    /// the switch.
     RepairAfterChanges,
     /// A node can ask the others whether it may stop. It holds between two stores that know it, also before the switch.
     ReplicaHealth,

@@ -54,6 +54,13 @@ wire! {
         /// The controller's leader tells the receiver that its replica continues alone, because the shard lost its
         /// majority.
         Recover(Box<Recovery>) = 16,
+        /// [`PeerMessage::Recover`] for the shard of slot 0, when databases have left it. The survivor may have missed that.
+        RecoverWithout {
+            /// The recovery.
+            recovery: Box<Recovery>,
+            /// The bits of the [`Wholes`](crate::Wholes) that have shards of their own.
+            databases: u16,
+        } = 140,
         /// The controller's leader tells the receiver to create its replica of a new key space.
         FirstRegion(Box<FirstRegion>) = 56,
         /// What the sender knows of [`ControlCommand::SetAtomic`](crate::ControlCommand::SetAtomic).

@@ -226,6 +226,29 @@ fn recoveries() {
 }
 
 #[test]
+fn recovery_without_databases() {
+    let recovery = quorate_proto::Recovery {
+        shard: quorate_storage::ShardId(1),
+        replica: quorate_raft::ReplicaId(2),
+        store: quorate_storage::StoreId(3),
+        span: quorate_request::Span::from_slots(0..4),
+        epoch: quorate_proto::Epoch {
+            conf_ver: 5,
+            version: 6,
+        },
+        term: quorate_raft::Term(7),
+        last_replica: quorate_raft::ReplicaId(8),
+        left: None,
+    };
+    let message = PeerMessage::RecoverWithout {
+        recovery: Box::new(recovery),
+        databases: 16,
+    };
+    let cases = peer_cases([("recover without".to_owned(), message)].into_iter());
+    check("recover_without.hex", &cases, decode_peer);
+}
+
+#[test]
 fn effects_of_scripts() {
     let mut g = Gen::new(38);
     let cases: Vec<_> = (0..4)

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_proto::Wholes;
 use quorate_storage::Identity;
 use quorate_storage::disk::OverlayDisk;
 use quorate_storage::engine::{Engine as _, EngineError, LsmEngine, WriteBatch};
@@ -129,7 +130,7 @@ impl Offline {
     }
 
     /// Makes shards go on with only their replicas here, all at once and durably (docs/adr/0006). `others` has the
-    /// standings of their replicas on other stores, by shard.
+    /// standings of their replicas on other stores, by shard. `apart` are the databases with shards of their own.
     ///
     /// # Errors
     ///
@@ -138,16 +139,16 @@ impl Offline {
         &mut self,
         reports: &[&ShardReport],
         others: &BTreeMap<ShardId, Vec<Standing>>,
+        apart: Wholes,
     ) -> Result<(), OfflineError> {
         let mut all = WriteBatch::default();
         for report in reports {
             let others = others.get(&report.shard).map_or(&[][..], Vec::as_slice);
-            let batch = recovery_offline::force(report, self.identity.store, others).map_err(|reason| {
-                OfflineError::CannotGoOn {
+            let batch = recovery_offline::force(&self.engine, report, self.identity.store, others, apart)
+                .map_err(|reason| OfflineError::CannotGoOn {
                     shard: report.shard,
                     reason,
-                }
-            })?;
+                })?;
             all.changes.extend(batch.changes);
         }
         let written = self

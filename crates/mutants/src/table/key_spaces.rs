@@ -145,6 +145,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "key spaces",
+        name: "recovery-takes-a-database-back",
+        breaks: "a survivor that has missed the split of a database accepts keys for it, which nobody can read",
+        suite: "databases",
+        check: "left == right",
+        file: "crates/store/src/model/wholes.rs",
+        original: "if `!given_away.contains(Whole::Database(database))` {",
+        replacement: "false",
+    },
+    Mutant {
+        area: "key spaces",
         name: "database-is-born-twice",
         breaks: "P4: a late split gives its first state to a replica that a snapshot has made",
         suite: "databases",

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_server::offline::{Offline, ShardId};
 use quorate_store::inspect::ShardReport;
-use quorate_store::recovery_offline::{Standing, best, without_majority};
+use quorate_store::recovery_offline::{Standing, best, own_shards, without_majority};
 use serde_json::json;
 
 use super::{failure, text};
@@ -135,10 +135,11 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
         others.insert(*shard, standings);
     }
     if args.yes {
+        let apart = own_shards(stores.iter().flat_map(|(_, reports)| reports));
         for (at, (offline, reports)) in stores.iter_mut().enumerate() {
             let is_chosen = |report: &&ShardReport| chosen[at].contains(&report.shard);
             let of: Vec<&ShardReport> = reports.iter().filter(is_chosen).collect();
-            offline.force(&of, &others).map_err(failure)?;
+            offline.force(&of, &others, apart).map_err(failure)?;
         }
     }
     if args.json {

@@ -36,8 +36,8 @@ impl ClientSession {
         self.routing.database() > 0 && self.own_shard(node).is_none()
     }
 
-    /// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks that too, but a forced
-    /// recovery may have taken it back to before a database left.
+    /// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks that too, unless an
+    /// older release has recovered it from before a database left.
     #[cold]
     pub(super) fn refusal_between_databases(&self, words: &[Bytes], node: &NodeView) -> Option<&'static str> {
         // A repeat must get the first answer, which only the shard has.

@@ -386,6 +386,7 @@ impl Links {
                 | PeerMessage::FirstRegion(_)
                 | PeerMessage::Atomic(_)
                 | PeerMessage::Pulse(_)
+                | PeerMessage::RecoverWithout { .. }
                 | PeerMessage::Circuit(_)
                 | PeerMessage::Recover(_) => send(Channel::Raft),
             };

@@ -49,7 +49,9 @@ impl Passing<'_> {
             | PeerMessage::Circuit(_)
             | PeerMessage::Survivors(_) => None,
             PeerMessage::FirstRegion(first) => Some(first.shard),
-            PeerMessage::Recover(recovery) => Some(recovery.shard),
+            PeerMessage::Recover(recovery) | PeerMessage::RecoverWithout { recovery, .. } => {
+                Some(recovery.shard)
+            }
             PeerMessage::PubSub(message) => match &**message {
                 PubSubMessage::Published(published)
                 | PubSubMessage::Chained { published, .. }
@@ -176,7 +178,7 @@ impl MessageKind {
             PeerMessage::Pulse(_) => MessageKind::Pulse,
             PeerMessage::Circuit(_) => MessageKind::Circuit,
             PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
-            PeerMessage::Recover(_) => MessageKind::Recover,
+            PeerMessage::Recover(_) | PeerMessage::RecoverWithout { .. } => MessageKind::Recover,
             PeerMessage::Users(_) => MessageKind::Users,
             PeerMessage::PubSub(_) => MessageKind::PubSub,
         }

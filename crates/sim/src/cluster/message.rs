@@ -89,7 +89,9 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         PeerMessage::Pulse(pulse) => 15 << 60 ^ 1 << 57 ^ pulse.number << 20 ^ pulse.news.len() as u64,
         PeerMessage::FirstRegion(first) => 15 << 60 ^ 1 << 59 ^ first.shard.0,
         PeerMessage::Circuit(circuit) => circuit.circuit,
-        PeerMessage::Recover(recovery) => 15 << 60 ^ recovery.shard.0,
+        PeerMessage::Recover(recovery) | PeerMessage::RecoverWithout { recovery, .. } => {
+            15 << 60 ^ recovery.shard.0
+        }
         PeerMessage::SnapshotRequest(request) => 12 << 60 ^ request.id,
         PeerMessage::SnapshotReport(report) => 13 << 60 ^ report.id << 4 ^ report.state as u64,
     }
@@ -167,7 +169,9 @@ pub(crate) fn text(message: &PeerMessage) -> String {
                 carried(message).map_or_else(|| format!("{:?}", circuit.body), |carried| text(&carried));
             format!("circuit n{} to n{}: {body}", circuit.from, circuit.to)
         }
-        PeerMessage::Recover(recovery) => format!("{recovery:?}"),
+        PeerMessage::Recover(recovery) | PeerMessage::RecoverWithout { recovery, .. } => {
+            format!("{recovery:?}")
+        }
         PeerMessage::SnapshotAck(ack) => {
             format!(
                 "s{} snapshot {} ack next={:?} done={}",

@@ -5,9 +5,10 @@ use quorate_proto::{Answer, CommandError, ForwardBody, Manage, Op, Reply, Run, W
 use quorate_request::DATABASES_SLOT;
 use quorate_sim::script::{MILLISECOND, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
-use quorate_store::{ClientOutcome, RequestId, Target};
+use quorate_store::{ClientOutcome, RequestId, Target, kv};
 
-use super::support::{CLUSTER_SEEDS, Chance, close, row};
+use super::lost_majority::{node_of, report};
+use super::support::{CLUSTER_SEEDS, Chance, change, close, row};
 
 const PATIENCE_US: u64 = 60 * SECOND;
 const TARGET: Target = Target::Slot(DATABASES_SLOT);
@@ -16,10 +17,22 @@ const FIRST: u64 = 1;
 
 #[test]
 fn a_database_leaves_its_shard_and_no_write_is_lost_or_repeated() {
-    row("databases", CLUSTER_SEEDS, run);
+    row("databases", CLUSTER_SEEDS, leaves_its_shard);
 }
 
+#[test]
+fn a_database_stays_away_from_a_shard_that_is_recovered_from_before_its_split() {
+    row("databases", CLUSTER_SEEDS, is_recovered_from_before_the_split);
+}
+
+/// For the mutants.
+#[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), Violation> {
+    leaves_its_shard(seed)?;
+    is_recovered_from_before_the_split(seed)
+}
+
+fn leaves_its_shard(seed: u64) -> Result<(), Violation> {
     let mut setup = Setup::new(5).replicas(3).seed(seed);
     setup.plan.net.wire = true;
     let (mut world, mut chance) = (setup.log_entries(16).start(), Chance::new(seed));
@@ -37,6 +50,50 @@ pub(crate) fn run(seed: u64) -> Result<(), Violation> {
     }
     assert_eq!(world.shards().len(), 6, "a database leaves once");
     close(world)
+}
+
+/// The survivor of a forced recovery had missed the split, so its shard took the database for its own. A `MOVE` that no front
+/// end refuses, as in a transaction, then put the key where no request is routed.
+fn is_recovered_from_before_the_split(seed: u64) -> Result<(), Violation> {
+    let mut world = Setup::new(5).replicas(3).seed(seed).start();
+    world.await_queues()?;
+    world.run_for(3 * SECOND)?;
+    let (survivor, lost) = (2, [3, 4]);
+    let held = Vec::from_iter(world.holders(FIRST).into_iter().map(node_of));
+    let add = Vec::from_iter((2..5).filter(|node| !held.contains(node)));
+    let remove = Vec::from_iter(held.into_iter().filter(|node| *node < 2));
+    change(&mut world, FIRST, &add, &remove)?;
+    world.transfer_leader(FIRST, 4)?;
+    ask(&mut world, command(1, "incr n"))?;
+    ask(&mut world, command(4, "incr deleted"))?;
+    world.await_equal(FIRST, PATIENCE_US)?;
+    let filter = world.filter(move |passing| {
+        if passing.to == survivor && passing.shard().is_some_and(|shard| shard.0 > 0) {
+            Verdict::Drop
+        } else {
+            Verdict::Pass
+        }
+    });
+    ask(&mut world, command(4, "del deleted"))?;
+    assert_eq!(ask(&mut world, split(4))?, Answer::Ok);
+    world.run_for(3 * SECOND)?;
+    for node in lost {
+        world.crash(node);
+        world.lose(node);
+    }
+    world.run_for(SECOND)?;
+    world.unfilter(filter);
+    let losses = report(&mut world, &lost)?;
+    assert_eq!(losses.len(), 2, "the database's shard is lost too");
+    world.give_up(FIRST, survivor);
+    let (operator, first) = (world.client("operator"), losses[0].recovery.clone());
+    assert!(world.recover(operator, &lost, Vec::from_iter(first))?.is_done());
+
+    let refusal = Reply::of(|reply| reply.error(kv::apart::REFUSAL.as_bytes()));
+    assert_eq!(ask(&mut world, command(1, "move n 4"))?, Answer::Reply(refusal));
+    assert_eq!(ask(&mut world, command(1, "incrby n 0"))?, int(1));
+    // The oracle finds rows of the database that were left without an owner.
+    world.content(survivor, FIRST).map(|_| ())
 }
 
 /// The database is still empty when the leader is asked.
@@ -157,8 +214,9 @@ fn outcome(world: &mut World, id: RequestId) -> Result<Option<Answer>, Violation
 /// Repeats a request until it is answered.
 fn ask(world: &mut World, body: ForwardBody) -> Result<Answer, Violation> {
     for _ in 0..100 {
-        world.wait_until("the node is up", PATIENCE_US, |world| world.is_up(4))?;
-        let id = world.request(4, TARGET, body.clone());
+        let last_up = |world: &World| (0..5).rev().find(|node| world.is_up(*node));
+        world.wait_until("a node is up", PATIENCE_US, |world| last_up(world).is_some())?;
+        let id = world.request(last_up(world).unwrap_or(0), TARGET, body.clone());
         match outcome(world, id)? {
             Some(answer) => return Ok(answer),
             None => world.run_for(100 * MILLISECOND)?,

@@ -11,8 +11,8 @@
 //! the controller must not conclude that replicas are missing (docs/adr/0006).
 
 use quorate_proto::{
-    HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX, ShardHeartbeat,
-    StoreHeartbeat, Survivor,
+    Feature, HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX,
+    ShardHeartbeat, StoreHeartbeat, Survivor, Wholes,
 };
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
@@ -23,6 +23,7 @@ use crate::host::Host;
 use crate::host::errands::Instruction;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::rsm::{CONTROLLER, Leadership};
+use crate::model::wholes;
 use crate::repair::recovery::{reports_after_ms, survivors};
 use crate::replica::Replica;
 use crate::replica::members::members_of;
@@ -308,10 +309,16 @@ impl Control {
             }
         }
         for recovery in self.machine.recoveries(leadership, store) {
+            let apart = wholes::taken_from(&recovery.span, self.machine.own_shards(leadership));
+            let knows_of_them = host.peers.version(store) >= Some(Feature::RepairAfterChanges.since());
+            let recovery = Box::new(recovery);
             if store == host.id() {
-                host.errands.instruct(Instruction::Recover(Box::new(recovery)));
+                host.errands.instruct(Instruction::Recover(recovery, apart));
+            } else if apart != Wholes::NONE && knows_of_them {
+                let databases = apart.0;
+                host.send((store, PeerMessage::RecoverWithout { recovery, databases }));
             } else {
-                host.send((store, PeerMessage::Recover(Box::new(recovery))));
+                host.send((store, PeerMessage::Recover(recovery)));
             }
         }
     }

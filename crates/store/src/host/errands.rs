@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_proto::{ControlCommand, FirstRegion, OnDemand, Order, Outcome, Recovery, ShardInfo};
+use quorate_proto::{ControlCommand, FirstRegion, OnDemand, Order, Outcome, Recovery, ShardInfo, Wholes};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientOutcome, RequestId};
@@ -64,7 +64,7 @@ pub(crate) enum Purpose {
 #[derive(Debug)]
 pub(crate) enum Instruction {
     Order(Order),
-    Recover(Box<Recovery>),
+    Recover(Box<Recovery>, Wholes),
     FirstRegion(Box<FirstRegion>),
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_keyspace as kv;
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, FirstRegion, Heartbeat, Order,
-    Recovery, Survivor, Users,
+    Recovery, Survivor, Users, Wholes,
 };
 use quorate_raft::Term;
 use quorate_shard::{Space, Txn};
@@ -135,6 +135,11 @@ pub trait StateMachine: Send {
     /// to be done. The store has just sent a heartbeat.
     fn recoveries(&self, _reign: Leadership, _store: StoreId) -> Vec<Recovery> {
         Vec::new()
+    }
+
+    /// The key spaces that are known to have a shard of their own, whether or not that shard has a leader.
+    fn own_shards(&self, _reign: Leadership) -> Wholes {
+        Wholes::NONE
     }
 
     /// New key spaces of which a store is to create a replica. The store has just sent a heartbeat.

@@ -2,9 +2,9 @@
 
 use quorate_keyspace::{DATABASES_SLOT, apart};
 use quorate_proto::{CommandError, ForwardBody, Op, Query, Whole, Wholes};
-use quorate_request::Address;
+use quorate_request::{Address, Span};
 use quorate_shard::{Space, Txn};
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use crate::records::descriptor::Descriptor;
 
@@ -73,6 +73,36 @@ pub(super) fn split_off(
     child.span.database().map_or(Ok(()), |database| {
         apart::give_away(txn, parent.sessions, database)
     })
+}
+
+/// The databases among `apart`, if a shard with this span is the one that they were split off.
+pub(crate) fn taken_from(span: &Span, apart: Wholes) -> Wholes {
+    let databases = apart
+        .databases()
+        .filter(|_| span.slots().contains(&DATABASES_SLOT));
+    databases.map(Whole::Database).fold(Wholes::NONE, Wholes::with)
+}
+
+/// A shard's state after [`give_up`].
+#[derive(Debug)]
+pub(crate) struct GivenUp {
+    /// For its descriptor.
+    pub(crate) given_away: Wholes,
+    pub(crate) rows: WriteBatch,
+}
+
+/// Makes up for the splits of databases that a shard has missed. Requests for such a database go to its own shard, so a key
+/// that this shard moved into it could never be read. Keys that it still has here were deleted before the split.
+pub(crate) fn give_up(view: &impl View, shard: &Descriptor, apart: Wholes) -> Result<GivenUp, EngineError> {
+    let (mut txn, mut given_away) = (Txn::new(view), shard.given_away);
+    for database in taken_from(&shard.span, apart).databases() {
+        if !given_away.contains(Whole::Database(database)) {
+            apart::give_away(&mut txn, shard.sessions, database)?;
+            given_away = given_away.with(Whole::Database(database));
+        }
+    }
+    let rows = txn.into_batch();
+    Ok(GivenUp { given_away, rows })
 }
 
 /// Gives a question the form that older nodes know. In their cluster no database has left the slot of the empty key.

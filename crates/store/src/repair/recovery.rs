@@ -19,14 +19,14 @@
 use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor, Wholes};
 use quorate_raft::{ConfState, HardState, Index, ReplicaId, Term};
 use quorate_shard::{Txn, sessions};
-use quorate_storage::engine::Engine;
+use quorate_storage::engine::{Engine, WriteBatch};
 
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::rsm::CONTROLLER;
-use crate::model::wholes;
+use crate::model::wholes::{self, GivenUp};
 use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
 use crate::records::forced::{Forced, runs, sole_member};
 use crate::replica::Replica;
@@ -35,6 +35,7 @@ use crate::replica::members::members_of;
 use crate::replica::stage::Stage;
 use crate::shards::Shards;
 use crate::shards::awake::WAKES_PER_TICK;
+use crate::snapshots::excerpt::Excerpt;
 use crate::time::Times;
 use crate::workers::notes::REPORT_TICKS_MAX;
 
@@ -131,18 +132,21 @@ pub(crate) fn survivors<E: Engine>(host: &Host<E>, shards: &Shards, times: Times
 }
 
 /// Takes the next step of a recovery, which comes again until it is done: a replica here becomes the only member, or
-/// the shard begins again without data.
+/// the shard begins again without data. `apart` are the databases that the controller knows to have left the shard.
 pub(crate) fn recover<E: Engine>(
     host: &mut Host<E>,
     shards: &mut Shards,
     times: Times,
     recovery: &Recovery,
+    apart: Wholes,
 ) -> Result<(), StoreError> {
     if recovery.store != host.id() || host.is_stopping() {
         return Ok(());
     }
+    // A controller of an older release names none.
+    let apart = shards.wholes().map(|(whole, _)| whole).fold(apart, Wholes::with);
     let Some(left) = &recovery.left else {
-        return create_empty(host, shards, times, recovery);
+        return create_empty(host, shards, times, recovery, apart);
     };
     let here = shards.find(recovery.shard);
     let Some(at) = here.filter(|at| can_go_on(host, shards, times, *at, recovery, left.last)) else {
@@ -161,7 +165,7 @@ pub(crate) fn recover<E: Engine>(
     if replica.applied().index < replica.raft.commit() {
         return Ok(());
     }
-    force(host, shards, at, recovery)
+    force(host, shards, at, recovery, apart)
 }
 
 /// Whether the recovery is for this replica, the replica is as it reported itself, and nothing is under way.
@@ -215,14 +219,23 @@ fn force<E: Engine>(
     shards: &mut Shards,
     at: usize,
     recovery: &Recovery,
+    apart: Wholes,
 ) -> Result<(), StoreError> {
     let own = host.id();
     let replica = &mut shards[at];
+    let (basis, before) = ((replica.applied().index, apart), replica.descriptor().clone());
+    let found = replica.giving_up.run(host, move |rows| {
+        wholes::give_up(rows, &before, apart).map(|given_up| (basis, given_up))
+    })?;
+    // A job may have to read the rows. The order comes again with the next heartbeat.
+    let Some((_, given_up)) = found.filter(|(read_for, _)| *read_for == basis) else {
+        return Ok(());
+    };
     let forced = Forced {
         term: recovery.term.max(replica.raft.term()),
         through: replica.raft.last_index(),
     };
-    let descriptor = sole_member(replica.descriptor(), own, recovery);
+    let mut descriptor = sole_member(replica.descriptor(), own, recovery);
     assert!(
         replica.applied().index == replica.raft.commit() && descriptor.epoch > replica.descriptor().epoch,
         "shard {}: {:?} would follow {:?}, applied {} of {}",
@@ -232,16 +245,26 @@ fn force<E: Engine>(
         replica.applied().index,
         replica.raft.commit()
     );
-    let (key, value) = descriptor.record();
-    let changes = vec![(key, Some(value)), forced.record(recovery.shard)];
+    let changes = forcing_batch(&mut descriptor, forced, given_up);
     replica.become_only_member(descriptor, forced);
-    let batch = host.write(changes)?;
+    let batch = host.engine.write(changes)?;
     host.roster().lock().written(replica.descriptor());
     host.durability
         .after_batch(batch, recovery.shard, Next::LeadAlone(recovery.replica));
     shards.refresh();
 
     Ok(())
+}
+
+/// The batch that writes a forced descriptor and its mark, with the databases that the shard gives up.
+pub(super) fn forcing_batch(descriptor: &mut Descriptor, forced: Forced, given_up: GivenUp) -> WriteBatch {
+    descriptor.given_away = given_up.given_away;
+    let mut batch = given_up.rows;
+    let (key, value) = descriptor.record();
+    batch
+        .changes
+        .extend([(key, Some(value)), forced.record(descriptor.shard)]);
+    batch
 }
 
 /// Step 3: the replica campaigns as the shard's only member.
@@ -273,6 +296,7 @@ fn create_empty<E: Engine>(
     shards: &mut Shards,
     times: Times,
     recovery: &Recovery,
+    apart: Wholes,
 ) -> Result<(), StoreError> {
     let shard = recovery.shard;
     let roster = host.roster().clone();
@@ -284,7 +308,7 @@ fn create_empty<E: Engine>(
         return Ok(());
     }
     let space = host.spaces.take();
-    let descriptor = Descriptor {
+    let mut descriptor = Descriptor {
         shard,
         replica: recovery.replica,
         span: recovery.span.clone(),
@@ -319,13 +343,17 @@ fn create_empty<E: Engine>(
     let mut txn = Txn::new(&host.engine);
     sessions::put_totals(&mut txn, space, &totals);
     wholes::begin(&mut txn, &descriptor);
+    // The new space has no rows to read.
+    let given_up = wholes::give_up(&Excerpt::default(), &descriptor, apart)?;
+    descriptor.given_away = given_up.given_away;
     for (key, value) in [descriptor.record(), applied.record(shard)] {
         txn.put(key, value);
     }
     if let (key, Some(value)) = forced.record(shard) {
         txn.put(key, value);
     }
-    let batch = txn.into_batch();
+    let mut batch = txn.into_batch();
+    batch.changes.extend(given_up.rows.changes);
     let batch = host.engine.write(batch)?;
     roster.written(&descriptor);
     let state = forced.raise(first_state(HardState::default()));

@@ -3,13 +3,15 @@
 //!
 //! Only the engine is changed, in one batch. The next start finds the mark there, and needs no change of the log.
 
-use quorate_proto::{Epoch, RECOVERY_STRIDE, Recovery};
+use quorate_proto::{Epoch, RECOVERY_STRIDE, Recovery, Wholes};
 use quorate_raft::{Entry, Index, Payload, ReplicaId, Term};
-use quorate_storage::engine::WriteBatch;
+use quorate_storage::engine::{View, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
 
+use crate::model::wholes::give_up;
 use crate::records::forced::{Forced, runs, sole_member};
 use crate::repair::inspect::ShardReport;
+use crate::repair::recovery::forcing_batch;
 
 /// The positions of a stopped replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -108,11 +110,18 @@ pub fn best(standings: &[Standing]) -> Option<usize> {
 }
 
 /// The batch that makes a replica the only member, with an epoch, a term and replica ids above all that any of `others`
-/// knows. The caller makes it durable. Doing it again raises them further, and does no harm.
+/// knows. The caller makes it durable. Doing it again raises them further, and does no harm. `view` is the replica's
+/// engine, and `apart` is what [`own_shards`] finds in all directories.
 ///
 /// # Errors
-/// As [`Standing::of`].
-pub fn force(report: &ShardReport, own: StoreId, others: &[Standing]) -> Result<WriteBatch, &'static str> {
+/// As [`Standing::of`], or the engine cannot be read.
+pub fn force(
+    view: &impl View,
+    report: &ShardReport,
+    own: StoreId,
+    others: &[Standing],
+    apart: Wholes,
+) -> Result<WriteBatch, &'static str> {
     let standing = Standing::of(report)?;
     let state = report.state.as_ref().ok_or("the engine does not know it")?;
     let descriptor = &state.descriptor;
@@ -138,10 +147,15 @@ pub fn force(report: &ShardReport, own: StoreId, others: &[Standing]) -> Result<
         term: recovery.term,
         through: standing.last.0,
     };
-    let (key, value) = sole_member(descriptor, own, &recovery).record();
-    Ok(WriteBatch {
-        changes: vec![(key, Some(value)), forced.record(report.shard)],
-    })
+    let mut descriptor = sole_member(descriptor, own, &recovery);
+    let given_up = give_up(view, &descriptor, apart).map_err(|_| "its databases cannot be read")?;
+    Ok(forcing_batch(&mut descriptor, forced, given_up))
+}
+
+/// The key spaces that have a shard of their own among these replicas.
+pub fn own_shards<'a>(reports: impl Iterator<Item = &'a ShardReport>) -> Wholes {
+    let wholes = reports.filter_map(|report| report.state.as_ref()?.descriptor.span.as_whole());
+    wholes.fold(Wholes::NONE, Wholes::with)
 }
 
 /// The shards that have voters on other stores.

@@ -58,6 +58,7 @@ use quorate_storage::engine::{BatchSeq, Engine};
 
 use crate::host::Host;
 use crate::model::Model;
+use crate::model::wholes::GivenUp;
 use crate::outage::Outage;
 use crate::pending::search::Search;
 use crate::pending::waiters::{Bundle, NewWrite, PendingRead, PendingWrite, Waiter};
@@ -155,6 +156,8 @@ pub(crate) struct Replica {
     untrusted: Option<Untrusted>,
     /// Reads the mark of an earlier attempt to rebuild it (P3).
     pub(crate) earlier_mark: Search<Option<Term>>,
+    /// Reads which databases a forced recovery makes it give up, for an applied index and the databases that were named.
+    pub(crate) giving_up: Search<((Index, Wholes), GivenUp)>,
     pub(crate) lease: Lease,
     /// The last term in which it has given a read index to a follower (R5).
     shares_reads_in: Term,
@@ -206,6 +209,7 @@ impl Replica {
             stage: Stage::Serving,
             untrusted: None,
             earlier_mark: Search::default(),
+            giving_up: Search::default(),
             lease: Lease::default(),
             shares_reads_in: Term(0),
             addresses: BTreeMap::new(),

@@ -9,7 +9,7 @@
 //! | `log_hold` | holds the log that the receiver needs afterwards |
 
 mod cutting;
-mod excerpt;
+pub(crate) mod excerpt;
 mod log_hold;
 mod receive;
 mod send;

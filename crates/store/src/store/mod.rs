@@ -223,15 +223,17 @@ impl<E: Engine> Store<E> {
                         Instruction::Order(order) if !host.worker().has(order.shard) => host
                             .team
                             .tell(host.worker().of(order.shard), Note::Order(Box::new(order))),
-                        Instruction::Recover(recovery) if !host.worker().has(recovery.shard) => host
+                        Instruction::Recover(recovery, apart) if !host.worker().has(recovery.shard) => host
                             .team
-                            .tell(host.worker().of(recovery.shard), Note::Recover(recovery)),
+                            .tell(host.worker().of(recovery.shard), Note::Recover(recovery, apart)),
                         Instruction::FirstRegion(first) if !host.worker().has(first.shard) => {
                             host.pass(host.id(), PeerMessage::FirstRegion(first))
                         }
                         Instruction::FirstRegion(first) => first_region::create(host, shards, &first)?,
                         Instruction::Order(order) => take_order(host, shards, times, &order)?,
-                        Instruction::Recover(recovery) => recovery::recover(host, shards, times, &recovery)?,
+                        Instruction::Recover(recovery, apart) => {
+                            recovery::recover(host, shards, times, &recovery, apart)?
+                        }
                     }
                 }
             } else if !self.to_apply.has_work(&self.host.options)

@@ -1,6 +1,6 @@
 //! Handles messages of other nodes.
 
-use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request};
+use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, Wholes};
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
 use quorate_storage::engine::Engine;
@@ -208,7 +208,13 @@ impl<E: Engine> Store<E> {
             PeerMessage::Clients(_) | PeerMessage::Circuit(_) => {}
             PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
             PeerMessage::FirstRegion(first) => host.errands.instruct(Instruction::FirstRegion(first)),
-            PeerMessage::Recover(recovery) => host.errands.instruct(Instruction::Recover(recovery)),
+            PeerMessage::Recover(recovery) => host
+                .errands
+                .instruct(Instruction::Recover(recovery, Wholes::NONE)),
+            PeerMessage::RecoverWithout { recovery, databases } => {
+                host.errands
+                    .instruct(Instruction::Recover(recovery, Wholes(databases)));
+            }
         }
         Ok(())
     }

@@ -84,7 +84,7 @@ impl<E: Engine> Store<E> {
             Note::Replicas(changes) => self.neighbors_changed(&changes),
             Note::Report(report) => self.control.take_report(host, message.from, *report),
             Note::Order(order) => host.errands.instruct(Instruction::Order(*order)),
-            Note::Recover(recovery) => host.errands.instruct(Instruction::Recover(recovery)),
+            Note::Recover(recovery, apart) => host.errands.instruct(Instruction::Recover(recovery, apart)),
             Note::FollowerRead(read) => self.follower_reads.add(*read),
             Note::FollowerAnswer(id, outcome) => self.requests.follower_answered(host, id, outcome),
             Note::Birth(birth) => take_birth(host, &mut self.shards, *birth)?,

@@ -105,6 +105,7 @@ impl Worker {
             | PeerMessage::Survivors(_)
             | PeerMessage::Atomic(_)
             | PeerMessage::Recover(_)
+            | PeerMessage::RecoverWithout { .. }
             | PeerMessage::Users(_) => return Some(FIRST_WORKER),
             PeerMessage::PubSub(message) => {
                 return match &**message {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_proto::{
     Answer, Epoch, Order, Outcome, PeerMessage, Recovery, SessionTotals, ShardHeartbeat, Survivor, Topic,
-    Users,
+    Users, Wholes,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::BatchSeq;
@@ -60,7 +60,7 @@ pub(crate) enum Note {
     Report(Box<Report>),
     /// What the controller wants of a shard of the receiver.
     Order(Box<Order>),
-    Recover(Box<Recovery>),
+    Recover(Box<Recovery>, Wholes),
     FollowerRead(Box<FollowerRead>),
     /// The outcome of the read with this id; `None` if it is left to the leader.
     FollowerAnswer(u64, Option<Outcome>),
