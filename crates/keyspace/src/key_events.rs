@@ -68,6 +68,7 @@ impl Keys<'_, '_> {
         {
             return Ok(());
         }
+        self.use_clock_of(key);
         match self.load_even_expired(&self.home.data_key(key))? {
             Some(old) if old.has_ended(self.read_time()) => self.notify_expired(key),
             Some(old) => {

@@ -6,6 +6,7 @@ use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
+use crate::across::TransactionClock;
 use crate::collections::{Collection, Generations, generations_of};
 use crate::commands::{Failure, Stop};
 use crate::counts::KeyCounts;
@@ -33,6 +34,7 @@ pub struct Keys<'t, 'v> {
     /// The selected database, and where its keys lie.
     pub(crate) database: u8,
     pub(crate) home: Home,
+    /// At the coordinator, that of the shard whose key was named last.
     pub(crate) time: Time,
     pub(crate) generations: &'t mut Generations,
     /// Random numbers for commands that need some. They are the same on every replica.
@@ -51,6 +53,8 @@ pub struct Keys<'t, 'v> {
     pub(crate) counts_lookups: bool,
     /// Whether the rows of all shards are in view, as at the coordinator.
     pub(crate) spans_shards: bool,
+    /// At the coordinator, the times of the shards.
+    pub(crate) clock: Option<&'t TransactionClock<'t>>,
     /// Strings under this generation and later ones were made by the current entry or script.
     pub(crate) own_strings_from: u64,
     /// The bytes that are left for [`Keys::affords_upkeep`].
@@ -95,6 +99,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             counts: KeyCounts::default(),
             counts_lookups: false,
             spans_shards: false,
+            clock: None,
             own_strings_from: u64::MAX,
             upkeep_left: usize::MAX,
         }
@@ -122,6 +127,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             counts: KeyCounts::default(),
             counts_lookups: false,
             spans_shards: false,
+            clock: None,
             own_strings_from: u64::MAX,
             upkeep_left: usize::MAX,
         }
@@ -320,6 +326,7 @@ impl<'t, 'v> Keys<'t, 'v> {
     /// The value, if the key exists at the entry's time. Removes it if it has expired, so that the write cannot leave a
     /// stale entry in the expiry index either.
     pub(crate) fn load(&mut self, key: &[u8], at: &Bytes) -> Result<Option<Stored>, EngineError> {
+        self.use_clock_of(key);
         let Some(stored) = self.load_even_expired(at)? else {
             return Ok(None);
         };

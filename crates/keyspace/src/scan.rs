@@ -32,7 +32,7 @@ pub(super) fn scan(
     let slots = asked.from.slot..asked.end_slot;
     // The counts do not have what is not written yet.
     if slots.is_empty() || view.layer().is_some() {
-        return scan_home(view, home, time, asked);
+        return scan_home(view, home, |_| time, asked);
     }
     let counts_all =
         asked.count_only && asked.from.hash == 0 && asked.kind.is_none() && asked.pattern.is_none();
@@ -45,23 +45,23 @@ pub(super) fn scan(
         return Ok(page.into_answer(None));
     }
     match census::sparse_rows(view, spaces.sessions, home, asked.from, asked.end_slot)? {
-        Some(rows) => page_of(view, rows, home, time, asked),
-        None => scan_home(view, home, time, asked),
+        Some(rows) => page_of(view, rows, home, |_| time, asked),
+        None => scan_home(view, home, |_| time, asked),
     }
 }
 
-/// The same in the database that lies there.
+/// The same in the database that lies there. At the coordinator, keys have the times of their shards.
 pub(crate) fn scan_home(
     view: &dyn View,
     home: Home,
-    time: ReadTime,
+    time_of: impl Fn(&[u8]) -> ReadTime,
     asked: &ScanIn,
 ) -> Result<Answer, EngineError> {
     page_of(
         view,
         rows_of(view, home, asked.from, asked.end_slot),
         home,
-        time,
+        time_of,
         asked,
     )
 }
@@ -77,7 +77,7 @@ fn page_of(
     view: &dyn View,
     rows: Pairs<'_>,
     home: Home,
-    time: ReadTime,
+    time_of: impl Fn(&[u8]) -> ReadTime,
     asked: &ScanIn,
 ) -> Result<Answer, EngineError> {
     let mut page = Page::default();
@@ -93,7 +93,7 @@ fn page_of(
         }
         looked_at = looked_at.saturating_add(1);
         last = Some(position);
-        let stored = Stored::decode(&value)?;
+        let (stored, time) = (Stored::decode(&value)?, time_of(&key));
         if let Some(pattern) = &asked.pattern {
             view.charge(match_rows(pattern, &key))?;
         }

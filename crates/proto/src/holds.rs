@@ -7,7 +7,7 @@ use quorate_raft::{Index, Term};
 use quorate_request::{Address, Span};
 use quorate_storage::ShardId;
 
-use crate::codec::{DecodeError, Reader, Wire, only, wire};
+use crate::codec::{DecodeError, Fixed, Reader, Wire, only, wire};
 use crate::{Answer, Outcome, Publication, SessionWrite};
 
 wire! {
@@ -108,6 +108,15 @@ wire! {
         pub watched: Vec<(WatchedKey, u128)>,
         /// What [`BackupStep::Open`](crate::BackupStep::Open) answers, if a view was asked for.
         pub view: Option<Answer>,
+    }
+
+    /// The answer to a [`Hold`] from [`Feature::ShardClocks`](crate::Feature::ShardClocks) on.
+    #[derive(Clone, PartialEq, Debug)]
+    pub struct TimedHeld {
+        /// The answer of earlier versions. Since neither type reads bytes with more or less behind it, they cannot be confused.
+        pub held: Held,
+        /// The leader's wall clock when the slots were held, and all their earlier writes applied.
+        pub wall_ms: u64 as Fixed,
     }
 
     /// The part of a [`RowRange`] that was read.
@@ -297,7 +306,7 @@ macro_rules! in_bulk {
     )+};
 }
 
-in_bulk!(Held, Looked);
+in_bulk!(Held, TimedHeld, Looked);
 
 /// The newest version of the prepared row that this build reads, and the one it writes.
 const ROW_VERSION: u8 = 1;

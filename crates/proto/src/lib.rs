@@ -67,7 +67,7 @@ pub use heartbeat::{
 };
 pub use holds::{
     BatchId, FetchedRange, Finish, Held, Hold, HoldTicket, Look, LookMark, Looked, Prepare, PreparedAnswer,
-    Release, RowRange, SecondLook, WatchedKey,
+    Release, RowRange, SecondLook, TimedHeld, WatchedKey,
 };
 pub use key_events::KeyEvents;
 pub use library::{Library, LibraryFunction};

@@ -216,6 +216,8 @@ counts! {
         repeats: u64,
         /// Writes whose status was told.
         statuses: u64,
+        /// Locks that were seen to expire, and whose leader's clock was known.
+        locks_expired: u64,
         /// Faults that were aimed at a step of a batch.
         strikes: u64,
         /// Sets of keys, each with a history of its own.

@@ -141,6 +141,7 @@ fn assert_transactions_are_judged(summary: &Summary, runs: u64) {
         seen.watches_broken,
         seen.repeats,
         seen.statuses,
+        seen.locks_expired,
         seen.strikes,
     ];
     assert!(kinds.iter().all(|count| *count >= runs / 4), "{seen:?}");

@@ -13,6 +13,7 @@ use quorate_request::{Address, SLOTS};
 use quorate_shard::panics;
 use quorate_storage::engine::EngineError;
 
+use super::clocks::LocalTime;
 use super::fetched::{Fetched, Need};
 use super::likeness::Likeness;
 use super::rows::{FETCHED, FLUSHED, slot_of, space_of, with_space, without_space};
@@ -22,6 +23,7 @@ use super::whole::flushed_to;
 use crate::counts::KeyCounts;
 use crate::scripts::effects::{fit_an_entry, pack};
 use crate::scripts::{Runner, Setting};
+use crate::times::EntryTime;
 use crate::txn::Txn;
 use crate::{home, layout};
 
@@ -32,6 +34,10 @@ const LARGE_BYTES: usize = 32 << 20;
 
 /// A transaction that has missed in so many passes gets elements with their neighbors, and other guesses for keys in every second pass.
 const STALLS_MAX: u32 = 3;
+
+/// For a transaction that has missed in more passes, the batch's time advances only once it misses nothing. It may name its
+/// keys after the time, and would then miss other ones in each pass.
+const STALLS_WITH_NEW_TIME_MAX: u32 = 2;
 
 /// No more neighbors are fetched once the batch has so much.
 const AROUND_BYTES_MAX: usize = 128 << 20;
@@ -58,6 +64,8 @@ pub struct Draft {
     pub panics: Vec<EngineError>,
     written: Written,
     stalls: u32,
+    /// Whether the next transaction has run without a miss, but at a time that was outdated.
+    awaits_new_time: bool,
     reads: BTreeMap<Region, RowRange>,
 }
 
@@ -94,6 +102,19 @@ struct Trial {
 }
 
 impl Draft {
+    /// Gives the batch its time in each shard, which must precede a pass. Returns a slot of each shard that must first answer another
+    /// Hold, because its last answer was too slow to tell what its clock shows. Then this is to be called again.
+    pub fn choose_times(&mut self, now: LocalTime) -> Vec<u16> {
+        let may_advance = self.stalls <= STALLS_WITH_NEW_TIME_MAX || self.awaits_new_time;
+        let clocks = &mut self.fetched.clocks;
+        let unconfirmed = clocks.choose(now);
+        if unconfirmed.is_empty() && may_advance && clocks.is_outdated() {
+            clocks.advance();
+            return clocks.choose(now);
+        }
+        unconfirmed
+    }
+
     /// Runs the next transactions. Those behind the first one that misses run only to find their own misses.
     ///
     /// Returns the needs of each from that one on. It may not come to all of them.
@@ -105,7 +126,12 @@ impl Draft {
         runner: &mut dyn Runner,
     ) -> Vec<Vec<Need>> {
         setting.spaces = FETCHED.into();
-        setting.time.shard_ms = setting.time.shard_ms.max(self.fetched.shard_ms);
+        if let Some(LocalTime { wall_ms, .. }) = self.fetched.clocks.moment {
+            setting.time = EntryTime {
+                shard_ms: wall_ms,
+                wall_ms: Some(wall_ms),
+            };
+        }
         let mut view = PartialView::new(&self.fetched, self.written.generation, &signals.has_missed);
         view.may_ask_counts = setting.cluster_version >= Feature::LargeKeys.since();
         let mut txn = Txn::new(&view);
@@ -132,7 +158,17 @@ impl Draft {
             if is_stalled && self.fetched.bytes() < AROUND_BYTES_MAX {
                 view.read_around(self.stalls - STALLS_MAX);
             }
-            let needs = view.take_needs();
+            let mut needs = view.take_needs();
+            if missed.is_empty() && needs.is_empty() && self.fetched.clocks.is_outdated() {
+                // T6: it may have read a write from its own future.
+                self.awaits_new_time = true;
+                return vec![needs];
+            }
+            if missed.is_empty() && self.awaits_new_time {
+                // The new time has led it to other keys. That ends for certain only if their shards take no further write.
+                let slots = BTreeSet::from_iter(needs.iter().map(Need::slot));
+                needs.extend(slots.into_iter().map(|slot| Need::Shards(slot..slot + 1)));
+            }
             let counts = needs.is_empty() && missed.is_empty();
             if !counts {
                 missed.push(needs);
@@ -148,6 +184,7 @@ impl Draft {
                 }
                 if counts && (bytes <= LARGE_BYTES || self.written.ran.is_empty()) {
                     self.written.add(trial);
+                    self.awaits_new_time = false;
                     (self.written.bytes, self.stalls, self.refusal) = (bytes, 0, None);
                 }
             }
@@ -281,9 +318,17 @@ impl Trial {
             ..setting
         };
         view.omits_strings.set(transaction.omits_strings);
-        let result = match refusal {
-            Some(error) => Ok(Err(error)),
-            None => transaction.run((&mut txn, earlier, view), setting, runner),
+        view.clock.reset();
+        let result = loop {
+            let result = match refusal {
+                Some(error) => Ok(Err(error)),
+                None => transaction.run((&mut txn, earlier, view), setting, runner),
+            };
+            if view.has_needs() || !view.clock.has_told_wrong_time() {
+                break result;
+            }
+            txn = Txn::new(earlier);
+            counts.take();
         };
         let (mut effects, mut changes) = match result {
             Ok(Ok(effects)) => (effects, txn.into_batch().changes),

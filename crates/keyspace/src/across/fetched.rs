@@ -6,6 +6,7 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use quorate_proto::{Answer, Held, Hold, Outcome, RowRange, Session, SessionWrite, WatchedKey};
 
+use super::clocks::{ClockReading, Clocks};
 use super::rows;
 use crate::collections::Tree;
 use crate::layout::{self, DATABASES_SLOT};
@@ -98,8 +99,7 @@ pub struct Fetched {
     pub(super) verdicts: BTreeMap<WatchedKey, u128>,
     /// No collection of a held slot has a higher one.
     pub(super) generation: u64,
-    /// The latest of the shards' times.
-    pub(super) shard_ms: u64,
+    pub(super) clocks: Clocks,
     /// What the shards have answered that were asked for a view.
     pub(super) views: Vec<Answer>,
     bytes: usize,
@@ -108,14 +108,17 @@ pub struct Fetched {
 
 impl Fetched {
     /// Takes the answer to a request for these slots, or for all.
-    pub fn add(&mut self, slots: Option<&[u16]>, held: Held) {
+    pub fn add(&mut self, slots: Option<&[u16]>, held: Held, clock: ClockReading) {
         let span = held.span.slots();
+        let is_new = |slot: &u16| span.contains(slot) && !self.slots.contains(slot);
+        let has_new_slots =
+            self.whole_shard(span.start).is_none() && slots.is_none_or(|slots| slots.iter().any(is_new));
+        self.clocks.read(&held, clock, has_new_slots);
         match slots {
             Some(slots) => self.slots.extend(slots.iter().filter(|slot| span.contains(slot))),
             None => self.whole_shards.push(span),
         }
         self.generation = self.generation.max(held.generation);
-        self.shard_ms = self.shard_ms.max(held.shard_ms);
         for (row, value) in held.rows {
             self.note(&row, value.as_ref());
             self.rows.insert(row, value);

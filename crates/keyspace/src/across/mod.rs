@@ -7,11 +7,13 @@
 //! | --- | --- |
 //! | `transaction` | one request: what it is known to need, and how it runs |
 //! | `draft` | the passes over a batch, and what it will write |
+//! | `clocks` | the time that a batch has in each shard |
 //! | `fetched`, `rows` | what the shards have answered, and how their rows are named |
 //! | `view`, `likeness` | the fetched rows as commands read them, and the guesses for other keys |
 //! | `misses` | how a command ends at an element that is not fetched, and how the pass goes on |
 //! | `whole` | what commands can do only here: flush database 0, and move a collection to another slot |
 
+mod clocks;
 mod draft;
 mod fetched;
 mod likeness;
@@ -24,6 +26,8 @@ mod whole;
 use bytes::Bytes;
 use quorate_proto::Run;
 
+pub(crate) use clocks::TransactionClock;
+pub use clocks::{ClockReading, LocalTime};
 pub use draft::{Draft, Signals};
 pub use fetched::{Fetched, Need};
 pub(crate) use misses::{Undone, absent_if_missed, is_missed_element};

@@ -199,7 +199,7 @@ impl Transaction {
                     }
                 }
                 let verdicts = judge(earlier, view, setting, *watched_in, run)?;
-                let mut place = Place::across(*database);
+                let mut place = Place::across(*database, &view.clock);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
                     Some((reply, publications)) => (Answer::Reply(reply), publications),
                     None => return Ok(Err(TOO_MUCH)),
@@ -259,6 +259,7 @@ impl Transaction {
             .with_new_forms(setting.cluster_version >= quorate_proto::Feature::LargeKeys.since());
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
+        keys.clock = Some(&view.clock);
         keys.upkeep_left = scripts::effects::UPKEEP_BYTES_MAX;
         let (mut answers, mut deleted) = (Vec::new(), None);
         for (nth, (pair, known)) in pairs.iter().zip(known).enumerate() {

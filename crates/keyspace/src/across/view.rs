@@ -15,12 +15,14 @@ use quorate_proto::RowRange;
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
+use super::clocks::TransactionClock;
 use super::fetched::{Fetched, Need};
 use super::likeness::Likeness;
 use super::misses::{missed, missed_element};
 use super::rows::{FETCHED, FLUSHED, collection_of, space_of, with_space, without_space};
 use crate::census::Question;
 use crate::collections::Tree;
+use crate::times::EntryTime;
 use crate::{home, layout};
 
 /// A range that is missed is asked for with so many rows, and so many more for each that the pass has read there.
@@ -42,6 +44,7 @@ type Reads = (RowRange, Rc<Cell<u32>>);
 
 pub(super) struct PartialView<'a> {
     pub(super) fetched: &'a Fetched,
+    pub(super) clock: TransactionClock<'a>,
     /// The last generation that was given out.
     generation: u64,
     has_missed: &'a AtomicBool,
@@ -64,6 +67,7 @@ impl<'a> PartialView<'a> {
     pub(super) fn new(fetched: &'a Fetched, given: u64, has_missed: &'a AtomicBool) -> Self {
         Self {
             fetched,
+            clock: TransactionClock::new(&fetched.clocks),
             generation: given.max(fetched.generation),
             has_missed,
             omits_strings: Cell::default(),
@@ -210,7 +214,7 @@ impl<'a> PartialView<'a> {
         }
         let (mut slot, mut sum, mut miss) = (0, Some(0), None);
         while slot < SLOTS {
-            let asked = Question::for_slot(row, slot);
+            let asked = Question::for_slot(row, slot, self.clock.of(slot).map(EntryTime::read));
             slot = match self.fetched.whole_shard(slot) {
                 _ if row[0] == home::COUNT => SLOTS,
                 Some(slots) => slots.end,

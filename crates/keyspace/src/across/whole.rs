@@ -4,12 +4,12 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair};
 
 use super::rows::{FETCHED, FLUSHED};
-use crate::collections::generation_places;
+use crate::collections::{Collection as _, FIELD_DEADLINE_MS_MAX, Hash, generation_places};
 use crate::home::Home;
 use crate::keys::Keys;
 use crate::layout::{Space, prefix_of, slot_of};
 use crate::txn::Order;
-use crate::value::Stored;
+use crate::value::{Clock, Stored};
 
 /// The space that a row of kind [`FLUSHED`] names.
 pub(super) fn flushed_to(value: Option<&Bytes>) -> Space {
@@ -33,6 +33,7 @@ impl Keys<'_, '_> {
     }
 
     /// Copies the elements of a key of any database, and returns the value with which the key `to` of this one has them.
+    /// If the two shards' clocks differ, the key and its fields keep the time that they have left, not their deadlines (T7).
     pub(crate) fn copy_elements(
         &mut self,
         (home, from): (Home, &[u8]),
@@ -40,6 +41,22 @@ impl Keys<'_, '_> {
         stored: &Stored,
     ) -> Result<Stored, EngineError> {
         let (mut copy, slot) = (stored.clone(), slot_of(to));
+        let (before, after) = (self.read_time_of(home, from), self.read_time_of(self.home, to));
+        let ahead_ms = after.wall_ms.wrapping_sub(before.wall_ms).cast_signed();
+        let key_ahead_ms = match stored.clock {
+            Clock::Wall => ahead_ms,
+            Clock::Shard => after.shard_ms.wrapping_sub(before.shard_ms).cast_signed(),
+        };
+        let shift = |at_ms: u64| {
+            at_ms
+                .saturating_add_signed(key_ahead_ms)
+                .min(i64::MAX.cast_unsigned())
+        };
+        copy.deadline_ms = stored.deadline_ms.map(shift);
+        if ahead_ms != 0 && stored.field_times().is_some() {
+            copy.payload = self.copy_fields((home, from), to, stored, ahead_ms)?;
+            return Ok(copy);
+        }
         for (at, old) in generation_places(stored) {
             let [start, end] =
                 [old, old + 1].map(|generation| home.element_key(slot_of(from), generation, &[]));
@@ -57,5 +74,28 @@ impl Keys<'_, '_> {
             copy.payload = [&copy.payload[..at], &new.to_le_bytes(), behind].concat().into();
         }
         Ok(copy)
+    }
+
+    /// Builds a hash anew for the key `to`, with the deadlines of its fields so much later. Returns its payload.
+    fn copy_fields(
+        &mut self,
+        (home, from): (Home, &[u8]),
+        to: &[u8],
+        stored: &Stored,
+        ahead_ms: i64,
+    ) -> Result<Bytes, EngineError> {
+        let hash = Hash::decode(&stored.payload, slot_of(from))?;
+        let selected = std::mem::replace(&mut self.home, home);
+        let fields: Result<Vec<_>, _> = hash.iter(self).collect();
+        self.home = selected;
+        self.use_clock_of(to);
+        let shift = |at_ms: u64| at_ms.saturating_add_signed(ahead_ms).min(FIELD_DEADLINE_MS_MAX);
+        let (mut copy, mut payload) = (Hash::default(), Vec::new());
+        for mut field in fields? {
+            field.deadline_ms = field.deadline_ms.map(shift);
+            copy.restore(self, slot_of(to), field)?;
+        }
+        copy.encode(&mut payload);
+        Ok(payload.into())
     }
 }

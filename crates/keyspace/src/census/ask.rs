@@ -46,7 +46,6 @@ pub(crate) fn live(
 /// The same for the selected database, with what was written and is not settled yet.
 pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineError> {
     let (home, time) = (keys.home, keys.read_time());
-    let (start, end) = home.scan_range(Default::default(), SLOTS);
     let mut settled: &dyn View = &*keys.txn;
     while let Some((beneath, _)) = settled.layer() {
         settled = beneath;
@@ -61,12 +60,21 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
         None
     };
     let Some(mut count) = count else { return Ok(None) };
-    count += keys.txn.surplus(&Counted {
-        start: &start,
-        end: &end,
-        counts: &|value| Ok(is_listed(&Stored::decode(value)?, time)),
-        version: [time.shard_ms, time.wall_ms],
-    })?;
+    for (slots, time) in keys.read_times() {
+        let (start, end) = home.scan_range(
+            ScanPosition {
+                slot: slots.start,
+                hash: 0,
+            },
+            slots.end,
+        );
+        count += keys.txn.surplus(&Counted {
+            start: &start,
+            end: &end,
+            counts: &|value| Ok(is_listed(&Stored::decode(value)?, time)),
+            version: [time.shard_ms, time.wall_ms],
+        })?;
+    }
     // It is below zero only where the coordinator has guessed rows, and then it is not used.
     Ok(Some(count.max(0) as u64))
 }

@@ -45,11 +45,13 @@ impl Question {
         })
     }
 
-    /// The same row, for the shard that has this slot.
-    pub(crate) fn for_slot(row: &[u8], slot: u16) -> Bytes {
-        [&row[..1], &slot.to_be_bytes(), &row[1 + size_of::<u16>()..]]
-            .concat()
-            .into()
+    /// The same row, for the shard that has this slot, and with that shard's time if it is known.
+    pub(crate) fn for_slot(row: &[u8], slot: u16, time: Option<ReadTime>) -> Bytes {
+        let mut row = [&row[..1], &slot.to_be_bytes(), &row[1 + size_of::<u16>()..]].concat();
+        if let (Some(time), Some(end)) = (time, row.last_chunk_mut::<16>()) {
+            end.copy_from_slice([time.shard_ms, time.wall_ms].map(u64::to_be_bytes).as_flattened());
+        }
+        row.into()
     }
 
     pub(crate) fn value_of(keys: i64) -> Bytes {

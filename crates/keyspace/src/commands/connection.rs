@@ -58,9 +58,10 @@ fn ping(_keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
 
 /// The time stands still while they run.
 fn time(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let now_ms = keys.transaction_ms();
     reply.array(2);
-    reply.bulk((keys.now_ms() / 1000).to_string().as_bytes());
-    reply.bulk((keys.now_ms() % 1000 * 1000).to_string().as_bytes());
+    reply.bulk((now_ms / 1000).to_string().as_bytes());
+    reply.bulk((now_ms % 1000 * 1000).to_string().as_bytes());
     Ok(())
 }
 

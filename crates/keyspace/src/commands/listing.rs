@@ -63,7 +63,12 @@ fn page(keys: &Keys<'_, '_>, asked: &ScanIn) -> Result<(Option<ScanPosition>, Ve
     if keys.database == 0 && !keys.spans_shards {
         return Err(SPREAD.into());
     }
-    match scan_home(keys.txn, keys.home, keys.read_time(), asked)? {
+    match scan_home(
+        keys.txn,
+        keys.home,
+        |key| keys.read_time_of(keys.home, key),
+        asked,
+    )? {
         Answer::Page { next, keys, count } => Ok((next, keys, count)),
         other => unreachable!("a scan answers {other:?}"),
     }

@@ -200,6 +200,13 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     if keys.is_corrected {
         unmark(args.to_mut());
     }
+    // A relative deadline is worked out before its key is looked up.
+    if keys.clock.is_some()
+        && let (at @ 1.., ..) = spec.key_range()
+        && let Some(key) = args.get(at as usize)
+    {
+        keys.use_clock_of(key);
+    }
     keys.counts_lookups = !spec.writes && !spec.is_inner;
     let done = spec.call(keys, &Args(&args), reply).and_then(|()| {
         // Late in a transaction, refusing a reply that is shorter than the refusal would save nothing.

@@ -17,6 +17,7 @@ pub use call::{ScriptCall, ScriptMode, chain_of, join_chain, scripted};
 pub use effects::{ENTRY_BYTES_MAX, apply};
 
 use self::effects::{Gauge, UPKEEP_BYTES_MAX};
+use crate::across::TransactionClock;
 use crate::across::Undone;
 use crate::collections::Generations;
 use crate::commands::{self, Receivers, Stop, functions};
@@ -100,11 +101,13 @@ pub struct Shard<'t, 'v> {
 
 /// Where commands run.
 #[derive(Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct Place<'c> {
     /// The selected one.
     database: u8,
     /// The slot by which they were routed; `None` at the coordinator.
     slot: Option<u16>,
+    /// At the coordinator, the times of the shards.
+    clock: Option<&'c TransactionClock<'c>>,
     /// Whether a script has found that it needs the coordinator.
     is_left: bool,
     /// Those of [`Keys`], from one command to the next.
@@ -112,11 +115,16 @@ pub(crate) struct Place {
     upkeep_left: usize,
 }
 
-impl Place {
-    pub(crate) fn across(database: u8) -> Self {
+impl<'c> Place<'c> {
+    pub(crate) fn across(database: u8, clock: &'c TransactionClock<'c>) -> Self {
+        Self::new(database, None, Some(clock))
+    }
+
+    fn new(database: u8, slot: Option<u16>, clock: Option<&'c TransactionClock<'c>>) -> Self {
         Self {
             database,
-            slot: None,
+            slot,
+            clock,
             is_left: false,
             own_strings_from: u64::MAX,
             upkeep_left: UPKEEP_BYTES_MAX,
@@ -227,10 +235,7 @@ pub fn run(
     runner: &mut dyn Runner,
 ) -> Result<Option<Ran>, EngineError> {
     let mut txn = Txn::new(state);
-    let mut place = Place {
-        slot: Some(slot),
-        ..Place::across(database)
-    };
+    let mut place = Place::new(database, Some(slot), None);
     let ran = run_on(
         &mut txn,
         setting,
@@ -262,7 +267,7 @@ pub fn run(
 pub(crate) fn run_on(
     txn: &mut Txn<'_>,
     setting: Setting<'_>,
-    place: &mut Place,
+    place: &mut Place<'_>,
     (watched_in, verdicts): (u8, &[(Bytes, u128)]),
     run: &Run,
     runner: &mut dyn Runner,
@@ -349,7 +354,7 @@ fn step<T>(
     txn: &mut Txn<'_>,
     publications: &mut Vec<Publication>,
     setting: Setting<'_>,
-    place: &mut Place,
+    place: &mut Place<'_>,
     seed: u64,
     work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
 ) -> Result<Result<T, Vec<u8>>, EngineError> {
@@ -369,6 +374,7 @@ fn step<T>(
     keys.own_strings_from = place.own_strings_from;
     keys.upkeep_left = place.upkeep_left;
     keys.spans_shards = place.slot.is_none();
+    keys.clock = place.clock;
     if place.database > 0 || keys.spans_shards {
         keys.enter(place.database)?;
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_keyspace::across::{Draft, Need, Signals, Transaction};
+use quorate_keyspace::across::{ClockReading, Draft, LocalTime, Need, Signals, Transaction};
 use quorate_keyspace::batches::Fetcher;
 use quorate_keyspace::scripts::{self, Runner, ScriptCall, Setting, Shard};
 use quorate_keyspace::{EntryTime, KeyEvents, Space, Spaces, Txn, census};
@@ -166,7 +166,7 @@ impl Part {
         )
     }
 
-    fn fetch(&self, needs: &[Need], draft: &mut Draft) {
+    fn fetch(&self, needs: &[Need], draft: &mut Draft, wall_ms: u64) {
         let (at, batch, ticket) = self.names();
         let mut hold = Hold::new(at, batch, None);
         for need in needs.iter().filter(|need| self.slots.contains(&need.slot())) {
@@ -189,7 +189,14 @@ impl Part {
             view: None,
         };
         if hold.is_whole || !hold.slots.is_empty() {
-            draft.fetched.add((!hold.is_whole).then_some(&hold.slots), held);
+            let clock = ClockReading {
+                wall_ms,
+                asked_us: 0,
+                answered_us: 0,
+            };
+            draft
+                .fetched
+                .add((!hold.is_whole).then_some(&hold.slots), held, clock);
         }
     }
 
@@ -267,6 +274,11 @@ impl Shards {
             self.passes += 1;
             let left = &transactions[draft.count()..];
             assert!(self.passes < 300, "no end: {:?}", left[0]);
+            let now = LocalTime {
+                mono_us: 0,
+                wall_ms: self.now_ms,
+            };
+            assert!(draft.choose_times(now).is_empty(), "answers take no time");
             let mut scripts = Scripts::default();
             let pass = |mut setting: Setting<'_>| {
                 setting.cluster_version = self.cluster_version;
@@ -282,7 +294,9 @@ impl Shards {
                 return draft;
             }
             while !needs.is_empty() {
-                self.parts.iter().for_each(|part| part.fetch(&needs, &mut draft));
+                self.parts
+                    .iter()
+                    .for_each(|part| part.fetch(&needs, &mut draft, self.now_ms));
                 needs.retain_mut(|need| draft.fetched.lacks(need));
             }
         }

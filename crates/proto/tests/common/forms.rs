@@ -230,5 +230,6 @@ pub(crate) const FORMS: &[Form] = &[
     },
     row!("prepared row", Prepare, prepare),
     row!("answer to a hold", Held, held),
+    row!("answer to a hold, with the clock", TimedHeld, timed_held),
     row!("answer to a look", Looked, looked),
 ];

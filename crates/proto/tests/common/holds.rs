@@ -126,6 +126,12 @@ impl Gen {
             view: None,
         }
     }
+    pub(crate) fn timed_held(&mut self) -> TimedHeld {
+        TimedHeld {
+            held: self.held(),
+            wall_ms: self.u64(),
+        }
+    }
     pub(crate) fn looked(&mut self) -> Looked {
         Looked {
             mark: self.look_mark(),

@@ -19,6 +19,8 @@ pub(crate) struct Clock {
     origin_us: u64,
     origin_mono_us: u64,
     origin_wall_us: i64,
+    /// How often it was set, or has changed its rate.
+    changes: u64,
 }
 
 impl Clock {
@@ -31,6 +33,7 @@ impl Clock {
             origin_us: 0,
             origin_mono_us: 0,
             origin_wall_us: WALL_START_MS * 1000 + rng.below(200_000) as i64 - 100_000,
+            changes: 0,
         };
         clock.drift(0, rng);
         clock.boot(0, rng);
@@ -57,6 +60,7 @@ impl Clock {
         self.origin_mono_us += passed;
         self.origin_wall_us += passed as i64;
         self.rate_ppm = rate_ppm;
+        self.changes += 1;
     }
 
     /// The machine booted: its monotonic clock starts anew.
@@ -68,11 +72,13 @@ impl Clock {
     /// The wall clock is set forward or back.
     pub(crate) fn jump(&mut self, by_ms: i64) {
         self.origin_wall_us += by_ms * 1000;
+        self.changes += 1;
     }
 
     /// The monotonic clock skips so much time that did not pass.
     pub(crate) fn skip(&mut self, by_us: u64) {
         self.origin_mono_us += by_us;
+        self.changes += 1;
     }
 
     /// Both clocks stand still for so long, as those of a virtual machine that its host has paused.
@@ -92,6 +98,11 @@ impl Clock {
     /// Sets the wall clock to the true time.
     pub(crate) fn set_wall_right(&mut self, now_us: u64) {
         self.origin_wall_us = WALL_START_MS * 1000 + now_us as i64 - self.passed(now_us) as i64;
+    }
+
+    /// How often it has changed so far, and its rate. `None` while it stands still.
+    pub(crate) fn pace(&self, now_us: u64) -> Option<(u64, i64)> {
+        (self.origin_us <= now_us).then_some((self.changes, self.rate_ppm))
     }
 
     /// What it shows as passed since the origin.

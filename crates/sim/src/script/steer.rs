@@ -178,6 +178,14 @@ impl World {
         self.cluster.nodes[node].pause_machine(&mut self.cluster.sim, for_us);
     }
 
+    /// All wall clocks show the true time from now on. At the start they differ by up to 200 ms, and drift.
+    pub fn set_clocks_right(&mut self) {
+        for node in 0..self.cluster.nodes.len() {
+            self.cluster.nodes[node].clock.settle(self.cluster.sim.now_us);
+            self.set_clock_rate(node, 0);
+        }
+    }
+
     /// Sets a node's wall clock forward or back.
     pub fn jump_wall_clock(&mut self, node: usize, by_ms: i64) {
         self.cluster.nodes[node].clock.jump(by_ms);

@@ -8,6 +8,7 @@ use quorate_client_core::resp::Reply;
 
 use super::commands::{Command, KeySet, Words};
 use super::draw::Draw;
+use super::locks::LeaderClock;
 use super::serial::{Outcome, Record};
 use crate::counts::TransactionCounts;
 use crate::plan::TransactionPlan;
@@ -25,6 +26,10 @@ pub(super) enum Wish {
     },
     /// A connection to any node, in place of the one that it has.
     Connect,
+    /// The clock of this slot's leader, in [`Shared::leader_clock`].
+    ReadClock {
+        slot: u16,
+    },
     /// The replies to these commands. It gets fewer if the connection breaks or its patience ends.
     Ask {
         lines: Vec<Words>,
@@ -38,6 +43,7 @@ pub(super) struct Shared {
     pub(super) wish: Option<Wish>,
     /// For the program that is being resumed, with the times of arrival.
     pub(super) replies: Option<Vec<(u64, Reply)>>,
+    pub(super) leader_clock: Option<LeaderClock>,
     pub(super) draw: Draw,
     pub(super) records: Vec<Record>,
     pub(super) counts: TransactionCounts,
@@ -60,6 +66,7 @@ impl Desk {
             is_healing: false,
             wish: None,
             replies: None,
+            leader_clock: None,
             set: KeySet {
                 first_tag: rng.below(1_000) as usize,
                 number: 0,

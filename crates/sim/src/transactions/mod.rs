@@ -5,11 +5,13 @@
 //! | `commands`, `draw` | what is sent |
 //! | `programs`, `client`, `desk` | who sends it, and how |
 //! | `model`, `serial` | what clients are promised |
+//! | `locks` | by which clock keys expire |
 
 mod client;
 mod commands;
 mod desk;
 mod draw;
+mod locks;
 mod model;
 mod programs;
 mod serial;
@@ -63,6 +65,7 @@ impl Transactions {
         if desk.plan.writers > 0 {
             all.begin(cluster, programs::reader(desk.clone()));
             all.begin(cluster, programs::reader(desk.clone()));
+            all.begin(cluster, locks::lock_holder(desk.clone()));
             all.begin(cluster, programs::operator(desk));
         }
         all
@@ -135,6 +138,10 @@ impl Transactions {
         let wish = self.desk.shared().wish.take();
         let waits_us = match wish {
             Some(Wish::Sleep { us }) => Some(us),
+            Some(Wish::ReadClock { slot }) => {
+                self.desk.shared().leader_clock = locks::LeaderClock::read(cluster, slot);
+                Some(0)
+            }
             Some(Wish::Connect) => {
                 if let Some(old) = program.connection {
                     cluster.close_connection(old);

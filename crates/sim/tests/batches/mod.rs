@@ -23,6 +23,7 @@ macro_rules! scenes {
 }
 
 mod clients;
+mod clocks;
 mod decisions;
 mod holds;
 mod links;
@@ -44,6 +45,7 @@ pub(crate) fn run(seed: u64) -> Played {
         messages::SCENES,
         links::SCENES,
         panics::SCENES,
+        clocks::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

@@ -128,6 +128,10 @@ impl Stage {
         Sent(connection, before + lines.len())
     }
 
+    pub(super) fn is_answered(&self, Sent(connection, count): Sent) -> bool {
+        self.world.replies(connection).len() >= count
+    }
+
     /// The reply to the last command.
     pub(super) fn reply(&mut self, Sent(connection, count): Sent) -> Result<String, Violation> {
         self.world

@@ -58,6 +58,8 @@ impl ShardState<'_> {
 pub(crate) struct Context<'a, E: Engine> {
     pub(crate) shard: ShardState<'a>,
     pub(crate) times: Times,
+    /// The version of the cluster that is in force.
+    pub(crate) cluster_version: u16,
     /// To read, and to take views of.
     pub(crate) engine: &'a E,
     pub(crate) services: &'a mut Services<E>,

@@ -27,6 +27,7 @@ impl<E: Engine> Store<E> {
         let context = Context {
             shard,
             times,
+            cluster_version: self.host.version.in_force(),
             engine: &self.host.engine,
             services: &mut self.services,
             machine: self.control.machine(),

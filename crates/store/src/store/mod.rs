@@ -328,7 +328,7 @@ impl<E: Engine> Store<E> {
                 continue;
             }
             if coordinator::io::REQUESTS.contains(&reply.0.0) {
-                self.coordinator.answered(reply.0, &reply.1);
+                self.coordinator.answered(times, reply.0, &reply.1);
                 continue;
             }
             if reply.0 == collector::REQUEST {

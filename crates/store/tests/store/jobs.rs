@@ -1,7 +1,7 @@
 //! What happens between the view of a read and the end of its job (rules J).
 
 use bytes::Bytes;
-use quorate_proto::{Answer, ForwardBody, Held, Library, Look, Looked, Query, Reply, Run, SecondLook, Wait};
+use quorate_proto::{Answer, ForwardBody, Library, Look, Looked, Query, Reply, Run, SecondLook, Wait};
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{ClientOutcome, Job, JobKind, ReadFrom, Refusal, kv};
 
@@ -117,7 +117,7 @@ fn a_hold_outlasts_the_job_that_fetches_its_rows(scene: &mut Scene) {
     assert_eq!(scene.ask([put("a", "2")]), []);
     assert_eq!(scene.after(20), []);
     scene.end_jobs(scene.leader, jobs);
-    assert_eq!(Held::of(&scene.ask([])[0]).unwrap().rows, [string("a", "1")]);
+    assert_eq!(held_in(&scene.ask([])[0]).rows, [string("a", "1")]);
     assert_eq!(scene.after(6), [OK], "now the coordinator is silent");
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_proto::{
     Answer, BatchId, CLUSTER_VERSION_MAX, Command, ExpireCondition, Expiry, Finish, ForwardBody, Held, Hold,
-    HoldTicket, Manage, Op, PeerMessage, Prepare, Query, Release, Run, Session, SplitIds,
+    HoldTicket, Manage, Op, PeerMessage, Prepare, Query, Release, Run, Session, SplitIds, TimedHeld,
 };
 use quorate_raft::{MessageBody, Payload, ReplicaId, Term};
 use quorate_request::Address;
@@ -146,7 +146,7 @@ impl Scene {
     pub(super) fn held(&mut self, hold: Hold) -> Held {
         let answers = self.ask([asking(hold)]);
         assert_eq!(answers.len(), 1, "{answers:?}");
-        Held::of(&answers[0]).unwrap()
+        held_in(&answers[0])
     }
 
     /// Holds `a`, and returns the Prepare that sets it to 10.
@@ -320,4 +320,9 @@ pub(super) fn command(words: &[&'static str]) -> Run {
 
 pub(super) fn value(text: &'static str) -> Answer {
     Answer::Bulk(text.into())
+}
+
+/// The answer to a Hold, in the newest version of the cluster.
+pub(super) fn held_in(answer: &Answer) -> Held {
+    TimedHeld::of(answer).unwrap().held
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorate_keyspace::across::{Draft, Signals};
-use quorate_proto::{Answer, BatchId, CommandError, Held, Outcome, Work};
+use quorate_keyspace::across::{ClockReading, Draft, LocalTime, Signals};
+use quorate_proto::{Answer, BatchId, CommandError, Held, Outcome, TimedHeld, Work};
 
 use super::decisions::Decisions;
 use super::io::{Outbox, Surroundings};
@@ -13,6 +13,7 @@ use super::pass::{Pass, Passed};
 use super::queue::{Member, Queue};
 use super::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, Refusal};
+use crate::time::Times;
 
 /// After so many passes the transactions that have run wait for the others no longer.
 const SHARED_PASSES_MAX: u32 = 8;
@@ -47,8 +48,10 @@ pub(super) struct Batch {
     pub(super) draft: Box<Draft>,
     participants: Participants,
     phase: Phase,
-    /// The time of its commands, and the monotonic one, from its first pass on.
-    began: Option<(u64, u64)>,
+    /// When its first pass began, by the monotonic clock.
+    began_us: Option<u64>,
+    /// When the Holds that it waits for were sent. It sends no others until all are answered.
+    asked_us: u64,
     passes: u32,
     /// Whether it will still take the transactions that come while it waits for its first holds.
     is_open: bool,
@@ -89,7 +92,8 @@ impl Batch {
             draft: Box::default(),
             participants: Participants::new(id, now_us),
             phase: Phase::Holding,
-            began: None,
+            began_us: None,
+            asked_us: now_us,
             passes: 0,
             is_open: true,
             is_killed: false,
@@ -178,6 +182,7 @@ impl Batch {
                 self.refuse_next(TOO_MANY_PASSES);
             }
         }
+        self.asked_us = around.times.mono_us;
         self.fetch(around, queue, ahead, out);
         if !self.participants.have_answered() {
             return;
@@ -234,11 +239,15 @@ impl Batch {
         first_ms.max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX)
     }
 
+    /// Begins a pass, unless the clock of a shard must be read again first.
     fn begin_pass(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
-        // Keys may be named after the time, so with a new one each pass would miss others.
-        let (wall_ms, _) = *self
-            .began
-            .get_or_insert((around.times.wall_ms, around.times.mono_us));
+        let Times { mono_us, wall_ms } = around.times;
+        let unconfirmed = self.draft.choose_times(LocalTime { mono_us, wall_ms });
+        if !unconfirmed.is_empty() {
+            let patience_ms = self.patience_ms(around);
+            return self.participants.ask_for_clocks(&unconfirmed, patience_ms, out);
+        }
+        self.began_us.get_or_insert(mono_us);
         let (signals, left) = (Signals::default(), &self.members[self.draft.count()..]);
         out.output.passes.push(Pass {
             batch: self.id,
@@ -283,7 +292,7 @@ impl Batch {
     }
 
     /// Takes the outcome of a Hold for these slots, or for all.
-    pub(super) fn held(&mut self, slot: u16, slots: Option<&[u16]>, outcome: &ClientOutcome) {
+    pub(super) fn held(&mut self, times: Times, slot: u16, slots: Option<&[u16]>, outcome: &ClientOutcome) {
         let ClientOutcome::Done(answer) = outcome else {
             return self.fail(End::Silent(slot));
         };
@@ -295,11 +304,19 @@ impl Batch {
             }
             return self.fail(End::Refused);
         }
-        let Some(held) = Held::of(answer).filter(|held| self.participants.join(held)) else {
+        let timed = TimedHeld::of(answer).map(|TimedHeld { held, wall_ms }| (held, wall_ms, self.asked_us));
+        // In earlier versions of the cluster a leader does not report its clock, and this node's stands for it.
+        let timed = timed.or_else(|| Some((Held::of(answer)?, times.wall_ms, times.mono_us)));
+        let Some((held, wall_ms, asked_us)) = timed.filter(|(held, ..)| self.participants.join(held)) else {
             return self.fail(End::Refused);
         };
         self.participants.succeeded(slot);
-        self.draft.fetched.add(slots, held);
+        let clock = ClockReading {
+            wall_ms,
+            asked_us,
+            answered_us: times.mono_us,
+        };
+        self.draft.fetched.add(slots, held, clock);
     }
 
     /// Takes the outcome of a Prepare or a Release.
@@ -323,7 +340,7 @@ impl Batch {
     }
 
     fn has_run_for(&self, us: u64, now_us: u64) -> bool {
-        self.began.is_some_and(|(_, began_us)| now_us >= began_us + us)
+        self.began_us.is_some_and(|began_us| now_us >= began_us + us)
     }
 
     fn fail(&mut self, end: End) {

@@ -34,6 +34,7 @@ use self::queue::{Member, Queue};
 use self::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, RequestId};
 use crate::pending::search::Searcher;
+use crate::time::Times;
 
 /// Each worker has one, which is idle unless a replica of that worker leads the coordinator's shard.
 #[derive(Default)]
@@ -165,14 +166,14 @@ impl Coordinator {
     }
 
     /// Takes the outcome of one of its requests.
-    pub(crate) fn answered(&mut self, id: RequestId, outcome: &ClientOutcome) {
+    pub(crate) fn answered(&mut self, times: Times, id: RequestId, outcome: &ClientOutcome) {
         let Some((slot, purpose)) = self.out.asked.remove(&id) else {
             return;
         };
         let is_ok = *outcome == ClientOutcome::Done(Answer::Ok);
         match (purpose, &mut self.batch) {
             (Purpose::Hold(id, slots), Some(batch)) if batch.id == id => {
-                batch.held(slot, slots.as_deref(), outcome);
+                batch.held(times, slot, slots.as_deref(), outcome);
             }
             (Purpose::Vote(id), Some(batch)) if batch.id == id => batch.voted(slot, outcome, &mut self.out),
             (Purpose::Probe(shard), _) if is_ok => _ = self.queue.silent.remove(&shard),

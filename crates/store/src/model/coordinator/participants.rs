@@ -97,6 +97,18 @@ impl Participants {
         );
     }
 
+    /// Sends a Hold that asks for nothing to the held shard of each slot, for the clock in its answer.
+    pub(super) fn ask_for_clocks(&mut self, slots: &[u16], patience_ms: u32, out: &mut Outbox) {
+        for slot in slots {
+            let ticket = self.of(*slot).map(|(_, ticket)| *ticket);
+            self.hold(
+                Hold::new(Address::from_slot(*slot), self.batch, ticket),
+                patience_ms,
+                out,
+            );
+        }
+    }
+
     /// Takes a ticket. Returns false if one of its slots was held under another, which is then broken (C3).
     pub(super) fn join(&mut self, held: &Held) -> bool {
         let new = (held.span.slots(), held.ticket);

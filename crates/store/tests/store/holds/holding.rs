@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_proto::Answer::Int;
-use quorate_proto::{ForwardBody, Held, Hold, Op, Prepare, Query, Run, ScanPosition, Wait};
+use quorate_proto::{ForwardBody, Hold, Op, Prepare, Query, Run, ScanPosition, Wait};
 use quorate_store::{ClientOutcome, ReadFrom, Refusal};
 
 use super::scene::*;
@@ -111,10 +111,7 @@ fn a_hold_waits_for_earlier_writes_and_not_for_later_ones(scene: &mut Scene) {
     scene.stall(false);
     let answers = scene.ask([]);
     assert_eq!((answers.len(), &answers[0]), (2, &Int(3)));
-    assert_eq!(
-        Held::of(&answers[1]).unwrap().rows,
-        [string("a", "1"), string("b", "3")]
-    );
+    assert_eq!(held_in(&answers[1]).rows, [string("a", "1"), string("b", "3")]);
 }
 
 fn a_hold_waits_until_an_earlier_read_has_removed_an_expired_key(scene: &mut Scene) {
@@ -127,7 +124,7 @@ fn a_hold_waits_until_an_earlier_read_has_removed_an_expired_key(scene: &mut Sce
     scene.stall(false);
     let answers = scene.ask([]);
     assert_eq!(answers[..2], [Int(1), NIL]);
-    assert_eq!(Held::of(&answers[2]).unwrap().rows, [(row("a"), None)]);
+    assert_eq!(held_in(&answers[2]).rows, [(row("a"), None)]);
 }
 
 fn silence_breaks_a_ticket_for_good(scene: &mut Scene) {
@@ -154,7 +151,7 @@ fn silence_breaks_a_ticket_for_good(scene: &mut Scene) {
 fn a_newer_batch_breaks_a_hold(scene: &mut Scene) {
     let prepare = scene.hold_a(1);
     let answers = scene.ask([incr("a"), asking(hold(3, &["a"]))]);
-    assert_eq!(Held::of(&answers[1]).unwrap().rows, [string("a", "2")]);
+    assert_eq!(held_in(&answers[1]).rows, [string("a", "2")]);
     assert_eq!(
         scene.ask([preparing(prepare), asking(hold(2, &["b"]))]),
         [NIL, NIL]

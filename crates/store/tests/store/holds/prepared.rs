@@ -2,7 +2,7 @@
 
 use quorate_proto::Answer::{Int, NeverRuns};
 use quorate_proto::{
-    ForwardBody, Held, Hold, Op, Outcome, Prepare, PreparedAnswer, Publication, Query, Session, SessionWrite,
+    ForwardBody, Hold, Op, Outcome, Prepare, PreparedAnswer, Publication, Query, Session, SessionWrite,
     Split, Topic, TopicKind, Wait,
 };
 use quorate_raft::ReplicaId;
@@ -45,7 +45,7 @@ fn only_its_own_finish_ends_a_prepared_batch(scene: &mut Scene) {
     // The parked write goes before the next batch, although it came later.
     let answers = scene.ask([commit(2)]);
     assert_eq!(answers[..2], [OK, Int(11)]);
-    assert_eq!(Held::of(&answers[2]).unwrap().rows, [string("a", "11")]);
+    assert_eq!(held_in(&answers[2]).rows, [string("a", "11")]);
     assert_eq!(
         scene.ask([abort(3), preparing(prepare), commit(2)]),
         [OK, NIL, OK]

@@ -143,7 +143,7 @@ fn a_watch_is_judged_under_the_hold(scene: &mut Scene) {
         put("b", "2"),
     ]);
     assert_eq!(answers.len(), 2);
-    let verdicts = Held::of(&answers[1]).unwrap().watched;
+    let verdicts = held_in(&answers[1]).watched;
     assert_eq!(
         [0, 1].map(|at| verdicts[at].1 == kv::watches::BROKEN),
         [true, false]

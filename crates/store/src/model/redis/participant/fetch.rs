@@ -3,7 +3,7 @@
 use quorate_keyspace::ReadTime;
 use quorate_keyspace::backup::Cursor;
 use quorate_keyspace::batches::Fetcher;
-use quorate_proto::{Answer, Held, Hold, Outcome};
+use quorate_proto::{Answer, Feature, Held, Hold, Outcome, TimedHeld};
 use quorate_shard::Txn;
 use quorate_shard::sessions::Standing;
 use quorate_storage::engine::Engine;
@@ -82,6 +82,8 @@ impl Redis {
         let (descriptor, hold, generations) =
             (shard.descriptor.clone(), hold.clone(), self.generations.clone());
         let (totals, stamp_ms) = (*shard.sessions, shard.next_time(context.times).shard_ms);
+        let knows_clocks = context.cluster_version >= Feature::ShardClocks.since();
+        let wall_ms = knows_clocks.then_some(context.times.wall_ms);
         Reading::now(context.engine, move |view| {
             let mut held = without_rows.clone();
             let mut fetcher = Fetcher::new(
@@ -108,7 +110,10 @@ impl Redis {
                 held.ranges.extend(fetcher.range(range)?);
             }
             held.generation = generations.clone().last(&Txn::new(view))?;
-            Ok(Found::Step(Step::Next(held.to_answer())))
+            Ok(Found::Step(Step::Next(match wall_ms {
+                Some(wall_ms) => TimedHeld { held, wall_ms }.to_answer(),
+                None => held.to_answer(),
+            })))
         })
     }
 
