@@ -145,6 +145,79 @@ fn conditions_of_a_deadline() {
 }
 
 #[test]
+fn order_of_messages() {
+    let mut g = Gen::new(180);
+    let (store, shard) = (quorate_storage::StoreId(3), quorate_storage::ShardId(7));
+    let decide = Box::new(Decide {
+        commits: None,
+        forgets: Vec::new(),
+    });
+    let publications = vec![Publication::Message {
+        channel: g.bytes(),
+        is_sharded: false,
+        payload: g.bytes(),
+    }];
+    let commands = [Op::Overdue(store), Op::DecideAndPublish { decide, publications }].map(|op| {
+        let command = Command {
+            behind_ms: Some(0),
+            ..Command::new(g.u64(), None, op)
+        };
+        let bytes = command.encode_to_bytes().to_vec();
+        assert_eq!(feature_of(&bytes), Some(Feature::MessageOrder));
+        Case {
+            name: "entry".into(),
+            bytes,
+            shown: format!("{command:?}"),
+        }
+    });
+    check("message_order_entries.hex", &commands, |bytes| {
+        Command::decode(&bytes).map(|c| format!("{c:?}"))
+    });
+    let published = Published {
+        shard,
+        term: g.term(),
+        index: g.index(),
+        wall_ms: g.u64(),
+        is_late: false,
+        publications: vec![Publication::Overdue(store)],
+    };
+    let probe = Probe {
+        worker: 1,
+        sent_us: g.u64(),
+        wants_shards: true,
+        wants_keys: false,
+    };
+    let messages = [
+        PubSubMessage::Ordered {
+            after: EntryMark::default(),
+            published,
+            sent_in: g.term(),
+            is_awaited: true,
+        },
+        PubSubMessage::ReceiptRequest(ReceiptRequest {
+            worker: 1,
+            sent_us: g.u64(),
+            entries: vec![(shard, (g.term(), g.index()))],
+        }),
+        PubSubMessage::Receipt(Receipt {
+            asker: 1,
+            sent_us: g.u64(),
+            worker: 2,
+            workers: 4,
+        }),
+        PubSubMessage::EchoWithLease(Echo {
+            probe,
+            worker: 2,
+            workers: 4,
+            reported: 0,
+            shards: Vec::new(),
+        }),
+    ];
+    let named = messages.map(|message| ("message".into(), PeerMessage::PubSub(Box::new(message))));
+    check("message_order.hex", &peer_cases(named.into_iter()), decode_peer);
+}
+
+#[test]
 fn commands_of_the_controller() {
     let mut g = Gen::new(32);
     let cases: Vec<_> = (0..CONTROL_COMMANDS * 2)
