@@ -352,7 +352,7 @@ fn a_leader_sends_the_snapshot_itself_when_it_hears_nothing_of_the_follower() {
     assert_eq!(chunks.borrow().snapshots(), 1, "nobody else did");
 }
 
-/// A store had all chunks of a snapshot, and its core was about to say that it had taken it, when the first chunk of another
+/// A store had all chunks of a snapshot, and its core was about to say that it had taken it, when the first chunk of a newer
 /// one came in the same turn. What was staged was thrown away, and the process stopped at a snapshot without data.
 #[test]
 fn a_complete_snapshot_stays_until_the_core_has_spoken() {
@@ -373,6 +373,7 @@ fn a_complete_snapshot_stays_until_the_core_has_spoken() {
     world.run_for(20 * MILLISECOND).unwrap();
     let ((from, last), (_, mut another)) = (last().unwrap(), held.borrow().0[0].clone());
     another.id += 1_000;
+    another.header.meta.index = another.header.meta.index.next();
     held.borrow_mut().1 = false;
     world.forge(from, away, PeerMessage::SnapshotChunk(last));
     world.forge(from, away, PeerMessage::SnapshotChunk(another));

@@ -66,7 +66,7 @@ impl Faults {
         if !cluster.sim.is_healing {
             self.ambushes
                 .retain_mut(|ambush| !ambush.springs(cluster, node, turn));
-            let due = self.triggers.turned(cluster, node, &turn.log, num);
+            let due = self.triggers.turned(cluster, node, turn, num);
             self.take_steps(cluster, due);
         }
     }
@@ -198,6 +198,7 @@ impl Faults {
             Fault::KillAll => (0..cluster.nodes.len()).for_each(|node| cluster.kill(node)),
             Fault::PowerLossAll => self.power_loss_everywhere(cluster),
             Fault::DieInLog => {
+                self.triggers.await_overtaking(&mut self.rng);
                 let state = &mut cluster.nodes[node];
                 if state.is_up() {
                     state.disks.arm(&mut cluster.sim.rng, 30);

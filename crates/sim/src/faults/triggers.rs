@@ -4,7 +4,7 @@ use quorate_raft::{Role, Term};
 use quorate_storage::log::LogOp;
 use quorate_store::rsm::CONTROLLER;
 
-use crate::cluster::{Cluster, Death, Step};
+use crate::cluster::{Cluster, Death, Step, Turn};
 use crate::rng::Rng;
 
 /// A step that is due after so much time, or at once, with draws of its own.
@@ -18,6 +18,8 @@ pub(super) struct Triggers {
     pieces: Option<(u64, Rng)>,
     /// The next node on which a log begins anew loses power.
     new_log: Option<Rng>,
+    /// The next node on which a log batch overtakes a large one loses power.
+    overtaking: Option<Rng>,
     changes: Vec<Change>,
 }
 
@@ -66,6 +68,12 @@ impl Triggers {
         self.new_log = Some(rng.fork());
     }
 
+    /// The next node on which a log batch overtakes a large one loses power before the large one is written. It must not have
+    /// acknowledged anything of that one.
+    pub(super) fn await_overtaking(&mut self, rng: &mut Rng) {
+        self.overtaking = Some(rng.fork());
+    }
+
     /// Waits for a change of the placement or of a shard's members; `num`: the newest config.
     pub(super) fn await_change(&mut self, cluster: &Cluster, num: u64, rng: &mut Rng) {
         let timeout_us = cluster.sim.plan.store.election_timeout_us();
@@ -77,17 +85,20 @@ impl Triggers {
     }
 
     /// A node had a turn, and no other has heard of it; `num`: the newest config. Returns what is due.
-    pub(super) fn turned(&mut self, cluster: &Cluster, node: usize, log: &[LogOp], num: u64) -> Vec<Due> {
+    pub(super) fn turned(&mut self, cluster: &Cluster, node: usize, turn: &Turn, num: u64) -> Vec<Due> {
         let mut due = self.leads(cluster, node);
         due.append(&mut self.changes(cluster, node, num));
         let begins = |op: &LogOp| matches!(op, LogOp::Reset { .. });
-        if let Some(mut rng) = self.new_log.take_if(|_| log.iter().any(begins)) {
+        if let Some(mut rng) = self.new_log.take_if(|_| turn.log.iter().any(begins)) {
             let sync_us = cluster.sim.plan.disk.sync_us_max;
             due.push((
                 Some(rng.range_log(sync_us / 2, sync_us * 8)),
                 Step::PowerLoss { node },
                 rng,
             ));
+        }
+        if let Some(rng) = self.overtaking.take_if(|_| turn.coverage.log_overtakes > 0) {
+            due.push((Some(1), Step::PowerLoss { node }, rng));
         }
         due
     }

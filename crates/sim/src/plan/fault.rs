@@ -32,7 +32,8 @@ faults! {
     Kill = "kill",
     /// Power loss: what was not synced may be gone, whole or in part.
     PowerLoss = "power-loss",
-    /// The process dies inside one of its next log operations.
+    /// The process dies inside one of its next log operations. And the next node on which a log batch overtakes another
+    /// loses power.
     DieInLog = "die-in-log",
     /// Every process dies at once.
     KillAll = "kill-all",
