@@ -162,6 +162,8 @@ counts! {
         messages: u64,
         /// Times that a node got messages only when they were sent again.
         late: u64,
+        /// Messages whose order at a subscriber was judged.
+        ordered: u64,
         /// Keys whose expiry was delivered.
         expired: u64,
         /// Lines of waits that were served in order in the last phase.

@@ -109,6 +109,7 @@ fn assert_queues_are_judged(summary: &Summary, runs: u64) {
         seen.repeated,
         seen.messages,
         seen.late,
+        seen.ordered,
         seen.expired,
         seen.lines,
     ];

@@ -18,7 +18,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "receipt-of-one-worker",
         breaks: "E9: the receipt of any worker counts for its whole store",
         suite: "batches",
-        check: "a subscriber gets messages in the order of their commands",
+        check: "an answer waits for the receipts of all workers",
         file: "crates/store/src/model/redis/pubsub/receipts.rs",
         original: "`listener.workers.iter().min()`",
         replacement: "listener.workers.iter().max()",

@@ -144,8 +144,9 @@ impl Clients {
 
     fn next(&mut self, cluster: &mut Cluster, tickets: &mut Tickets, client: usize, node: usize) {
         let (rng, state) = (&mut self.rng, &mut self.clients[client]);
-        if rng.one_in(30) {
-            subscribe(cluster, node, rng.below(3) as u32);
+        // Most nodes have subscribers most of the time, or the order of messages would seldom be judged.
+        if rng.one_in(8) {
+            subscribe(cluster, node, rng.below(8).min(2) as u32);
         }
         // Most of the time all meet in one place, so that rounds have several scripts and lines several waits.
         let busiest = cluster.sim.now_us / 2_000_000;

@@ -104,6 +104,13 @@ impl Messages {
         own.map(|(_, got)| &got[..])
     }
 
+    /// How many messages of the clients have reached subscribers while their order was promised.
+    pub(super) fn ordered(&self, committed: &Committed) -> u64 {
+        let got = self.subscriptions.iter().flat_map(|(_, got)| tokens(got));
+        let publishers = got.filter_map(|token| committed.publishers.get(&token));
+        publishers.filter(|own| own.sent_us > self.unordered_us).count() as u64
+    }
+
     /// Plays a node's subscriber during a turn. As in the server, a connection that is closed gets nothing of that turn.
     pub(super) fn listen(&mut self, now_us: u64, at: usize, node: &Node, turn: &Turn) {
         let mut stores = node.process.iter().flat_map(|process| process.stores());

@@ -103,6 +103,7 @@ impl Queues {
         Ok(QueueCounts {
             messages,
             expired,
+            ordered: self.messages.ordered(&committed),
             late: self.messages.late,
             ..counts
         })

@@ -22,6 +22,7 @@ scenes! {
     failovers_under_load_keep_the_order_and_the_subscribers
     messages_keep_their_order_under_random_faults
     messages_that_nobody_listens_to_need_no_receipts
+    an_answer_waits_for_the_worker_that_has_the_subscriber
 }
 
 const IN_ORDER: &str = "a subscriber gets messages in the order of their commands";
@@ -318,6 +319,8 @@ fn a_repeat_is_not_answered_ahead_of_its_message(seed: u64) -> Played {
     let first = stage.send(3, "multi; set a 1; publish chain 1; exec");
     stage.pass(60)?;
     stage.world.crash(A);
+    // The subscriber's node must now prove that this one has not overtaken an answered message.
+    stage.check(4, "publish news meanwhile", "1")?;
     stage.reply(first)?;
     stage.check(4, "publish chain 2", "2 | 1")?;
     expect_all(&mut stage, 4, "chain", 2)?;
@@ -453,5 +456,28 @@ fn messages_that_nobody_listens_to_need_no_receipts(seed: u64) -> Played {
     let mut publishers = Publishers::on(&[A, B]);
     publishers.run(&mut stage, 200)?;
     assert!(publishers.chain > WAYS.len() as u64);
+    stage.end()
+}
+
+/// A simulated node's subscriber is a client of its last worker.
+fn an_answer_waits_for_the_worker_that_has_the_subscriber(seed: u64) -> Played {
+    let mut stage = begin(Setup::new(3), seed, &[B])?;
+    stage.world.filter(|passing| match passing.message {
+        PeerMessage::PubSub(message) => match **message {
+            PubSubMessage::Receipt(receipt) if receipt.worker + 1 == receipt.workers => {
+                Verdict::Delay(100 * MILLISECOND)
+            }
+            _ => Verdict::Pass,
+        },
+        _ => Verdict::Pass,
+    });
+    let began_us = stage.world.now_us();
+    stage.check(A, "multi; set a 1; publish news x; exec", "[OK 1]")?;
+    let took_ms = (stage.world.now_us() - began_us) / MILLISECOND;
+    demand(
+        took_ms >= 100,
+        "an answer waits for the receipts of all workers",
+        took_ms,
+    )?;
     stage.end()
 }
