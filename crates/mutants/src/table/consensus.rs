@@ -221,7 +221,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/store/src/store/turn.rs",
-        original: "``self.notice_role(at);",
+        original: "``self.notice_role(times, at);",
         replacement: "if self.shards[at].raft.role() != Role::Leader {
                 for read in self.shards[at].take_reads() {
                     self.serve_read(times, at, read)?;
