@@ -23,7 +23,6 @@ pub use fault::Fault;
 pub use options::{Options, Size};
 pub use profile::Profile;
 pub(crate) use schedule::{Schedule, Strike};
-pub use upgrade::UpgradePlan;
 
 /// How long messages usually take, between the fastest and the slowest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -152,6 +151,16 @@ pub struct TransactionPlan {
     pub think_us_max: u64,
     /// The settings of their sessions.
     pub limits: ClientLimits,
+}
+
+/// The founders of the cluster begin with an older release, and are upgraded one after the other. Machines that join have
+/// the newest release.
+#[derive(Clone, Debug)]
+pub struct UpgradePlan {
+    /// The cluster version of the older release.
+    pub from: u16,
+    /// For each founder, the virtual time at which it is upgraded.
+    pub at_us: Vec<u64>,
 }
 
 /// Everything that a seed decides before the start.

@@ -1,19 +1,9 @@
-//! A rolling upgrade during the phase with faults.
+//! Draws a rolling upgrade for the phase with faults.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature};
 
-use super::{Plan, Profile};
+use super::{Plan, Profile, UpgradePlan};
 use crate::rng::Rng;
-
-/// The founders of the cluster begin with an older release, and are upgraded one after the other. Machines that join have
-/// the newest release.
-#[derive(Clone, Debug)]
-pub struct UpgradePlan {
-    /// The cluster version of the older release.
-    pub from: u16,
-    /// For each founder, the virtual time at which it is upgraded.
-    pub at_us: Vec<u64>,
-}
 
 impl UpgradePlan {
     /// A quarter of the seeds of profile everything have an upgrade.
