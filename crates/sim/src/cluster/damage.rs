@@ -7,7 +7,6 @@ use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
 use quorate_store::{FIRST, RebuildStatus, ReplicaStatus};
 
-use super::Cluster;
 use crate::counts::DamageCounts;
 
 /// What happens to the disks of a machine while no process runs.
@@ -104,21 +103,13 @@ impl Damage {
         Ok(())
     }
 
+    /// The replicas that were hit, and have not been seen sound since.
+    pub(super) fn unsound(&self) -> impl Iterator<Item = Id> {
+        self.unsound.keys().copied()
+    }
+
     /// Whether a replica was hit, and has not been seen sound since.
     pub(crate) fn is_unsound(&self, shard: ShardId, replica: ReplicaId) -> bool {
         self.unsound.contains_key(&(shard, replica))
-    }
-}
-
-impl Cluster {
-    /// A replica of this node that was hit by damage, and is neither rebuilt nor removed from its shard.
-    pub(crate) fn damaged_replica(&self, node: usize) -> Option<(ShardId, ReplicaId)> {
-        let is_removed = |(shard, replica): Id| {
-            let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
-            let mut descriptors = processes.filter_map(|process| process.store_of(shard).descriptor(shard));
-            descriptors.any(|of| of.membership.has_removed(replica))
-        };
-        let mut unsound = self.nodes[node].damage.unsound.keys().copied();
-        unsound.find(|id| !is_removed(*id))
     }
 }

@@ -37,6 +37,8 @@ mod views;
 mod worker;
 
 use quorate_proto::{CLUSTER_VERSION_MAX, CircuitBody, PeerMessage, Service, SnapshotState};
+use quorate_raft::ReplicaId;
+use quorate_storage::ShardId;
 use quorate_store::{Bootstrap, Input};
 
 use crate::violation::Violation;
@@ -395,5 +397,17 @@ impl Cluster {
             self.sim.counts.snapshots_by_followers += u64::from(is_delivered);
         }
         arrives
+    }
+}
+
+impl Cluster {
+    /// A replica of this node that was hit by damage, and is neither rebuilt nor removed from its shard.
+    pub(crate) fn damaged_replica(&self, node: usize) -> Option<(ShardId, ReplicaId)> {
+        let is_removed = |(shard, replica): (ShardId, ReplicaId)| {
+            let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+            let mut descriptors = processes.filter_map(|process| process.store_of(shard).descriptor(shard));
+            descriptors.any(|of| of.membership.has_removed(replica))
+        };
+        self.nodes[node].damage.unsound().find(|id| !is_removed(*id))
     }
 }

@@ -8,7 +8,7 @@ use quorate_client_core::resp::Reply;
 
 use super::commands::{Command, KeySet, Words};
 use super::draw::Draw;
-use super::locks::LeaderClock;
+use super::leader_clock::LeaderClock;
 use super::serial::{Outcome, Record};
 use crate::counts::TransactionCounts;
 use crate::plan::TransactionPlan;

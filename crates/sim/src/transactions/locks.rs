@@ -2,74 +2,21 @@
 //! whatever the coordinator's clock and the other shards' show (T5).
 
 use quorate_client_core::resp::Reply;
-use quorate_proto::Feature;
-use quorate_raft::Term;
-use quorate_storage::ShardId;
 use quorate_store::kv::slot_of;
 
 use super::client::Client;
 use super::commands::{TAGS, Words, text};
 use super::desk::{Desk, Wish};
-use crate::cluster::Cluster;
+use super::leader_clock::LeaderClock;
 use crate::violation::Violation;
 
 const BY_ITS_LEADER: &str = "a key lives until its deadline by its leader's clock";
-
-/// How far a transaction's time may be ahead of that clock, with a millisecond for each rounding.
-const AHEAD_MS_MAX: i64 = 12;
 
 /// The second key has no deadline. It shows whether a flush or a delayed earlier attempt has replaced the lock.
 const TAKE: &str = "redis.call('set', KEYS[1], 1, 'px', ARGV[1]) redis.call('set', KEYS[2], ARGV[2]) \
                     redis.call('exists', KEYS[3]) return redis.call('pexpiretime', KEYS[1])";
 const LOOK: &str =
     "redis.call('exists', KEYS[3]) return {redis.call('exists', KEYS[1]), redis.call('get', KEYS[2])}";
-
-/// The wall clock of a slot's leader at one moment.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LeaderClock {
-    /// While this stays the same, the slot has had one leader, and no node's clock was set or changed its rate.
-    period: (ShardId, Term, u64),
-    wall_ms: i64,
-    true_us: u64,
-    /// How much faster the fastest clock of the cluster runs than the slowest.
-    spread_ppm: i64,
-}
-
-impl LeaderClock {
-    /// `None` unless the cluster's version has the rule, the running replicas agree on the slot's shard, one leads it in the
-    /// latest term, and all clocks run.
-    pub(super) fn read(cluster: &Cluster, slot: u16) -> Option<Self> {
-        let (true_us, mut replicas) = (cluster.sim.now_us, Vec::new());
-        for node in &cluster.nodes {
-            for store in node.process.iter().flat_map(|process| process.stores()) {
-                if !store.knows(Feature::ShardClocks) {
-                    return None;
-                }
-                let shards = store.routes().into_iter().map(|route| route.shard);
-                let has_slot = |shard: &ShardId| store.descriptor(*shard).is_some_and(|of| of.has_slot(slot));
-                for shard in shards.filter(has_slot) {
-                    replicas.push((store.vote(shard)?.0, store.leads_in(shard).is_some(), shard, node));
-                }
-            }
-        }
-        let &(term, leads, shard, leader) =
-            replicas.iter().max_by_key(|(term, leads, ..)| (*term, *leads))?;
-        let paces = cluster.nodes.iter().map(|node| node.clock.pace(true_us));
-        let (changes, rates): (Vec<u64>, Vec<i64>) = paces.collect::<Option<_>>()?;
-        (leads && replicas.iter().all(|replica| replica.2 == shard)).then_some(Self {
-            period: (shard, term, changes.iter().sum()),
-            wall_ms: leader.clock.times(true_us).wall_ms.cast_signed(),
-            true_us,
-            spread_ppm: rates.iter().max()? - rates.iter().min()?,
-        })
-    }
-
-    /// The latest time that a transaction between an earlier reading and this one can have had.
-    fn latest_ms_since(self, earlier: Self) -> Option<i64> {
-        let drift_ms = (self.true_us - earlier.true_us).cast_signed() * self.spread_ppm / 1_000_000_000;
-        (self.period == earlier.period).then_some(self.wall_ms + AHEAD_MS_MAX + drift_ms)
-    }
-}
 
 async fn read_clock(desk: &Desk, key: &str) -> Option<LeaderClock> {
     let slot = slot_of(key.as_bytes());

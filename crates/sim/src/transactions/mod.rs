@@ -5,12 +5,13 @@
 //! | `commands`, `draw` | what is sent |
 //! | `programs`, `client`, `desk` | who sends it, and how |
 //! | `model`, `serial` | what clients are promised |
-//! | `locks` | by which clock keys expire |
+//! | `locks`, `leader_clock` | by which clock keys expire |
 
 mod client;
 mod commands;
 mod desk;
 mod draw;
+mod leader_clock;
 mod locks;
 mod model;
 mod programs;
@@ -139,7 +140,7 @@ impl Transactions {
         let waits_us = match wish {
             Some(Wish::Sleep { us }) => Some(us),
             Some(Wish::ReadClock { slot }) => {
-                self.desk.shared().leader_clock = locks::LeaderClock::read(cluster, slot);
+                self.desk.shared().leader_clock = leader_clock::LeaderClock::read(cluster, slot);
                 Some(0)
             }
             Some(Wish::Connect) => {
