@@ -275,7 +275,7 @@ impl Circuits {
         }
     }
 
-    /// Passes a message on to the other end, or tells its sender that there is no such circuit.
+    /// Passes a message on to the other end, or tells its sender that there is no such circuit (N3).
     fn relay(&mut self, message: CircuitMessage, links: &impl DirectLinks) {
         let CircuitMessage {
             from, to, circuit, ..
