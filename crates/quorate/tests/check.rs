@@ -131,7 +131,11 @@ fn the_history_of_a_simulated_seed_is_linearizable() {
             .unwrap();
         (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
-    assert_eq!(sim(&["--history", path]), (Some(0), String::new()));
+    // Some seeds of the default profile have only transactions over shards, which are not in this file.
+    assert_eq!(
+        sim(&["--profile", "crashy", "--history", path]),
+        (Some(0), String::new())
+    );
     let (code, out, err) = check(&[path]);
     assert_eq!(out, format!("{path}: linearizable\n"));
     assert_eq!((code, err.as_str()), (Some(0), ""));

@@ -148,7 +148,8 @@ mod tests {
             "shard  slots  leader  stores   data      ops/s  remarks\n\
              7      0-99   1       1,2,3,4  3.00 MiB  12     2 of 3 replicas; changing on store 4\n"
         );
-        assert!(text(&moving, &[]).ends_with("  2 of 3 replicas; changing on store 4; behind on store 3\n"));
+        let uncut = table::text(&[line(&moving, &BTreeSet::new(), Format::Wide)], Format::Wide);
+        assert!(uncut.ends_with("  2 of 3 replicas; changing on store 4; behind on store 3\n"));
         assert_eq!(
             text(&rows::row(of_node), &[2, 3]),
             "shard  slots  leader  stores  data  ops/s  remarks\n\
