@@ -108,7 +108,12 @@ fn wrong_requests_are_told_what_is_right() {
     }
     for route in http(node, "GET", "/v1", "").1.as_array().unwrap() {
         let (method, path) = (route["method"].as_str().unwrap(), route["path"].as_str().unwrap());
-        let wanted = if method == "GET" { 200 } else { 400 };
+        let wanted = match (method, path) {
+            // The only node of a cluster is never dispensable.
+            (_, "/v1/may-stop") => 503,
+            ("GET", _) => 200,
+            _ => 400,
+        };
         until(&format!("{route} answers {wanted}"), || {
             send(node, method, path, "Content-Type: application/json\r\n", "").0 == wanted
         });

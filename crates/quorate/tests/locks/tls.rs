@@ -22,6 +22,7 @@ fn large_values_pass_through_full_sockets_of_clients_and_peers() {
     let value: Vec<u8> = (0..20_000_003_u32).map(|at| (at % 251) as u8).collect();
     let options = Options::default()
         .tls(keys.tls(None))
+        .connect_max(TIMEOUT)
         .deadline(6 * TIMEOUT)
         .attempt_max(3 * TIMEOUT);
     let client = blocking::Client::connect([url(cluster.nodes[0].client) + "/2"], options).unwrap();
