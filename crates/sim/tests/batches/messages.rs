@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{Feature, PeerMessage, PubSubMessage, Publication, Topic, TopicKind};
-use quorate_sim::script::{Connection, FilterId, MILLISECOND, MessageKind, Verdict};
+use quorate_proto::{Feature, PeerMessage, PubSubMessage, Publication, Run, Topic, TopicKind};
+use quorate_sim::script::{Commands, Connection, FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{SECOND, Setup, Violation};
+use quorate_store::ClientOutcome;
 use quorate_store::kv::{self, KeyEvents};
 
 use super::Played;
@@ -23,6 +24,7 @@ scenes! {
     messages_keep_their_order_under_random_faults
     messages_that_nobody_listens_to_need_no_receipts
     an_answer_waits_for_the_worker_that_has_the_subscriber
+    a_withheld_answer_ends_at_its_deadline
 }
 
 const IN_ORDER: &str = "a subscriber gets messages in the order of their commands";
@@ -480,4 +482,35 @@ fn an_answer_waits_for_the_worker_that_has_the_subscriber(seed: u64) -> Played {
         took_ms,
     )?;
     stage.end()
+}
+
+/// A write under a session goes back to its node's queue when an attempt ends as unknown. It must not stay there for another tick.
+fn a_withheld_answer_ends_at_its_deadline(seed: u64) -> Played {
+    let mut stage = begin(Setup::new(3), seed, &[B])?;
+    stage.world.filter(|passing| match passing.message {
+        PeerMessage::PubSub(message) if matches!(**message, PubSubMessage::Receipt(_)) => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    let commands = Commands {
+        connection: 1,
+        database: 0,
+        run: Run {
+            keys: vec!["a".into()],
+            commands: vec![vec!["publish".into(), "news".into(), "x".into()]],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed,
+        },
+        session: Some(stage.world.open_session().next_write()),
+        timeout_ms: 100,
+    };
+    let ticket = stage.world.send(A, commands);
+    // A tick is 20 ms long, and may come a little late.
+    stage.pass(122)?;
+    let outcome = stage.world.outcome(ticket);
+    demand(
+        matches!(outcome, Some(ClientOutcome::Unknown(_))),
+        "every request is answered by its deadline",
+        outcome,
+    )
 }

@@ -50,12 +50,14 @@ impl<E: Engine> Store<E> {
         work(&mut self.services.pubsub, &mut self.host, &here)
     }
 
-    pub(super) fn tick_pubsub(&mut self, times: Times) {
-        self.with_pubsub(times, |pubsub, host, here| {
-            let has_passed = |deadline_us| host.deadlines.is_late(deadline_us, times.mono_us);
-            pubsub.receipts.end_answers(UnknownReason::Timeout, has_passed);
-            pubsub.tick(host, here);
-        });
+    /// Ends the requests whose answers are still withheld at their deadline.
+    pub(super) fn end_late_withheld_answers(&mut self, times: Times) {
+        let has_passed = |deadline_us| self.host.deadlines.is_late(deadline_us, times.mono_us);
+        self.services
+            .pubsub
+            .receipts
+            .end_answers(UnknownReason::Timeout, has_passed);
+        self.follow_pubsub(times);
     }
 
     /// E9: answers a request once the subscribers' stores have all that its shard has published so far.

@@ -51,6 +51,7 @@ impl<E: Engine> Store<E> {
         self.end_late_read_jobs(times);
         self.serve_put_off(times)?;
         self.tick_coordinator(times);
+        self.end_late_withheld_answers(times);
         // First, so that requests that came back at their deadline are ended below.
         self.run_queues(times)?;
         let (host, shards) = (&mut self.host, &mut self.shards);
@@ -83,7 +84,7 @@ impl<E: Engine> Store<E> {
             self.client(times, request)?;
         }
         self.ask_for_decisions(times)?;
-        self.tick_pubsub(times);
+        self.with_pubsub(times, |pubsub, host, here| pubsub.tick(host, here));
         self.host.process.end_tick(times.mono_us);
         self.bound_replay();
         Ok(())
