@@ -184,7 +184,7 @@ impl Model {
         match (self, note) {
             (Self::Controller(keys) | Self::Redis(keys), note) => keys.take_note(outbox, shard, note),
             (Self::Coordinator(last), Note::Published(entry, publications)) => {
-                outbox.add(shard, last, entry, publications);
+                outbox.add(shard.descriptor.shard, shard.raft, last, entry, publications);
             }
             (Self::Coordinator(_) | Self::Ordered(_), _) => {}
         }

@@ -112,9 +112,13 @@ impl Redis {
             Note::Hidden(hidden) if !self.watches.is_empty() => self.watches.note_hidden(hidden),
             Note::Before(before) if !self.watches.is_empty() => self.watches.note_before(before),
             Note::Counted(term, counts) if leads && term == shard.raft.term() => outbox.led_counts += counts,
-            Note::Published(entry, publications) => {
-                outbox.add(shard, &mut self.last_published, entry, publications)
-            }
+            Note::Published(entry, publications) => outbox.add(
+                shard.descriptor.shard,
+                shard.raft,
+                &mut self.last_published,
+                entry,
+                publications,
+            ),
             Note::Hidden(_)
             | Note::Before(_)
             | Note::Decided(_)

@@ -29,6 +29,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_keyspace::KeyCounts;
+use quorate_member::Member;
 use quorate_proto::{
     EntryMark, Feature, KeyEvents, KeyEventsSetting, PeerMessage, PubSubMessage, Publication, Published,
     Receipt, ReceiptRequest, ShardProgress, Topic,
@@ -44,9 +45,8 @@ use self::listening::Listening;
 use self::receipts::Receipts;
 use self::sending::{send, send_to_all, tell_workers};
 use super::audience::Audience;
-use crate::model::context::ShardState;
 use crate::model::post::Post;
-use crate::pending::waiters::Waiter;
+use crate::pending::waiters::{PendingRead, Waiter};
 use crate::records::descriptor::{Applied, FIRST, damaged};
 use crate::time::Times;
 
@@ -143,12 +143,13 @@ impl Outbox {
     /// Adds what an entry publishes. `last` is the shard's entry that did so before, and becomes this one.
     pub(in crate::model) fn add(
         &mut self,
-        shard: &ShardState<'_>,
+        shard: ShardId,
+        raft: &Member<PendingRead>,
         last: &mut EntryMark,
         entry: EntryMark,
         publications: Vec<Publication>,
     ) {
-        let duty = match shard.raft.role() {
+        let duty = match raft.role() {
             Role::Leader => Duty::Leader,
             _ if entry.term <= self.proposed_in => Duty::FormerLeader,
             _ => Duty::Follower,
@@ -156,14 +157,14 @@ impl Outbox {
         let link = Link {
             after: std::mem::replace(last, entry),
             published: Published {
-                shard: shard.descriptor.shard,
+                shard,
                 term: entry.term,
                 index: entry.index,
                 wall_ms: entry.wall_ms,
-                is_late: entry.term != shard.raft.term(),
+                is_late: entry.term != raft.term(),
                 publications,
             },
-            sent_in: shard.raft.term(),
+            sent_in: raft.term(),
             awaited: Vec::new(),
         };
         self.published.push((link, duty));
