@@ -235,7 +235,11 @@ impl Oracles {
             for replica in &now {
                 self.ranges.seen(node, replica)?;
             }
-            self.ranges.check()?;
+            // A snapshot from another node may show the old shard after a split that this other node has yet to show.
+            let mut processes = cluster.nodes.iter().filter_map(|node| node.process.as_ref());
+            if processes.all(|process| process.is_settled()) {
+                self.ranges.check()?;
+            }
         }
         let mut leads = now.iter().filter(|replica| replica.role == Role::Leader);
         let leads = leads.find(|replica| replica.shard == CONTROLLER);
