@@ -1,7 +1,8 @@
 //! A replica is damaged after its shard has split or moved (P3). It must not vote, however often it restarts, and it must be
 //! rebuilt although no scheduler runs.
 
-use quorate_sim::script::{MessageKind, Verdict};
+use quorate_proto::PeerMessage;
+use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_store::RebuildStatus;
 
@@ -32,6 +33,7 @@ rows! { all_other_members_are_new:
 }
 
 rows! { two_of_five_are_damaged: two_replicas_are_rebuilt_after_the_shard_has_grown(); }
+rows! { terms_come_before_members: a_replica_is_rebuilt_when_the_members_are_told_after_the_terms(); }
 rows! { the_engine_is_lost_twice: an_engine_is_lost_again_during_the_rebuild(); }
 
 fn with_one_worker_and_with_three(seed: u64, history: History, loss: Loss) -> Result<(), Violation> {
@@ -108,6 +110,43 @@ fn two_of_five_are_damaged(seed: u64) -> Result<(), Violation> {
     }
     world.start_all();
     world.await_held_by(FIRST, &[old, new].concat(), PATIENCE_US)?;
+    close(world)
+}
+
+/// The voters answer for a membership that the damaged replica learns of only afterwards. Then nobody is left to ask.
+fn terms_come_before_members(seed: u64) -> Result<(), Violation> {
+    let mut world = Setup::new(4).replicas(3).seed(seed).start();
+    fill(&mut world)?;
+    let old = holders(&world, FIRST);
+    let (damaged, spare) = (
+        old[0],
+        (0..4).find(|node| !old.contains(node)).expect("one has none"),
+    );
+    world.crash(damaged);
+    change(&mut world, FIRST, &[spare], &[])?;
+    change(&mut world, FIRST, &[], &[spare])?;
+    assert!(world.lose_log(damaged));
+    world.start_node(damaged);
+    let losses: [fn(&PeerMessage) -> bool; 2] = [
+        |message| matches!(message, PeerMessage::ShardInfo(_)),
+        |message| matches!(message, PeerMessage::TermAnswer(_)),
+    ];
+    for is_lost in losses {
+        let filter = world.filter(move |passing| {
+            if is_lost(passing.message) {
+                Verdict::Drop
+            } else {
+                Verdict::Pass
+            }
+        });
+        world.run_for(500 * MILLISECOND)?;
+        world.unfilter(filter);
+    }
+    world.wait_until("the replica is rebuilt", PATIENCE_US, |world| {
+        world
+            .replica(damaged, FIRST)
+            .is_some_and(|of| of.rebuild.is_none())
+    })?;
     close(world)
 }
 

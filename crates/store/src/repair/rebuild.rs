@@ -191,7 +191,8 @@ pub(crate) fn tick<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize
         if (host.ticks() + at as u64).is_multiple_of(ASK_TICKS) {
             ask_terms(host, replica);
         }
-        if replica.earlier_mark.is_under_way() && replica.backlog.is_empty() {
+        // The answers may have become sufficient without a further one: the replica may have learned the members since.
+        if replica.backlog.is_empty() {
             mark_if_answered(host, shards, at)?;
         }
         return Ok(());
