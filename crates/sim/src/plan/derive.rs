@@ -59,7 +59,10 @@ impl Plan {
         let uses = |fault| is_used(&faults, options.faults.as_ref(), fault);
         let bulk = BulkPlan::derive(seed, uses, &mut store, &log);
         let net = net_plan(profile, &store, uses, rng);
-        let disk = disk_plan(seed, profile, rng);
+        let mut disk = disk_plan(seed, profile, rng);
+        // The log sets 1 MiB aside for each large batch. If small batches counted as large, four would use up the reserve of
+        // a small disk.
+        disk.large_batch_bytes.take_if(|_| bulk.disk_bytes > 0);
         let mut load = load_plan(is_full, rng, apart);
         let (fault_ms, fault_gap_us) = if is_full {
             (rng.range(60_000, 70_000), rng.range_log(200_000, 5_000_000))
