@@ -8,7 +8,7 @@ mod batch;
 mod channel;
 mod etcd;
 mod grpc;
-#[path = "../../../crates/grpc/src/messages/mod.rs"]
+#[path = "../../../crates/frontends/grpc/src/messages/mod.rs"]
 mod messages;
 mod procstat;
 mod resp;

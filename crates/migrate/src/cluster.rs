@@ -6,7 +6,7 @@ use quorate_client::Endpoint;
 use quorate_client::plain::resolved_first;
 use quorate_client::resp::Reply;
 use quorate_client::slots::SlotMap;
-use quorate_keyspace::{DATABASES, VALUE_BYTES_MAX};
+use quorate_model_redis::{DATABASES, VALUE_BYTES_MAX};
 
 use crate::failure::{Cause, Failure};
 use crate::item::parse;

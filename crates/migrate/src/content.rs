@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_keyspace::Kind;
-use quorate_keyspace::commands::dump::{self, Value, timed_hash};
+use quorate_model_redis::Kind;
+use quorate_model_redis::commands::dump::{self, Value, timed_hash};
 use quorate_proto::Field;
 
 use crate::stream::{self, Piece};

@@ -3,8 +3,8 @@
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
 
 use bytes::Bytes;
-use quorate_keyspace::VALUE_BYTES_MAX;
-use quorate_keyspace::commands::dump::{self, Input as _};
+use quorate_model_redis::VALUE_BYTES_MAX;
+use quorate_model_redis::commands::dump::{self, Input as _};
 
 const BUFFER_BYTES: usize = 128 << 10;
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use quorate_keyspace::commands::dump::Value;
+use quorate_model_redis::commands::dump::Value;
 use serde::{Deserialize, Serialize};
 
 use crate::stream::Piece;

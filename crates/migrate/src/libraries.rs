@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
-use quorate_keyspace::commands::dump::libraries;
+use quorate_model_redis::commands::dump::libraries;
 
 use crate::link::{Link, Trouble};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_client::resp::{self, Reply};
 use quorate_client::{Endpoint, plain};
-use quorate_keyspace::commands::dump::{Input as _, Reader};
+use quorate_model_redis::commands::dump::{Input as _, Reader};
 use quorate_tls::rustls::{ClientConnection, StreamOwned};
 
 use crate::failure::Failure;

@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_client::slots::{SLOTS, slot_of};
-use quorate_keyspace::DATABASES;
-use quorate_keyspace::commands;
+use quorate_model_redis::DATABASES;
+use quorate_model_redis::commands;
 use serde::{Deserialize, Serialize};
 
 use crate::content::{Content, expire};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
-use quorate_keyspace::DATABASES;
+use quorate_model_redis::DATABASES;
 use quorate_tls::rustls::pki_types::ServerName;
 
 use crate::failure::Failure;

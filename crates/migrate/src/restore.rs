@@ -12,8 +12,8 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
-use quorate_keyspace::commands::dump::checksum;
-use quorate_keyspace::{DATABASES, glob_match};
+use quorate_model_redis::commands::dump::checksum;
+use quorate_model_redis::{DATABASES, glob_match};
 use quorate_proto::Record;
 
 use crate::cluster::{Cluster, Nodes, Shape};
@@ -269,7 +269,7 @@ impl Writer<'_> {
         let database = self.planner.choices.into.unwrap_or(part.key.database);
         let name = self.planner.unfinished(&part.key.name);
         // A hash would be gone if all its fields so far expired. So it has one more until it is whole.
-        let is_hash = part.value.kind() == quorate_keyspace::Kind::Hash;
+        let is_hash = part.value.kind() == quorate_model_redis::Kind::Hash;
         let [anchor, release] = [
             vec!["HSET".into(), name.clone(), name.clone(), Bytes::new()],
             vec!["HDEL".into(), name.clone(), name.clone()],

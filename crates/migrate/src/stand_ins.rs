@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, BufWriter, Seek as _, Write as _};
 
 use bytes::Bytes;
-use quorate_keyspace::commands::dump::{Input as _, Reader, put_length, put_string};
+use quorate_model_redis::commands::dump::{Input as _, Reader, put_length, put_string};
 use tempfile::SpooledTempFile;
 
 use crate::failure::Failure;

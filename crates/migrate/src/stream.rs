@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Cursor, Read, Seek, Write};
 
 use bytes::Bytes;
-use quorate_keyspace::Kind;
-use quorate_keyspace::commands::dump::{self, put_length, put_string};
+use quorate_model_redis::Kind;
+use quorate_model_redis::commands::dump::{self, put_length, put_string};
 
 use crate::item::{PART_BYTES, parse};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_keyspace::Kind;
+use quorate_model_redis::Kind;
 use serde::{Deserialize, Serialize};
 
 use crate::item::Reason;

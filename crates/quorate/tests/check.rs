@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::support::{Cluster, metric, quorate, until};
 
 fn histories() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../linearizability/tests/histories")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/linearizability/tests/histories")
 }
 
 fn check(args: &[&str]) -> (Option<i32>, String, String) {

@@ -16,7 +16,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates that are checked.
-const CHECKED: &[&str] = &["sim", "store"];
+const CHECKED: &[&str] = &["testing/sim", "cluster/store"];
 
 /// The store's folders and the files beside them. Each imports only those before it.
 const STORE_LAYERS: &str = "time api error error_replies counters shared records pending model io outage workers host \
@@ -24,12 +24,12 @@ const STORE_LAYERS: &str = "time api error error_replies counters shared records
 
 /// Structs whose fields are counted, with their crates.
 const STRUCTS: &[(&str, &str)] = &[
-    ("store", "Store"),
-    ("store", "Replica"),
-    ("store", "Host"),
-    ("resp", "ClientSession"),
+    ("cluster/store", "Store"),
+    ("cluster/store", "Replica"),
+    ("cluster/store", "Host"),
+    ("frontends/resp", "ClientSession"),
     ("server", "Reactor"),
-    ("sim", "World"),
+    ("testing/sim", "World"),
 ];
 
 /// A word or a sign, with its line. Comments, literals and lifetimes are not tokens.
@@ -501,6 +501,50 @@ fn crates() -> PathBuf {
     above.find(|crates| crates.is_dir()).unwrap()
 }
 
+/// The directories of all packages, whether directly in `crates/` or in the folder of a layer.
+fn packages() -> Vec<PathBuf> {
+    let children = |folder: &Path| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let mut packages = Vec::new();
+    for folder in children(&crates()).filter(|path| path.is_dir()) {
+        if folder.join("Cargo.toml").exists() {
+            packages.push(folder);
+        } else {
+            packages.extend(children(&folder).filter(|path| path.is_dir()));
+        }
+    }
+    packages.sort();
+    packages
+}
+
+/// The layers in `crates/`. A crate depends only on crates of its own layer and of earlier ones.
+const LAYERS: &str =
+    "base raft replication models cluster frontends client node server migrate testing quorate";
+
+#[test]
+fn no_crate_depends_on_a_later_layer() {
+    let layer = |package: &Path| {
+        let folder = package.strip_prefix(crates()).unwrap().iter().next().unwrap();
+        let layer = LAYERS.split(' ').position(|layer| folder == layer);
+        layer.unwrap_or_else(|| panic!("{} is in no layer", package.display()))
+    };
+    let manifest = |package: &Path| fs::read_to_string(package.join("Cargo.toml")).unwrap();
+    let packages = packages();
+    for package in &packages {
+        let text = manifest(package);
+        let needed = text.split("\n[").find(|table| table.starts_with("dependencies]"));
+        for later in packages.iter().filter(|other| layer(other) > layer(package)) {
+            let text = manifest(later);
+            let name = text.split('"').nth(1).unwrap();
+            let is_needed = |line: &str| line.split(['.', ' ']).next() == Some(name);
+            assert!(
+                !needed.unwrap_or_default().lines().any(is_needed),
+                "{} depends on {name}",
+                package.display()
+            );
+        }
+    }
+}
+
 #[test]
 fn no_circle_among_the_files_of_a_crate() {
     for name in CHECKED {
@@ -515,14 +559,14 @@ fn no_circle_among_the_files_of_a_crate() {
 
 #[test]
 fn the_folders_of_the_store_import_one_way() {
-    let upward = Sources::read(&crates().join("store/src")).upward_imports(STORE_LAYERS);
+    let upward = Sources::read(&crates().join("cluster/store/src")).upward_imports(STORE_LAYERS);
     assert!(upward.is_empty(), "{upward:#?}");
 }
 
 #[test]
-fn only_the_models_of_the_store_import_keyspace() {
-    let sources = Sources::read(&crates().join("store/src"));
-    let users = sources.users_of("quorate_keyspace").into_iter();
+fn only_the_models_of_the_store_import_the_redis_model() {
+    let sources = Sources::read(&crates().join("cluster/store/src"));
+    let users = sources.users_of("quorate_model_redis").into_iter();
     let (models, others): (Vec<_>, Vec<_>) = users.partition(|file| file.starts_with("model/"));
     assert!(others.is_empty(), "these should ask a model: {others:?}");
     assert!(!models.is_empty(), "the crate has another name now");
@@ -531,8 +575,7 @@ fn only_the_models_of_the_store_import_keyspace() {
 /// Cargo does not look for tests where they are one program, so a file that nobody names would never run.
 #[test]
 fn every_file_of_tests_is_part_of_a_program() {
-    for package in fs::read_dir(crates()).unwrap() {
-        let package = package.unwrap().path();
+    for package in packages() {
         let Ok(main) = fs::read_to_string(package.join("tests/main.rs")) else {
             continue;
         };
@@ -558,13 +601,11 @@ fn every_file_of_tests_is_part_of_a_program() {
 #[test]
 #[ignore = "prints figures and finds no fault"]
 fn figures() {
-    let mut names: Vec<PathBuf> = fs::read_dir(crates())
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .collect();
-    names.sort();
-    for path in names {
-        let (sources, name) = (Sources::read(&path.join("src")), path.file_name().unwrap());
+    for path in packages() {
+        let (sources, name) = (
+            Sources::read(&path.join("src")),
+            path.strip_prefix(crates()).unwrap(),
+        );
         let largest = sources
             .0
             .iter()
@@ -580,7 +621,7 @@ fn figures() {
         println!("{}: {} files", name.display(), sources.0.len());
         println!("  largest file      {} lines  {}", largest.0, largest.1);
         println!("  longest function  {} lines  {} in {file}", longest.0, longest.1);
-        for (_, counted) in STRUCTS.iter().filter(|(of, _)| name == *of) {
+        for (_, counted) in STRUCTS.iter().filter(|(of, _)| name == Path::new(of)) {
             let fields = sources.0.iter().find_map(|file| file.fields(counted));
             let files = sources.0.iter().filter(|file| file.has_methods_of(counted));
             println!(

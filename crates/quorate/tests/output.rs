@@ -30,9 +30,9 @@ fn ends_quietly(mut command: Command) {
 
 fn with(args: &[&str]) -> Command {
     let mut command = quorate();
-    command
-        .args(args)
-        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../linearizability/tests/histories"));
+    command.args(args).current_dir(
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/linearizability/tests/histories"),
+    );
     command
 }
 

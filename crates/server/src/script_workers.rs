@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quorate_access::Table;
+use quorate_acl::Table;
+use quorate_lua::{CutOff, Flags, Interpreter, MemoryPool, Script, Share};
 use quorate_proto::{Library, RedisVersion, Reply};
 use quorate_resp::client::Caller;
-use quorate_script::{CutOff, Flags, Interpreter, MemoryPool, Script, Share};
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use quorate_access::Table;
+use quorate_acl::Table;
 use quorate_storage::engine::EngineFigures;
 use quorate_store::{Counter, ShardRoute, counters};
 use serde::{Serialize, Serializer};

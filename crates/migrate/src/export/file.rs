@@ -4,8 +4,8 @@ use std::io::{self, Seek as _, Write};
 
 use bytes::Bytes;
 use quorate_client::resp;
-use quorate_keyspace::Kind;
-use quorate_keyspace::commands::dump;
+use quorate_model_redis::Kind;
+use quorate_model_redis::commands::dump;
 use tempfile::SpooledTempFile;
 
 use crate::content::{Content, RDB_VERSION, expire};

@@ -14,7 +14,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use quorate_client::Endpoint;
-use quorate_keyspace::DATABASES;
+use quorate_model_redis::DATABASES;
 
 use crate::cluster::{Cluster, Nodes};
 use crate::failure::Failure;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
-use quorate_keyspace::commands::dump::Value;
+use quorate_model_redis::commands::dump::Value;
 use quorate_proto::Field;
 
 use super::walk::{MEMBERS, Take, has_other_type, is_still_large, is_too_long, scan_head};

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
-use quorate_keyspace::Kind;
-use quorate_keyspace::commands::dump::Value;
+use quorate_model_redis::Kind;
+use quorate_model_redis::commands::dump::Value;
 
 use super::{stream, timed_hash};
 use crate::failure::Failure;

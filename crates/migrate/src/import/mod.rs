@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
-use quorate_keyspace::DATABASES;
+use quorate_model_redis::DATABASES;
 
 use crate::cluster::{Cluster, Nodes, Shape};
 use crate::failure::{Cause, Failure};

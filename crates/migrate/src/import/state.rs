@@ -12,7 +12,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use quorate_client::resp::{self, Reply};
-use quorate_keyspace::commands::dump::checksum;
+use quorate_model_redis::commands::dump::checksum;
 use quorate_storage::disk::whole_file;
 use serde::{Deserialize, Serialize};
 

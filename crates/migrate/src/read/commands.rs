@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::io::Read;
 
 use bytes::Bytes;
-use quorate_keyspace::commands::dump::Input as _;
-use quorate_keyspace::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use quorate_model_redis::commands::dump::Input as _;
+use quorate_model_redis::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_resp::client::{Inspected, inspect};
 use quorate_resp::wire::split_line;
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use quorate_keyspace::commands::dump::{Input as _, Reader};
+use quorate_model_redis::commands::dump::{Input as _, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::commands::Commands;

@@ -1,6 +1,6 @@
 //! Values for which Quorate has no type. An RDB file does not say how long a value is, so they are read to get behind them.
 
-use quorate_keyspace::commands::dump::{Input, Reader};
+use quorate_model_redis::commands::dump::{Input, Reader};
 
 use super::opcode::KEY_META;
 use crate::item::Reason;

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use quorate_client::Endpoint;
 use quorate_client::resp::Reply;
-use quorate_keyspace::commands::dump::Input as _;
+use quorate_model_redis::commands::dump::Input as _;
 use serde::{Deserialize, Serialize};
 
 use super::foreign;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_keyspace::commands::dump::checksum;
+use quorate_model_redis::commands::dump::checksum;
 
 use super::file::{File, Position};
 use super::manifest;

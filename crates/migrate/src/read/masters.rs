@@ -2,7 +2,7 @@
 
 use quorate_client::Endpoint;
 use quorate_client::slots::{SLOTS, SlotMap};
-use quorate_keyspace::commands::dump;
+use quorate_model_redis::commands::dump;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;

@@ -3,7 +3,7 @@
 /// Comes before a key to which a module has attached something, from Redis 8.6 on.
 pub(crate) const KEY_META: u8 = 243;
 pub(crate) const SLOT_INFO: u8 = 244;
-pub(crate) const FUNCTIONS: u8 = quorate_keyspace::commands::dump::libraries::OPCODE;
+pub(crate) const FUNCTIONS: u8 = quorate_model_redis::commands::dump::libraries::OPCODE;
 pub(crate) const MODULE_AUX: u8 = 247;
 pub(crate) const IDLE: u8 = 248;
 pub(crate) const FREQUENCY: u8 = 249;

@@ -1,8 +1,8 @@
 //! Reads a value in Redis's form, part by part.
 
-use quorate_keyspace::commands::dump::timed_hash::{self, TimedHash};
-use quorate_keyspace::commands::dump::{self, Input, Reader, Value};
-use quorate_keyspace::{KEY_BYTES_MAX, Kind};
+use quorate_model_redis::commands::dump::timed_hash::{self, TimedHash};
+use quorate_model_redis::commands::dump::{self, Input, Reader, Value};
+use quorate_model_redis::{KEY_BYTES_MAX, Kind};
 use quorate_proto::Field;
 
 use super::stream::{self, Pieces};

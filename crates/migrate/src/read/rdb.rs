@@ -8,8 +8,8 @@
 
 use std::io::Read;
 
-use quorate_keyspace::commands::dump::timed_hash;
-use quorate_keyspace::commands::dump::{Input as _, Reader};
+use quorate_model_redis::commands::dump::timed_hash;
+use quorate_model_redis::commands::dump::{Input as _, Reader};
 
 use super::foreign::{self, numbers, strings};
 use super::opcode::{

@@ -1,8 +1,8 @@
 //! Turns the records of a backup into items.
 
 use bytes::Bytes;
-use quorate_keyspace::backup::Piece as Stored;
-use quorate_keyspace::commands::dump::Value;
+use quorate_model_redis::backup::Piece as Stored;
+use quorate_model_redis::commands::dump::Value;
 use quorate_proto::{Content, Record, decode_elements};
 
 use super::parts::{fits, pieces_fit};

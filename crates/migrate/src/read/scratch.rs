@@ -5,10 +5,10 @@ use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 
 use bytes::Bytes;
-use quorate_keyspace::KEY_BYTES_MAX;
-use quorate_keyspace::commands::dump::replay::{Head, Replay};
-use quorate_keyspace::commands::dump::{self, Input as _, Reader};
-use quorate_keyspace::commands::{Failure as Refusal, Stop};
+use quorate_model_redis::KEY_BYTES_MAX;
+use quorate_model_redis::commands::dump::replay::{Head, Replay};
+use quorate_model_redis::commands::dump::{self, Input as _, Reader};
+use quorate_model_redis::commands::{Failure as Refusal, Stop};
 use quorate_resp::client::{Inspected, inspect};
 use quorate_storage::engine::LsmEngine;
 use tempfile::TempDir;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_keyspace::commands::dump::{Input, Reader};
+use quorate_model_redis::commands::dump::{Input, Reader};
 
 use super::foreign::{each, numbers, strings};
 use crate::stream::{Counters, Id, Piece};

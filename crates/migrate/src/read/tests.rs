@@ -1,7 +1,7 @@
 //! Files that a Redis of today does not write, and damaged ones.
 
 use bytes::Bytes;
-use quorate_keyspace::commands::dump::{Value, checksum, put_length, put_stream_node, put_string};
+use quorate_model_redis::commands::dump::{Value, checksum, put_length, put_stream_node, put_string};
 use quorate_random::Rng;
 
 use super::File;

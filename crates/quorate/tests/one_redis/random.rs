@@ -1,17 +1,17 @@
-//! The random comparisons of `quorate-resp` and `quorate-keyspace` with Redis, on a real node and with keys in many shards.
+//! The random comparisons of `quorate-resp` and `quorate-model-redis` with Redis, on a real node and with keys in many shards.
 //!
 //! `QUORATE_PARITY_COMMANDS` sets the number of commands (default 3,000), and `QUORATE_PARITY_SEED` the seed.
 
-#[path = "../../../resp/tests/resp_parity_types/beside.rs"]
+#[path = "../../../frontends/resp/tests/resp_parity_types/beside.rs"]
 mod beside;
-#[path = "../../../resp/tests/resp_parity_types/generator.rs"]
+#[path = "../../../frontends/resp/tests/resp_parity_types/generator.rs"]
 #[allow(dead_code, reason = "other test programs use the rest")]
 mod generator;
-#[path = "../../../keyspace/tests/across/generator.rs"]
+#[path = "../../../models/redis/tests/across/generator.rs"]
 mod large;
-#[path = "../../../resp/tests/resp_parity_types/mix.rs"]
+#[path = "../../../frontends/resp/tests/resp_parity_types/mix.rs"]
 mod mix;
-#[path = "../../../keyspace/tests/redis/reply.rs"]
+#[path = "../../../models/redis/tests/redis/reply.rs"]
 #[allow(dead_code, reason = "other test programs use the rest")]
 mod reply;
 

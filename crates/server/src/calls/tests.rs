@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::task::Context;
 
-use quorate_access::{Change, Digest, Rules, SlowHash};
+use quorate_acl::{Change, Digest, Rules, SlowHash};
 use quorate_api::{Access, Done};
 use quorate_proto::{Answer, PlacementCommand};
 use quorate_store::{ClientOutcome, RequestId, Standing};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 
 use mio::Waker;
-use quorate_access::{Login, SlowHash};
+use quorate_acl::{Login, SlowHash};
 use quorate_api::{
     Access, Admission, Attempt, Audit, Denied, Done, Expected, Fault, Outcome, Refusal, Request, ordered, who,
 };

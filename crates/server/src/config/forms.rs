@@ -153,7 +153,7 @@ impl Shown for LabelList {
 
 impl Shown for Secret {
     fn shown(&self) -> String {
-        quorate_access::PLACEHOLDER.to_owned()
+        quorate_acl::PLACEHOLDER.to_owned()
     }
 }
 

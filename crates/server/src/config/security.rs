@@ -17,7 +17,7 @@ pub(crate) struct Secret(pub(crate) String);
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(quorate_access::PLACEHOLDER)
+        f.write_str(quorate_acl::PLACEHOLDER)
     }
 }
 

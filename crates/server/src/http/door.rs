@@ -13,7 +13,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use quorate_access::{Digest, Login};
+use quorate_acl::{Digest, Login};
 use quorate_api as api;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -166,7 +166,7 @@ fn login(headers: &HeaderMap) -> Option<Guess> {
         .position(|byte| *byte == b':')
         .filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let user = if colon == 0 {
-        quorate_access::DEFAULT
+        quorate_acl::DEFAULT
     } else {
         &text[..colon]
     };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_access::SlowHash;
+use quorate_acl::SlowHash;
 use quorate_proto::Feature;
 use quorate_resp::client::{ClientSession, Errand, Refusal, describe_audience};
 use quorate_store::{Input, RequestId, Standing};

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use quorate_access::{Change, DEFAULT, Rules, SlowHash, Table};
+use quorate_acl::{Change, DEFAULT, Rules, SlowHash, Table};
 use quorate_proto::{Answer, Users};
 use quorate_store::{ClientOutcome, Input, RequestId};
 
@@ -52,11 +52,7 @@ impl Changes {
     pub(crate) fn new(config: &ServerConfig, cluster: u128) -> Self {
         let (mut setting, mut waiting) = (None, VecDeque::new());
         if let Some(password) = &config.security.password {
-            let hash = SlowHash::of(
-                cluster,
-                DEFAULT,
-                quorate_access::Digest::of(password.0.as_bytes()),
-            );
+            let hash = SlowHash::of(cluster, DEFAULT, quorate_acl::Digest::of(password.0.as_bytes()));
             let rules = |words: &str| {
                 let mut rules =
                     Rules::new(DEFAULT, words.split(' ').map(str::as_bytes)).expect("valid rules");

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use quorate_access::SlowHash;
+use quorate_acl::SlowHash;
 
 use super::changes::Wish;
 use super::logins::SaltedGuess;

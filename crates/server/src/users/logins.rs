@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use quorate_access::{Digest, SlowHash};
+use quorate_acl::{Digest, SlowHash};
 use quorate_store::RequestId;
 
 /// Different guesses that may wait: of one host, and of all.
@@ -17,7 +17,7 @@ const REMEMBERED_MAX: usize = 16_384;
 
 /// A user's name and a password.
 pub(crate) type Guess = (Vec<u8>, Digest);
-/// The same, with the [salt](quorate_access::Table::salt) of a user from another cluster.
+/// The same, with the [salt](quorate_acl::Table::salt) of a user from another cluster.
 pub(crate) type SaltedGuess = (Vec<u8>, Digest, Option<u128>);
 
 #[derive(PartialEq, Eq, Debug)]

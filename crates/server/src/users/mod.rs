@@ -15,7 +15,7 @@ pub(crate) mod refusals;
 use std::io;
 use std::sync::Arc;
 
-use quorate_access::{SlowHash, Table};
+use quorate_acl::{SlowHash, Table};
 use quorate_resp::client::Refusal;
 use quorate_store::{ClientOutcome, Input, RequestId, Times};
 

@@ -1,0 +1,245 @@
+//! Requests of this node's clients, and their outcomes.
+
+use bytes::Bytes;
+use quorate_proto::{Answer, ForwardBody, KeySpace, Op, Query, Region, Session, UnknownReason};
+use quorate_request::Span;
+use quorate_storage::{ShardId, StoreId};
+
+use crate::time::Times;
+
+/// A request's id, which the driver chooses. The outcome carries it, exactly once.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct RequestId(pub u64);
+
+impl RequestId {
+    /// The greatest id, and the greatest stream of a [`ClientRequest`], that a driver may use. The store uses higher
+    /// ones for requests of its own.
+    pub const DRIVER_MAX: Self = Self(u64::MAX - (1 << 32));
+
+    /// Whether this is a request of the store itself.
+    pub(crate) fn is_own(self) -> bool {
+        self > Self::DRIVER_MAX
+    }
+}
+
+/// The shard that a request is for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Target {
+    /// The shard that has this slot.
+    Slot(u16),
+    /// A shard by its id.
+    Shard(ShardId),
+    /// The shard that has the request's key in an ordered key space: see [`Target::of_ordered`].
+    Key {
+        /// The key space.
+        space: KeySpace,
+        /// A hash of the key. Requests for other keys need not keep their order.
+        lane: u64,
+    },
+}
+
+/// What happens when another store leads the shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RouteMode {
+    /// Forward and retry within the deadline.
+    Proxy,
+    /// Tell the client which store leads.
+    Redirect,
+}
+
+/// Which replica may answer a read. What the one on this node cannot answer goes to the leader, as all writes do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ReadFrom {
+    /// Only the leader.
+    #[default]
+    Leader,
+    /// The replica on this node, once it has applied an index that the leader names. The read is linearizable.
+    Follower,
+    /// The replica on this node, at once. The answer may be of any age.
+    Stale,
+}
+
+/// A request of a client of this node.
+#[derive(Clone, Debug)]
+pub struct ClientRequest {
+    /// Its id.
+    pub id: RequestId,
+    /// The connection that it came on. Requests of one stream for one target take effect in the order in which they
+    /// arrive, except for writes whose outcome is unknown.
+    pub stream: u64,
+    /// The shard that it is for.
+    pub target: Target,
+    /// The read, write or administrative command.
+    pub body: ForwardBody,
+    /// The session that makes a write run exactly once. Reads need none.
+    pub session: Option<Session>,
+    /// What to do if another store leads.
+    pub mode: RouteMode,
+    /// Which replica may answer, if it is a read.
+    pub read_from: ReadFrom,
+    /// Milliseconds until the client must have its answer.
+    pub timeout_ms: u32,
+}
+
+/// What a driver may try before it makes a [`ClientRequest`] without a session for a key of `slot`. The store must have got
+/// the earlier requests of that stream and slot, and `times` must have been read after the command was received.
+pub trait Shortcut {
+    /// The answer, if the leader is here and has it at once.
+    fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer>;
+    /// Returns whether the write is taken. Then it ends like a request with this id.
+    fn write(
+        &mut self,
+        times: Times,
+        id: RequestId,
+        stream: u64,
+        slot: u16,
+        op: &Op,
+        timeout_ms: u32,
+    ) -> bool;
+}
+
+impl std::fmt::Debug for dyn Shortcut {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Shortcut")
+    }
+}
+
+/// A read that waits until its client has room for the answer: see [`Store::read_within`](crate::Store::read_within).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Deferred {
+    /// The id of its request.
+    pub id: RequestId,
+    /// Its stream.
+    pub stream: u64,
+    /// Its target.
+    pub target: Target,
+    /// How long its answer was; 0 if that is not known.
+    pub bytes: u32,
+}
+
+/// How a request ended (rules O).
+#[derive(Clone, PartialEq, Debug)]
+pub enum ClientOutcome {
+    /// The write was applied, or the read answered.
+    Done(Answer),
+    /// Another store leads the shard ([`RouteMode::Redirect`]). Not applied.
+    Redirect {
+        /// The store that leads.
+        leader: StoreId,
+    },
+    /// Certainly not applied.
+    NotApplied(Refusal),
+    /// May or may not be applied, now or later.
+    Unknown(UnknownReason),
+}
+
+/// Why a request was certainly not applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// No leader was found, or none answered, within the deadline. The shard may have one that this node does not reach.
+    #[error("no leader of shard {0} answered in time")]
+    NoLeader(ShardId),
+    /// Fewer than a majority of the nodes that hold the shard can be reached from here, so it cannot have a leader.
+    #[error("no majority: {reachable} of {of} nodes can be reached")]
+    NoMajority {
+        /// Nodes that can be reached, this one included.
+        reachable: u32,
+        /// The shard's voters.
+        of: u32,
+    },
+    /// An entry of another term was committed in its place (O1).
+    #[error("the write was superseded by another leader's")]
+    Superseded,
+    /// No leader proposed it, and meanwhile a later request of its stream had taken effect.
+    #[error("a later command of the connection took effect first")]
+    Overtaken,
+    /// The deadline passed before an earlier request of its stream was decided, or behind a script or a hold.
+    #[error(
+        "an earlier command of the connection was not decided in time, or a script held up the shard, or a transaction over shards its slot, \
+         or the read took too long"
+    )]
+    Behind,
+    /// It was not sent, because it builds on an earlier write that is not known to be applied (Q1).
+    #[error("an earlier write of the pipeline has failed")]
+    EarlierFailed,
+    /// Its script needs keys of other slots, or was sent behind one that does. The coordinator can run it (Q3).
+    #[error("the script needs keys of other slots")]
+    LeavesSlot,
+    /// Too many requests under way.
+    #[error("too many requests under way")]
+    Busy,
+    /// The disk of this store, or one that the quorum needs, has too little space left (H1).
+    #[error("a disk that the write needs is full, and only deletes are accepted until there is space")]
+    DiskFull,
+    /// This node knows no shard that has the slot.
+    #[error("no shard holds the slot")]
+    NoShard,
+    /// It was meant for a whole shard, and the shard was split.
+    #[error("the shard was split meanwhile")]
+    ShardSplit,
+    /// The key does not fit the engine.
+    #[error("the key is longer than {} bytes", quorate_model_common::KEY_BYTES_MAX)]
+    KeyTooLong,
+    /// By its id, the session was opened too far in the shard's future (S1).
+    #[error("the session was opened in the future by more than {} s", quorate_model_common::sessions::FUTURE_MS_MAX / 1000)]
+    SessionFromFuture,
+    /// Another command ran under the same session and number (S4).
+    #[error("another command ran under this session and number")]
+    OtherCommand,
+    /// A STATUS request has decided that it never runs.
+    #[error("a STATUS of this session and number settled that it never runs")]
+    NeverRuns,
+    /// The node is stopping.
+    #[error("the node is shutting down")]
+    ShuttingDown,
+}
+
+/// A span and the stores that serve it, as far as this node knows.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ShardRoute {
+    /// The shard.
+    pub shard: ShardId,
+    /// What it holds; never empty.
+    pub span: Span,
+    /// The store that leads, if known.
+    pub leader: Option<StoreId>,
+    /// The stores with a replica, sorted.
+    pub stores: Vec<StoreId>,
+}
+
+impl From<&Region> for ShardRoute {
+    fn from(region: &Region) -> Self {
+        let mut stores = Vec::from_iter(region.members.iter().map(|(_, store)| *store));
+        stores.sort_unstable();
+        Self {
+            shard: region.shard,
+            span: region.span.clone(),
+            leader: region.leader,
+            stores,
+        }
+    }
+}
+
+/// News for the clients that subscribe or track keys (rules E).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Notice {
+    /// A write has changed keys.
+    KeysChanged {
+        /// Their names.
+        keys: Vec<Bytes>,
+        /// Its request, if that is known to be one of this worker's clients.
+        by: Option<RequestId>,
+    },
+    /// A script has read keys that it does not declare. This comes before their later changes.
+    KeysRead {
+        /// The id of its client, which may be anywhere in the cluster.
+        client: u64,
+        /// Their names.
+        keys: Vec<Bytes>,
+    },
+    /// Any key may have changed.
+    AllChanged,
+    /// Messages may have been published that will never arrive.
+    MessagesLost,
+}

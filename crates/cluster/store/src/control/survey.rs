@@ -1,0 +1,122 @@
+//! Measures the sizes of the shards that this store leads: one shard at a time, and a slice of it per tick. Between two
+//! counts, the bytes written since the last one are added. Only schedulers and operators use the sizes.
+
+use quorate_model_common::Space;
+use quorate_storage::ShardId;
+use quorate_storage::engine::{Engine, View};
+
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::pending::search::Search;
+use crate::replica::Replica;
+use crate::shards::Shards;
+
+/// Pairs, and bytes of pairs, that one tick counts: few enough to cause no delay.
+const SLICE_PAIRS: usize = 256;
+const SLICE_BYTES: u64 = 128 << 10;
+/// A shard is counted again once this many bytes were written to it, or half of its size if that is more.
+const WRITTEN_MIN: u64 = 1 << 20;
+/// Ticks between two searches for a shard to count.
+const LOOK_TICKS: u64 = 4;
+
+/// What a count is valid for. It becomes invalid when the shard is split or flushed.
+fn object(replica: &Replica) -> (u64, Space) {
+    (replica.descriptor().epoch.version, replica.descriptor().space)
+}
+
+/// A count under way.
+#[derive(Debug)]
+struct Count {
+    shard: ShardId,
+    of: (u64, Space),
+    /// The ranges of the engine that are left to count, the current one last.
+    parts: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The engine key behind which the next slice begins.
+    after: Option<Vec<u8>>,
+    bytes: u64,
+    /// The bytes written when the count began. They are part of what it finds.
+    written: u64,
+    /// Finds the bytes of a slice, and its last key unless it ends its range.
+    search: Search<(u64, Option<Vec<u8>>)>,
+}
+
+/// The current count, if there is one.
+#[derive(Debug, Default)]
+pub(crate) struct Survey(Option<Count>);
+
+impl Survey {
+    /// Counts the next slice.
+    pub(crate) fn tick<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        shards: &mut Shards,
+    ) -> Result<(), StoreError> {
+        let Some(mut count) = self.0.take() else {
+            if host.ticks().is_multiple_of(LOOK_TICKS) {
+                self.0 = next_count(shards, host.ticks() / LOOK_TICKS);
+            }
+            return Ok(());
+        };
+        let Some(at) = shards.find(count.shard) else {
+            return Ok(());
+        };
+        let replica = &shards[at];
+        if !replica.serves() || object(replica) != count.of {
+            return Ok(());
+        }
+        let Some(part) = count.parts.last() else {
+            return Ok(());
+        };
+        let (mut start, end) = part.clone();
+        if let Some(after) = &count.after {
+            start.clone_from(after);
+            start.push(0); // the least key behind it
+        }
+        let slice = count.search.run(host, move |rows| {
+            let mut bytes = 0;
+            for (pairs, pair) in (1..).zip(rows.scan(&start, &end)) {
+                let (key, value) = pair?;
+                bytes += (key.len() + value.len()) as u64;
+                if pairs >= SLICE_PAIRS || bytes >= SLICE_BYTES {
+                    return Ok((bytes, Some(key.to_vec())));
+                }
+            }
+            Ok((bytes, None))
+        })?;
+        if let Some((bytes, after)) = slice {
+            count.parts.pop_if(|_| after.is_none());
+            (count.bytes, count.after) = (count.bytes + bytes, after);
+        }
+        if !count.parts.is_empty() {
+            self.0 = Some(count);
+            return Ok(());
+        }
+        shards[at].size.note_count(count.bytes, count.of, count.written);
+        shards.note_unreported(count.shard);
+        Ok(())
+    }
+}
+
+/// The shard that has had the most writes since it was counted, of those that are to be counted.
+fn next_count(shards: &Shards, look: u64) -> Option<Count> {
+    let outdated = |replica: &&Replica| match replica.size.counted() {
+        Some((bytes, of)) if of == object(replica) => replica.size.written() > WRITTEN_MIN.max(bytes / 2),
+        _ => true,
+    };
+    let led = shards
+        .awake()
+        .chain(shards.patrol(look))
+        .filter(|replica| replica.serves());
+    let replica = led
+        .filter(outdated)
+        .max_by_key(|replica| replica.size.written())?;
+    Some(Count {
+        shard: replica.descriptor().shard,
+        of: object(replica),
+        parts: replica.model.data_ranges(replica.descriptor()),
+        after: None,
+        bytes: 0,
+        search: Search::default(),
+        written: replica.size.written(),
+    })
+}

@@ -1,0 +1,306 @@
+//! What all parts of a store share. A model never gets it.
+//!
+//! | file | what it has |
+//! | --- | --- |
+//! | `process` | the store's identity, and the time in ticks |
+//! | `peers` | the connections to other stores |
+//! | `turn` | the replicas and log records that wait for the end of the turn |
+//! | `errands` | work that one part leaves for another |
+//! | `jobs` | work for other threads |
+//! | `durability` | steps that wait until something is durable |
+//! | `spaces` | fresh spaces, and the removal of data that nothing refers to |
+//! | `health`, `wellness` | full and slow disks (rules H) |
+//! | `post` | the way by which a model reaches other stores |
+
+pub(crate) mod durability;
+pub(crate) mod errands;
+pub(crate) mod health;
+mod jobs;
+mod panics;
+mod peers;
+mod post;
+pub(crate) mod process;
+pub(crate) mod spaces;
+mod turn;
+mod wellness;
+
+use bytes::Bytes;
+use quorate_member::{LogToken, LogWrites};
+use quorate_model_common::Spaces;
+use quorate_proto::{Answer, CommandError, Feature, Outcome, PeerMessage, Response, UnknownReason};
+use quorate_request::Span;
+use quorate_storage::engine::{BatchSeq, Engine, EngineError, WriteBatch};
+use quorate_storage::log::LogOp;
+use quorate_storage::{ShardId, StoreId};
+
+use self::durability::{Durability, Next};
+use self::errands::{Errands, RequestEvent};
+use self::health::Health;
+use self::peers::PeerTable;
+use self::process::Process;
+use self::spaces::SpaceList;
+use self::turn::Turn;
+use crate::api::{ClientOutcome, RequestId};
+use crate::counters::Counters;
+use crate::error::StoreError;
+use crate::io::{Effects, StoreOptions};
+use crate::model::garbage::{self, Garbage};
+use crate::model::rsm::CONTROLLER;
+use crate::pending::allowance::Allowance;
+use crate::pending::deadlines::Deadlines;
+use crate::pending::routed::Ticket;
+use crate::pending::waiters::Waiter;
+use crate::records::versions::{self, ClusterVersion};
+use crate::shared::Shared;
+use crate::time::Times;
+use crate::workers::division::{FIRST_WORKER, Worker, is_relayed};
+use crate::workers::notes::Note;
+use crate::workers::roster::Roster;
+use crate::workers::team::Team;
+
+/// Its parts keep their fields to themselves. Only the options, the counters and the effects are plain data.
+pub(crate) struct Host<E: Engine> {
+    pub(crate) process: Process,
+    pub(crate) team: Team,
+    pub(crate) turn: Turn,
+    pub(crate) allowance: Allowance,
+    pub(crate) errands: Errands,
+    pub(crate) options: StoreOptions,
+    pub(crate) engine: E,
+    pub(crate) peers: PeerTable,
+    pub(crate) health: Health,
+    pub(crate) deadlines: Deadlines,
+    pub(crate) version: ClusterVersion,
+    pub(crate) counters: Counters,
+    pub(crate) durability: Durability,
+    pub(crate) spaces: SpaceList,
+    /// Whether answers may have to wait for subscribers somewhere in the cluster (E9).
+    pub(crate) has_subscribers: bool,
+    /// Raised whenever the leader or the range of a shard changed.
+    routes_version: u64,
+    pub(crate) out: Effects,
+}
+
+impl<E: Engine> Host<E> {
+    pub(crate) fn new(
+        process: Process,
+        team: Team,
+        options: StoreOptions,
+        engine: E,
+    ) -> Result<Self, StoreError> {
+        Ok(Self {
+            version: ClusterVersion::load(&engine)?,
+            turn: Turn::new(process.number()),
+            spaces: SpaceList::new(team.common().next_space.clone()),
+            allowance: Allowance::new(options.work_rows_max, options.turn_rows_max()),
+            process,
+            team,
+            options,
+            engine,
+            errands: Errands::default(),
+            peers: PeerTable::default(),
+            health: Health::default(),
+            deadlines: Deadlines::default(),
+            counters: Counters::default(),
+            durability: Durability::default(),
+            has_subscribers: false,
+            routes_version: 0,
+            out: Effects::default(),
+        })
+    }
+
+    pub(crate) fn worker(&self) -> Worker {
+        self.team.worker()
+    }
+
+    pub(crate) fn ticks(&self) -> u64 {
+        self.process.ticks()
+    }
+
+    pub(crate) fn roster(&self) -> &Shared<Roster> {
+        &self.team.common().roster
+    }
+
+    pub(crate) fn routes_version(&self) -> u64 {
+        self.routes_version
+    }
+
+    pub(crate) fn routes_changed(&mut self) {
+        self.routes_version += 1;
+    }
+
+    pub(crate) fn id(&self) -> StoreId {
+        self.process.identity().store
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.process.stopping().is_some()
+    }
+
+    pub(crate) fn is_reachable(&self, store: StoreId) -> bool {
+        store == self.id() || self.peers.is_up(store)
+    }
+
+    /// Whether every store of the cluster knows a feature, so that it may be used.
+    pub(crate) fn knows(&self, feature: Feature) -> bool {
+        self.version.in_force() >= feature.since()
+    }
+
+    pub(crate) fn send(&mut self, (to, message): (StoreId, PeerMessage)) {
+        if self.worker().is_first() || self.peers.has_strands(to) && !is_relayed(&message) {
+            self.out.sends.push((to, message));
+        } else if let Some(link) = self.peers.link(to) {
+            self.team.tell(FIRST_WORKER, Note::Send { to, link, message });
+        }
+    }
+
+    /// Sends a request or a response. If it is for this store, another worker gets it.
+    pub(crate) fn pass(&mut self, to: StoreId, message: PeerMessage) {
+        if to != self.id() {
+            self.send((to, message));
+        } else if let Some(worker) = self.worker().addressee(&message) {
+            self.team.tell(worker, Note::Peer { from: to, message });
+        }
+    }
+
+    /// Reports an outcome to the driver of a worker.
+    pub(crate) fn reply_at(&mut self, (worker, id): (usize, RequestId), outcome: ClientOutcome) {
+        if worker == self.worker().number {
+            self.out.replies.push((id, outcome));
+        } else {
+            self.team.tell(worker, Note::Reply(id, outcome));
+        }
+    }
+
+    /// Whether the first records of a shard's replica may be on their way to the log.
+    pub(crate) fn awaits_first_records(&self, shard: ShardId) -> bool {
+        // After a start, a replica waits for the first write even if there is nothing to write.
+        let is_under_way = |token| self.turn.is_under_way(token);
+        self.durability.first_records_in(shard).is_some_and(is_under_way)
+    }
+
+    /// Adds records of a shard to the next write of the log. `next` follows when they are durable.
+    pub(crate) fn log_and_then(
+        &mut self,
+        records: impl IntoIterator<Item = LogOp>,
+        shard: ShardId,
+        next: Next,
+    ) {
+        self.turn.log(records);
+        self.durability
+            .after_log(LogToken(self.turn.last_token().0 + 1), shard, next);
+    }
+
+    /// Hands the turn's log writes to the driver.
+    pub(crate) fn give_to_log(&mut self, times: Times, writes: LogWrites) {
+        let (shared, large) = writes.finish();
+        // The time that large writes take says little about the disk's health.
+        if let Some(write) = shared {
+            self.health.log_given(write.0, times.mono_us);
+            self.turn.log_given(write.0);
+            self.out.log.push(write);
+        }
+        for write in large {
+            self.deadlines.large_write(&write.1, times.mono_us);
+            self.turn.log_given(write.0);
+            self.out.log.push(write);
+        }
+    }
+
+    pub(crate) fn free_buffers(&mut self) {
+        self.errands.free_buffers();
+        self.out.sends.shrink_to_fit();
+        self.out.replies.shrink_to_fit();
+        self.team.mail().shrink_to_fit();
+    }
+
+    /// Reports an outcome to the peer or client that waits for it.
+    pub(crate) fn answer(&mut self, waiter: Waiter, outcome: Outcome) {
+        match waiter {
+            Waiter::None => {}
+            Waiter::Peer { store, id } => {
+                // An older peer does not know these reasons. A newer one finds out by itself whether there is a
+                // leader, and asks again for a dropped answer.
+                let outcome = match outcome {
+                    Outcome::Unknown(UnknownReason::NoLeader | UnknownReason::NoRoom)
+                        if store != self.id() =>
+                    {
+                        Outcome::Unknown(UnknownReason::Timeout)
+                    }
+                    Outcome::Done(Answer::Error(CommandError::Internal))
+                        if store != self.id() && !self.knows(Feature::InternalErrors) =>
+                    {
+                        match self.knows(Feature::CrossShard) {
+                            true => Outcome::Late { silent: None },
+                            false => Outcome::Busy,
+                        }
+                    }
+                    outcome => outcome,
+                };
+                self.pass(store, PeerMessage::Response(Response { id, outcome }));
+            }
+            waiter => self
+                .errands
+                .tell_requests(RequestEvent::AttemptEnded(waiter, outcome)),
+        }
+    }
+
+    /// Ends a client's request that a leader here had taken.
+    pub(crate) fn finish(&mut self, ticket: Ticket, outcome: ClientOutcome) {
+        self.errands
+            .tell_requests(RequestEvent::Finished(ticket, outcome));
+    }
+
+    /// Writes records; `None` removes one.
+    pub(crate) fn write(&mut self, changes: Vec<(Bytes, Option<Bytes>)>) -> Result<BatchSeq, EngineError> {
+        self.engine.write(WriteBatch { changes })
+    }
+
+    /// Removes the data of these spaces once `batch` is durable, after which nothing refers to them.
+    pub(crate) fn drop_spaces(&mut self, batch: BatchSeq, shard: ShardId, spaces: Spaces, span: &Span) {
+        self.drop_data(batch, shard, garbage::all_of(spaces, span));
+    }
+
+    pub(crate) fn drop_data(&mut self, batch: BatchSeq, shard: ShardId, garbage: Vec<Garbage>) {
+        self.durability.after_batch(batch, shard, Next::Drop(garbage));
+    }
+
+    /// Removes the next slice of such data.
+    pub(crate) fn remove_garbage(&mut self) -> Result<(), EngineError> {
+        let mut scattered = std::mem::take(&mut self.spaces.scattered);
+        if let Some(batch) = scattered.next(self)? {
+            self.engine.write(batch)?;
+        }
+        self.spaces.scattered = scattered;
+        self.spaces.tick(&mut self.engine)
+    }
+
+    /// The controller reports that the cluster has switched to this version. The store may use it once a record of that
+    /// is durable.
+    pub(crate) fn cluster_switched(&mut self, version: u16) -> Result<(), StoreError> {
+        if self.version.switched(version)? {
+            let batch = self.record_version(version)?;
+            let next = Next::UseVersion(version);
+            self.durability.after_batch(batch, CONTROLLER, next);
+        }
+        Ok(())
+    }
+
+    /// The store has met data that this version introduced: an entry, or a part of a snapshot. So the cluster has
+    /// switched, and this store may use the version too. The record need not be durable first: it comes before that
+    /// data in the engine, so if a crash loses the record, the store will meet the data again.
+    pub(crate) fn note_version(&mut self, version: u16) -> Result<(), EngineError> {
+        if self.version.note(version) {
+            self.record_version(version)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the record of a version, or of a higher one that another worker has written before.
+    fn record_version(&mut self, version: u16) -> Result<BatchSeq, EngineError> {
+        let mut highest = self.team.common().version.lock();
+        *highest = version.max(*highest);
+        let changes = vec![versions::record(*highest)];
+        self.engine.write(WriteBatch { changes })
+    }
+}

@@ -1,0 +1,27 @@
+//! Reports the panics that have failed a request instead of the node (O4).
+
+use quorate_model_common::panics::is_panic;
+use quorate_proto::{Answer, CommandError, Outcome};
+use quorate_storage::engine::{Engine, EngineError};
+
+use super::Host;
+use crate::model::Served;
+
+impl<E: Engine> Host<E> {
+    /// Counts a panic that was [contained](quorate_model_common::panics::contain), and has the driver log it.
+    #[cold]
+    pub(crate) fn note_panic(&mut self, panic: EngineError) {
+        self.counters.request_panics += 1;
+        self.out.panics.push(panic.reason);
+    }
+
+    /// Answers a read that has panicked. Any other error is returned, and stops the store.
+    #[cold]
+    pub(crate) fn fail_read(&mut self, error: EngineError) -> Result<Served, EngineError> {
+        if !is_panic(&error) {
+            return Err(error);
+        }
+        self.note_panic(error);
+        Ok(Served::Done(Outcome::Done(Answer::Error(CommandError::Internal))))
+    }
+}

@@ -1,0 +1,409 @@
+//! Splits a shard: what is below a slot or a key stays, and the rest becomes a new shard.
+//!
+//! The shard's leader proposes the split when its members are not changing. From then until it has applied the split,
+//! it has no lease (L3). The result depends only on the state, as for any entry, and is written as one engine batch:
+//!
+//! - The range of the shard shrinks, and the version of both shards rises.
+//! - The new shard begins at the log position at which every shard begins, with a replica on each store that has a
+//!   voter.
+//! - It gets the shard's time (T1) and its part of the session table (S2, S3, S5).
+//! - The data stays where it is. Keys begin with their slot, so both shards find theirs in the same space. A shard gets
+//!   a space of its own with its next flush or snapshot.
+//!
+//! If a write on one of the new shard's slots comes behind the split in the log, it does not run, and is sent to the
+//! new shard. A read checks the range again when it is answered (R2).
+//!
+//! If a store gets a snapshot instead of applying the entry, it gets the new shard by a snapshot too. If such a replica
+//! exists before the store applies the entry after all, the entry gives it the data (scenarios ).
+//!
+//! The new shard's replicas take part once their first state is durable (P4). The one on the leader's store campaigns
+//! at once. Requests for its slots wait until it leads.
+//!
+//! A split at the address of a [`Whole`] key space gives that a shard of its own, if it is empty. The range stays, and the new
+//! shard gets a copy of the session table.
+
+use quorate_model_common::Space;
+use quorate_proto::ordered::KEY_BYTES_MAX;
+use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split, Whole, Wholes};
+use quorate_raft::{ConfState, HardState, Payload, ReplicaId, Role};
+use quorate_request::Span;
+use quorate_storage::engine::{Engine, WriteBatch};
+use quorate_storage::{ShardId, StoreId};
+
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::host::durability::Next;
+use crate::model::{prepared, wholes};
+use crate::pending::jobs::{JobKind, Wake};
+use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
+use crate::replica::Replica;
+use crate::replica::apply::{DecidedWrite, version_of};
+use crate::replica::backlog::{Beside, Running};
+use crate::replica::consensus::{first_state, new_core};
+use crate::replica::dividing::{Division, Halves, halves};
+use crate::replica::stage::Stage;
+use crate::replica::steps::is_settled;
+use crate::shards::Shards;
+use crate::workers::notes::{Birth, Note};
+use crate::workers::roster::Roster;
+
+/// Election timeouts for which the new shard's replica on the leader's store goes on campaigning.
+const CAMPAIGN_TIMEOUTS: u64 = 4;
+
+/// Checks whether this split of the shard is possible.
+pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), CommandError> {
+    if descriptor.epoch != split.epoch || !is_settled(&descriptor.conf_state, &descriptor.membership) {
+        return Err(CommandError::ShardChanged);
+    }
+    if descriptor.span.split_at(&split.border).is_none() && !wholes::lies_in(descriptor, &split.border)
+        || split.border.key().is_some_and(|key| key.len() > KEY_BYTES_MAX)
+    {
+        return Err(CommandError::SlotNotInside);
+    }
+    let stores = |places: &[(ReplicaId, StoreId)]| {
+        let mut stores: Vec<_> = places.iter().map(|(_, store)| *store).collect();
+        stores.sort_unstable();
+        stores
+    };
+    let has_ids = split.replicas.windows(2).all(|pair| pair[0].0 < pair[1].0)
+        && split
+            .replicas
+            .first()
+            .is_some_and(|(first, _)| *first > ReplicaId(0));
+    let is_complete = stores(&split.replicas) == stores(&descriptor.membership.members);
+    if !has_ids || !is_complete || split.child == descriptor.shard || split.child == ShardId(0) {
+        return Err(CommandError::WrongIds);
+    }
+    Ok(())
+}
+
+/// Has a job work out the next entry, which is a split.
+#[cold]
+pub(crate) fn begin_split<E: Engine>(host: &mut Host<E>, replica: &mut Replica) -> Result<(), StoreError> {
+    let (shard, entry) = (replica.descriptor().shard, replica.next_entry());
+    let Payload::Normal(data) = &entry.payload else {
+        unreachable!("shard {shard}: a split is a command")
+    };
+    let unreadable = |reason: String| StoreError::Entry {
+        shard,
+        index: entry.index,
+        reason,
+    };
+    let command = Command::decode(data).map_err(|error| unreadable(error.to_string()))?;
+    let Op::Split(split) = command.op else {
+        return Err(unreadable("a split was expected".into()));
+    };
+    let (parent, sessions, stamp_ms) = (replica.descriptor().clone(), replica.sessions(), command.stamp_ms);
+    let (view, here, table) = (host.engine.snapshot(), host.id(), host.spaces.take());
+    let work = move || -> Result<Beside, StoreError> {
+        // C6: the prepared row would stay here, and some of its slots would not.
+        let checked = match prepared::load(&view, &parent)? {
+            Some(_) => Err(CommandError::ShardChanged),
+            None => check(&parent, &split),
+        };
+        let objection = wholes::objection(&view, &parent, &split.border)?;
+        let halves = match checked.and(objection.map_or(Ok(()), Err)) {
+            Ok(()) => {
+                let child = child_of(&parent, &split, here, table);
+                Ok(halves(&view, parent, sessions, child)?)
+            }
+            Err(error) => Err(error),
+        };
+        Ok(Beside::Split(Box::new(Division { stamp_ms, halves })))
+    };
+    replica.backlog.wait_for(Running {
+        result: host.begin_job(JobKind::Apply, Wake::Replica(shard), work),
+        _fetches: Vec::new(),
+        since_tick: host.ticks(),
+        is_long: false,
+    });
+    Ok(())
+}
+
+/// Applies the split that the job has worked out, in a batch of its own.
+pub(crate) fn apply_split<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    at: usize,
+    division: Division,
+) -> Result<Vec<DecidedWrite>, StoreError> {
+    let replica = &mut shards[at];
+    let entry = replica.next_entry();
+    host.note_version(version_of(&entry))?;
+    replica.mark_split_applied(&entry, division.stamp_ms);
+    let answer = match division.halves {
+        Ok(halves) => {
+            divide(host, shards, at, halves)?;
+            Answer::Ok
+        }
+        Err(error) => {
+            let (key, value) = replica.applied().record(replica.descriptor().shard);
+            host.write(vec![(key, Some(value))])?;
+            Answer::Error(error)
+        }
+    };
+    let mut ended = Vec::new();
+    let position = (entry.index, entry.term);
+    shards[at].decide_writes(position, Outcome::Done(answer), None, &mut ended);
+    Ok(ended)
+}
+
+/// Whether the split gives this store its replica of the new shard. The store may have it already, without any state.
+///
+/// A store that has lost its engine applies old splits again. Their first state would not give a replica back what it has
+/// acknowledged since, so such a replica is rebuilt from its peers instead (P3).
+fn is_wanted_here(roster: &Roster, child: ShardId, own: ReplicaId) -> bool {
+    !roster.is_removed(child, own)
+        && roster.orphans_term(child, own).is_none()
+        && roster.replica_of(child).is_none_or(|here| here == own)
+}
+
+/// The new shard as a store has it, with its sessions in `table`.
+fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> Descriptor {
+    let own = split.replicas.iter().find(|(_, store)| *store == here);
+    let own = own.map(|(replica, _)| *replica);
+    let version = parent.epoch.version + 1;
+    let whole = Whole::at(split.border.slot());
+    Descriptor {
+        shard: split.child,
+        replica: own.unwrap_or_default(),
+        span: whole.map_or_else(|| parent.span.starting_at(&split.border), Whole::span),
+        epoch: Epoch {
+            version,
+            ..parent.epoch
+        },
+        conf_state: ConfState {
+            voters: split.replicas.iter().map(|(replica, _)| *replica).collect(),
+            ..ConfState::default()
+        },
+        membership: members_only(split.replicas.clone()),
+        space: whole.map_or(parent.space, |_| table),
+        sessions: table,
+        is_shared: whole.is_none(),
+        is_new: true,
+        given_away: Wholes::NONE,
+    }
+}
+
+/// Writes both shards in one batch.
+fn divide<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    at: usize,
+    halves: Halves,
+) -> Result<(), StoreError> {
+    let Halves {
+        child,
+        kept,
+        given,
+        rows,
+    } = halves;
+    let (shard, whole) = (child.shard, child.span.as_whole());
+    let own = child.store_of(child.replica).map(|_| child.replica);
+    let replica = &mut shards[at];
+    let applied = Applied {
+        index: FIRST.0,
+        term: FIRST.1,
+        stamp_ms: replica.applied().stamp_ms, // T1
+    };
+    replica.split_off(&child, kept);
+    let parent = replica.descriptor();
+    let mut records = vec![parent.record(), replica.applied().record(parent.shard)];
+    let campaigns = replica.serves();
+
+    let roster = host.roster().clone();
+    let mut roster = roster.lock();
+    // No overlap with the parent has kept a snapshot of a whole key space from coming first.
+    let is_first = whole.is_none() || roster.is_free(replica.descriptor().shard, &child.span);
+    let own = own.filter(|own| is_first && is_wanted_here(&roster, shard, *own));
+    if own.is_some() {
+        records.extend([child.record(), applied.record(shard)]);
+    }
+    let changes = records
+        .into_iter()
+        .map(|(key, value)| (key, Some(value)))
+        .collect();
+    let batch = host.engine.write_prepared(rows, WriteBatch { changes })?;
+    host.counters.splits += 1;
+    roster.written(replica.descriptor());
+    if own.is_some() {
+        roster.written(&child);
+        roster.set_being_born(shard, true);
+        drop(roster);
+        let birth = Birth {
+            descriptor: child,
+            applied,
+            sessions: given,
+            batch,
+            campaigns,
+        };
+        if host.worker().has(shard) {
+            take_birth(host, shards, birth)?;
+        } else {
+            host.team
+                .tell(host.worker().of(shard), Note::Birth(Box::new(birth)));
+        }
+    } else {
+        host.drop_spaces(batch, shard, child.spaces(), &child.span);
+    }
+    shards.refresh();
+    shards.membership_changed(host, at);
+    Ok(())
+}
+
+/// Creates the new shard's replica, at its worker. It takes part once its first state is durable (P4).
+pub(crate) fn take_birth<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    birth: Birth,
+) -> Result<(), StoreError> {
+    let Birth {
+        descriptor: child,
+        applied,
+        sessions,
+        batch,
+        campaigns,
+    } = birth;
+    let (shard, own) = (child.shard, child.replica);
+    let empty = shards.find(shard);
+    let before = empty.map_or(HardState::default(), |at| shards[at].raft.hard_state());
+    let state = first_state(before);
+    let raft = new_core(&host.options, &child, applied, state, FIRST, Vec::new())?;
+    let stage = Stage::Creating { batch };
+    let mut replica = Replica::new(raft, child, applied, sessions).beginning(stage, None, None);
+    if campaigns {
+        replica
+            .changing
+            .campaign_for(CAMPAIGN_TIMEOUTS * u64::from(host.options.election_ticks));
+    }
+    host.durability
+        .after_batch(batch, shard, Next::WriteFirstRecords(own));
+    if let Some(at) = empty {
+        let old = &mut shards[at];
+        assert!(
+            !old.is_initialized() && !old.is_installing(),
+            "shard {shard}: its data is here before the split"
+        );
+        assert!(
+            !old.is_being_rebuilt(),
+            "shard {shard}: a split would end the quarantine of its replica"
+        );
+        let nothing = old.descriptor().spaces();
+        replica.succeed(old);
+        shards.replace(at, replica);
+        host.drop_spaces(batch, shard, nothing, &Span::NONE);
+        // A snapshot that is being received for it is no longer needed.
+        host.errands.forget_snapshot(shard);
+    } else {
+        shards.push(replica);
+    }
+    shards.refresh();
+    host.roster().lock().set_being_born(shard, false);
+    host.routes_changed();
+    Ok(())
+}
+
+/// Campaigns for a new shard, if this store led the shard that was split. That is repeated for a while, because the
+/// other replicas may not exist yet. No other replica would campaign soon.
+pub(crate) fn campaign_for_child<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    at: usize,
+) -> Result<(), StoreError> {
+    let replica = &mut shards[at];
+    if matches!(replica.stage(), Stage::Creating { .. }) || !replica.changing.take_campaign_tick() {
+        return Ok(());
+    }
+    if replica.raft.role() == Role::Leader || replica.raft.leader().is_some() {
+        replica.changing.campaign_for(0);
+        return Ok(());
+    }
+    let shard = replica.descriptor().shard;
+    replica.raft.campaign().map_err(StoreError::raft(shard))?;
+    replica.mark_dirty(host);
+    Ok(())
+}
+
+/// The log has the first records of a replica, so its descriptor need not mark it as new any more.
+pub(crate) fn first_records_written<E: Engine>(
+    host: &mut Host<E>,
+    replica: &mut Replica,
+) -> Result<(), StoreError> {
+    if replica.mark_logged() {
+        let (key, value) = replica.descriptor().record();
+        host.write(vec![(key, Some(value))])?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_storage::ClusterId;
+
+    use super::*;
+    use crate::Bootstrap;
+
+    fn parent() -> Descriptor {
+        let cluster = Bootstrap {
+            cluster: ClusterId(1),
+            stores: [1, 2, 3].map(StoreId).to_vec(),
+            shards: 2,
+            replicas: 3,
+        };
+        cluster.descriptors(StoreId(1)).remove(2)
+    }
+
+    fn split(of: &Descriptor, slot: u16) -> Split {
+        Split {
+            border: quorate_request::Address::from_slot(slot),
+            child: ShardId(50),
+            replicas: (1..=3).map(|n| (ReplicaId(60 + n), StoreId(n))).collect(),
+            epoch: of.epoch,
+        }
+    }
+
+    /// Scenario PS-09: ranges are half-open, and the end of the last one is the end of the slots.
+    #[test]
+    fn ps_09_a_shard_has_its_first_slot_and_not_its_end() {
+        let parent = parent();
+        assert_eq!(parent.span.slots(), 8192..16_384);
+        let has = [8191, 8192, 16_383, 16_384].map(|slot| parent.has_slot(slot));
+        assert_eq!(has, [false, true, true, false]);
+        let (start, behind) = (split(&parent, 8192), split(&parent, 16_384));
+        assert_eq!(check(&parent, &start), Err(CommandError::SlotNotInside));
+        assert_eq!(check(&parent, &split(&parent, 8193)), Ok(()));
+        assert_eq!(check(&parent, &split(&parent, 16_383)), Ok(()));
+        assert_eq!(check(&parent, &behind), Err(CommandError::SlotNotInside));
+    }
+
+    /// Scenario PS-09: a split is void if either part of the shard's epoch has changed since it was planned.
+    #[test]
+    fn ps_09_a_split_of_another_epoch_is_void() {
+        let parent = parent();
+        for (conf_ver, version) in [(1, 0), (0, 1)] {
+            let mut changed = parent.clone();
+            changed.epoch.conf_ver += conf_ver;
+            changed.epoch.version += version;
+            assert_eq!(
+                check(&changed, &split(&parent, 9000)),
+                Err(CommandError::ShardChanged)
+            );
+        }
+    }
+
+    #[test]
+    fn a_split_names_a_new_shard_and_a_replica_for_each_store() {
+        let parent = parent();
+        let wrong = |change: &dyn Fn(&mut Split)| {
+            let mut split = split(&parent, 9000);
+            change(&mut split);
+            assert_eq!(check(&parent, &split), Err(CommandError::WrongIds), "{split:?}");
+        };
+        wrong(&|split| split.child = parent.shard);
+        wrong(&|split| split.child = ShardId(0));
+        wrong(&|split| split.replicas.truncate(2));
+        wrong(&|split| split.replicas[2].1 = StoreId(4));
+        wrong(&|split| split.replicas[1].0 = split.replicas[0].0);
+        wrong(&|split| split.replicas[0].0 = ReplicaId(0));
+    }
+}

@@ -1,0 +1,182 @@
+//! Views of shards that backups read, a page each time they ask (B1).
+//!
+//! A view is taken like any other read, so it is linearizable. From then on it needs no replica: it is served after the shard
+//! was split, has got another leader or has left this store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_model_common::{Space, Spaces};
+use quorate_model_ordered::{BackupCursor, Shard};
+use quorate_model_redis::backup::{self, Cursor};
+use quorate_model_redis::{KeyCounts, ReadTime};
+use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, Wholes, encode_moment};
+use quorate_request::Span;
+use quorate_storage::StoreId;
+use quorate_storage::engine::{Engine, EngineError, View};
+
+use super::reading::{Found, Reading};
+use super::verdicts::Served;
+use crate::pending::jobs::JobKind;
+use crate::shared::Shared;
+
+/// The most that are kept of one shard. Each holds on to memtables and files of the engine.
+const VIEWS_MAX: usize = 16;
+/// Microseconds after which one is let go that nobody has asked for.
+const IDLE_US_MAX: u64 = 60_000_000;
+
+/// The views that are open.
+pub(crate) struct BackupViews<E: Engine> {
+    store: StoreId,
+    next: i64,
+    open: BTreeMap<i64, Opened<E>>,
+}
+
+struct Opened<E: Engine> {
+    snapshot: Arc<E::Snapshot>,
+    moment: Moment,
+    /// Only jobs lock it.
+    pages: Shared<Pages>,
+    asked_us: u64,
+    /// A batch has opened it and may have been dropped: no client has asked for it yet.
+    is_unclaimed: bool,
+}
+
+struct Pages {
+    read: u64,
+    /// Where the last of those begins, and where the next one does.
+    last: Option<Place>,
+    next: Option<Place>,
+}
+
+/// Who opens a view.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Opener {
+    Client,
+    Batch,
+}
+
+/// Where a page begins.
+pub(crate) enum Place {
+    Slots((Spaces, ReadTime), Cursor),
+    Raw(Space, BackupCursor),
+}
+
+impl<E: Engine> BackupViews<E> {
+    /// `first` must differ between processes, so that none takes another's number for its own.
+    pub(crate) fn new(store: StoreId, first: u64) -> Self {
+        Self {
+            store,
+            next: first.wrapping_add(store.0 << 40) as i64,
+            open: BTreeMap::new(),
+        }
+    }
+
+    /// Takes a view of a shard that is at this moment.
+    pub(crate) fn open(
+        &mut self,
+        engine: &E,
+        first: Place,
+        (moment, given_away): (Moment, Wholes),
+        by: Opener,
+        now_us: u64,
+    ) -> Answer {
+        let mut of_shard = self
+            .open
+            .iter()
+            .filter(|(_, opened)| opened.moment.shard == moment.shard);
+        if of_shard.clone().count() >= VIEWS_MAX {
+            let Some((&oldest, _)) = of_shard.find(|(_, opened)| opened.is_unclaimed) else {
+                return Answer::Error(CommandError::TooManyViews);
+            };
+            self.open.remove(&oldest);
+        }
+        let number = self.next;
+        self.next = number.wrapping_add(1);
+        let opened = Opened {
+            snapshot: Arc::new(engine.snapshot()),
+            moment: moment.clone(),
+            pages: Shared::new(Pages {
+                read: 0,
+                last: None,
+                next: Some(first),
+            }),
+            asked_us: now_us,
+            is_unclaimed: by == Opener::Batch,
+        };
+        self.open.insert(number, opened);
+        let (mut reply, mut bytes) = (ReplyWriter::default(), Vec::new());
+        encode_moment(&mut bytes, &moment);
+        // An older tool refuses the long form. It would leave out what was given away.
+        let is_long = by == Opener::Batch || given_away != Wholes::NONE;
+        reply.array(if is_long { 4 } else { 2 });
+        reply.int(number);
+        reply.bulk(&bytes);
+        if is_long {
+            reply.int(given_away.0.into());
+            reply.int(self.store.0 as i64);
+        }
+        Answer::Reply(reply.finish())
+    }
+
+    /// Serves a query about a view; `None` unless the view is here.
+    pub(crate) fn serve(&mut self, step: BackupStep, now_us: u64) -> Option<Served> {
+        let (BackupStep::Page { view, .. } | BackupStep::Keep { view } | BackupStep::Close { view }) = step
+        else {
+            return None;
+        };
+        let opened = self.open.get_mut(&view)?;
+        (opened.asked_us, opened.is_unclaimed) = (now_us, false);
+        match step {
+            BackupStep::Page { page, .. } => {
+                let (pages, span) = (opened.pages.clone(), opened.moment.span.clone());
+                let reading = Reading::of(Arc::<E::Snapshot>::clone(&opened.snapshot), move |view| {
+                    let answer = pages.lock().page(view, &span, page)?;
+                    Ok(Found::Answer(answer, KeyCounts::default()))
+                });
+                return Some(Served::Job(reading, JobKind::Background));
+            }
+            BackupStep::Close { .. } => drop(self.open.remove(&view)),
+            BackupStep::Open | BackupStep::Keep { .. } => {}
+        }
+        Some(Served::answer(Answer::Ok))
+    }
+
+    /// Lets those go whose client has gone.
+    pub(crate) fn tick(&mut self, now_us: u64) {
+        self.open
+            .retain(|_, opened| now_us.saturating_sub(opened.asked_us) < IDLE_US_MAX);
+    }
+}
+
+impl Pages {
+    /// The next page, or the last one again, whose answer may have been lost.
+    fn page(&mut self, view: &dyn View, span: &Span, number: u64) -> Result<Answer, EngineError> {
+        if number == self.read {
+            self.last = self.next.take();
+            self.read += 1;
+        } else if Some(number) != self.read.checked_sub(1) {
+            return Ok(Answer::Nil);
+        }
+        match &self.last {
+            None => Ok(Answer::Ok),
+            Some(Place::Slots(state, from)) => {
+                let page = backup::page(view, *state, &span.slots(), from)?;
+                self.next = page.next.map(|next| Place::Slots(*state, next));
+                Ok(Answer::Bulk(page.records))
+            }
+            Some(Place::Raw(space, from)) => {
+                let shard = Shard {
+                    space: *space,
+                    start: span.start_key(),
+                    end: span.end_key(),
+                };
+                let (piece, next) = from.read(view, shard)?;
+                self.next = next.map(|next| Place::Raw(*space, next));
+                let mut bytes = Vec::new();
+                piece.encode(&mut bytes);
+                Ok(Answer::Bulk(bytes.into()))
+            }
+        }
+    }
+}

@@ -1,0 +1,418 @@
+//! A batch on its way: it holds and runs in turns until nothing is missing, and then commits in two phases.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use quorate_model_redis::across::{ClockReading, Draft, LocalTime, Signals};
+use quorate_proto::{Answer, BatchId, CommandError, Held, Outcome, TimedHeld, Work};
+
+use super::decisions::Decisions;
+use super::io::{Outbox, Surroundings};
+use super::participants::Participants;
+use super::pass::{Pass, Passed};
+use super::queue::{Member, Queue};
+use super::read_ahead::ReadAhead;
+use crate::api::{ClientOutcome, Refusal};
+use crate::time::Times;
+
+/// After so many passes the transactions that have run wait for the others no longer.
+const SHARED_PASSES_MAX: u32 = 8;
+
+/// A batch that has run for so long keeps only the transactions that its last pass has come to.
+const RUNNING_US_MAX: u64 = 40_000;
+
+const PASSES_MAX: u32 = 1024;
+const TOO_MANY_PASSES: &str = "ERR the transaction over slots has more than 1024 reads that each depend on the one before; it has changed nothing";
+
+const FETCHED_BYTES_MAX: usize = 256 << 20;
+/// Pages count apart, because each member of a sorted set comes with a whole leaf.
+const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
+const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than 256 MiB; it has changed nothing";
+
+/// SCRIPT KILL spares a batch that is younger, so that it hits none of the quick scripts of other clients.
+const KILLED_FROM_US: u64 = 100_000;
+const KILLED: &str = "ERR Script killed by user with SCRIPT KILL; it has changed nothing";
+
+/// How often the time that a shard has for an answer is doubled, once for each batch that has failed.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// That time grows with the keys, or a busy shard would never be in time for a large MSET.
+const KEYS_PER_MS: usize = 4;
+const KEYS_MS_MAX: usize = 3_000;
+
+pub(super) struct Batch {
+    pub(super) id: BatchId,
+    /// The first ones are those that the draft has.
+    pub(super) members: Vec<Member>,
+    /// Empty while a pass has it.
+    pub(super) draft: Box<Draft>,
+    participants: Participants,
+    phase: Phase,
+    /// When its first pass began, by the monotonic clock.
+    began_us: Option<u64>,
+    /// When the Holds that it waits for were sent. It sends no others until all are answered.
+    asked_us: u64,
+    passes: u32,
+    /// Whether it will still take the transactions that come while it waits for its first holds.
+    is_open: bool,
+    is_killed: bool,
+    failure: Option<End>,
+}
+
+enum Phase {
+    Holding,
+    Running {
+        signals: Signals,
+        /// Whether it had missed a row at the last tick.
+        had_missed: bool,
+    },
+    /// With a slot of each written shard.
+    Voting(Vec<u16>),
+    /// Decide is proposed, so only the log can end the batch.
+    Deciding(Vec<u16>),
+}
+
+/// How a batch ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Committed,
+    /// Its members are better off in another one.
+    Dropped,
+    /// A shard has refused it.
+    Refused,
+    /// The shard with this slot has not answered.
+    Silent(u16),
+}
+
+impl Batch {
+    pub(super) fn new(id: BatchId, members: Vec<Member>, now_us: u64) -> Self {
+        let mut batch = Self {
+            id,
+            members,
+            draft: Box::default(),
+            participants: Participants::new(id, now_us),
+            phase: Phase::Holding,
+            began_us: None,
+            asked_us: now_us,
+            passes: 0,
+            is_open: true,
+            is_killed: false,
+            failure: None,
+        };
+        if batch.members[0].has_panicked {
+            batch.refuse_next(quorate_model_common::panics::REPLY);
+        }
+        batch
+    }
+
+    pub(super) fn is_deciding(&self) -> bool {
+        matches!(self.phase, Phase::Deciding(_))
+    }
+
+    /// Goes on as far as it can.
+    pub(super) fn step(
+        &mut self,
+        around: &Surroundings<'_>,
+        (queue, decisions, ahead): (&mut Queue, &mut Decisions, &mut ReadAhead),
+        out: &mut Outbox,
+    ) -> Option<End> {
+        loop {
+            match &self.phase {
+                Phase::Deciding(_) if !around.has_applied_all => return None,
+                Phase::Deciding(written) if decisions.is_kept(self.id) => {
+                    decisions.finish(self.id, written.clone(), out);
+                    return Some(End::Committed);
+                }
+                // The core has not taken the entry.
+                Phase::Deciding(_) => return Some(End::Refused),
+                _ if self.failure.is_some() => return self.failure,
+                _ if self.has_lost_members() => return Some(End::Dropped),
+                Phase::Running { .. } => return None,
+                _ if !self.participants.have_answered() => return None,
+                Phase::Holding => self.go_on(around, queue, ahead, out),
+                Phase::Voting(written) if written.is_empty() => return Some(End::Committed),
+                Phase::Voting(written) => {
+                    let publications = std::mem::take(&mut self.participants.left_to_decision);
+                    decisions.propose(Some((self.id, written.clone())), publications, out);
+                    self.phase = Phase::Deciding(written.clone());
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Whether nobody waits for it, or it has the effects of a transaction that was refused as late.
+    fn has_lost_members(&self) -> bool {
+        self.members.iter().all(Member::is_answered)
+            || self.members[..self.draft.count()].iter().any(Member::is_answered)
+    }
+
+    /// Takes the next step once all holds are answered.
+    fn go_on(
+        &mut self,
+        around: &Surroundings<'_>,
+        queue: &mut Queue,
+        ahead: &mut ReadAhead,
+        out: &mut Outbox,
+    ) {
+        let ran = self.draft.count();
+        if self.members.get(ran).is_some_and(Member::is_answered) {
+            self.draft.refusal = None;
+        }
+        self.members.retain(|member| !member.is_answered());
+        if ran == self.members.len() {
+            let written = self
+                .participants
+                .ask_for_votes(around, &self.draft, self.patience_ms(around), out);
+            self.phase = Phase::Voting(written);
+            return;
+        }
+        let (all, pages) = (self.draft.fetched.bytes(), self.draft.fetched.page_bytes());
+        let is_too_large = all - pages > FETCHED_BYTES_MAX || pages > FETCHED_PAGE_BYTES_MAX;
+        let is_long = self.passes >= SHARED_PASSES_MAX;
+        if self.draft.refusal.is_none() && (is_long || is_too_large) {
+            let next = &mut self.members[ran];
+            if ran > 0 || is_too_large && !std::mem::replace(&mut next.is_alone, true) {
+                return self.cut(ran, queue);
+            }
+            self.cut(1, queue);
+            if is_too_large {
+                self.refuse_next(READS_TOO_MUCH);
+            } else if self.passes >= PASSES_MAX {
+                self.refuse_next(TOO_MANY_PASSES);
+            }
+        }
+        self.asked_us = around.times.mono_us;
+        self.fetch(around, queue, ahead, out);
+        if !self.participants.have_answered() {
+            return;
+        }
+        if let Some(need) = self.members[ran].needs.first() {
+            self.members[ran].waits_for = Some((around.shard_of)(need.slot()));
+            self.cut(ran, queue);
+        } else if std::mem::take(&mut self.is_open) {
+            // The first holds have waited for the last batch to finish, whose clients are back by now.
+            queue.admit(around, &mut self.members);
+        } else {
+            self.begin_pass(around, out);
+        }
+    }
+
+    /// Leaves all but so many members to another batch.
+    fn cut(&mut self, kept: usize, queue: &mut Queue) {
+        queue.put_back(self.members.split_off(kept));
+    }
+
+    fn refuse_next(&mut self, error: &'static str) {
+        self.draft.refusal = Some(error);
+        self.members[self.draft.count()].needs.clear();
+    }
+
+    /// Asks for what the members lack, except from silent shards.
+    fn fetch(&mut self, around: &Surroundings<'_>, queue: &Queue, ahead: &mut ReadAhead, out: &mut Outbox) {
+        for member in &mut self.members {
+            member.divide_needs(around);
+            member.needs.retain_mut(|need| self.draft.fetched.lacks(need));
+        }
+        let needs = self.members.iter().flat_map(|member| &member.needs);
+        let patience_ms = self.patience_ms(around);
+        for (shard, mut hold) in self.participants.holds_for(around, needs) {
+            if hold.ticket.is_some() || !queue.is_silent(around, shard) {
+                if let Work::Moment { view, .. } = *self.members[0].transaction.work() {
+                    (hold.opens_view, hold.listing) = (view == 0, (view > 0).then_some(view));
+                }
+                ahead.add_to(&mut hold);
+                self.participants.hold(hold, patience_ms, out);
+            }
+        }
+    }
+
+    /// The time that a shard has for a Hold.
+    fn patience_ms(&self, around: &Surroundings<'_>) -> u32 {
+        let failures = self.members.iter().map(|member| member.failures).max();
+        let keys: usize = self
+            .members
+            .iter()
+            .map(|member| member.transaction.work().keys().count())
+            .sum();
+        let first_ms = (around.election_us / 2_000) as u32 + (keys / KEYS_PER_MS).min(KEYS_MS_MAX) as u32;
+        first_ms.max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX)
+    }
+
+    /// Begins a pass, unless the clock of a shard must be read again first.
+    fn begin_pass(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
+        let Times { mono_us, wall_ms } = around.times;
+        let unconfirmed = self.draft.choose_times(LocalTime { mono_us, wall_ms });
+        if !unconfirmed.is_empty() {
+            let patience_ms = self.patience_ms(around);
+            return self.participants.ask_for_clocks(&unconfirmed, patience_ms, out);
+        }
+        self.began_us.get_or_insert(mono_us);
+        let (signals, left) = (Signals::default(), &self.members[self.draft.count()..]);
+        out.output.passes.push(Pass {
+            batch: self.id,
+            transactions: left
+                .iter()
+                .map(|member| Arc::clone(&member.transaction))
+                .collect(),
+            draft: std::mem::take(&mut self.draft),
+            wall_ms,
+            key_events: around.pubsub.key_events(),
+            audience: Arc::clone(around.pubsub.audience()),
+            cluster_version: around.cluster_version,
+            signals: signals.clone(),
+        });
+        self.passes += 1;
+        self.phase = Phase::Running {
+            signals,
+            had_missed: false,
+        };
+    }
+
+    pub(super) fn passed(&mut self, passed: Passed, now_us: u64, queue: &mut Queue) {
+        assert!(
+            matches!(self.phase, Phase::Running { .. }),
+            "{:?} has one pass at a time",
+            self.id
+        );
+        (self.draft, self.phase) = (passed.draft, Phase::Holding);
+        let ran = self.draft.count();
+        if self.draft.is_full || self.is_killed || self.has_run_for(RUNNING_US_MAX, now_us) {
+            self.cut(ran + passed.missed.len(), queue);
+        }
+        let needs = std::iter::repeat_n(Vec::new(), ran).chain(passed.missed);
+        self.members
+            .iter_mut()
+            .zip(needs)
+            .for_each(|(member, needs)| member.needs = needs);
+        // The run that was cut off may not have counted.
+        if std::mem::take(&mut self.is_killed) {
+            self.kill_next();
+        }
+    }
+
+    /// Takes the outcome of a Hold for these slots, or for all.
+    pub(super) fn held(&mut self, times: Times, slot: u16, slots: Option<&[u16]>, outcome: &ClientOutcome) {
+        let ClientOutcome::Done(answer) = outcome else {
+            return self.fail(End::Silent(slot));
+        };
+        if *answer == Answer::Error(CommandError::Internal) {
+            // O4: the shard cannot tell whose rows it has panicked at, so each transaction is tried in a batch of its own.
+            let is_alone = self.members.len() == 1;
+            for member in &mut self.members {
+                (member.is_alone, member.has_panicked) = (true, is_alone);
+            }
+            return self.fail(End::Refused);
+        }
+        let timed = TimedHeld::of(answer).map(|TimedHeld { held, wall_ms }| (held, wall_ms, self.asked_us));
+        // In earlier versions of the cluster a leader does not report its clock, and this node's stands for it.
+        let timed = timed.or_else(|| Some((Held::of(answer)?, times.wall_ms, times.mono_us)));
+        let Some((held, wall_ms, asked_us)) = timed.filter(|(held, ..)| self.participants.join(held)) else {
+            return self.fail(End::Refused);
+        };
+        self.participants.succeeded(slot);
+        let clock = ClockReading {
+            wall_ms,
+            asked_us,
+            answered_us: times.mono_us,
+        };
+        self.draft.fetched.add(slots, held, clock);
+    }
+
+    /// Takes the outcome of a Prepare or a Release.
+    pub(super) fn voted(&mut self, slot: u16, outcome: &ClientOutcome, out: &mut Outbox) {
+        match (outcome, self.participants.of(slot)) {
+            (ClientOutcome::Done(Answer::Ok), _) => self.participants.succeeded(slot),
+            (ClientOutcome::Done(_), _) => self.fail(End::Refused),
+            (ClientOutcome::NotApplied(Refusal::DiskFull), Some((slots, _))) => {
+                for (member, _) in self
+                    .members
+                    .iter_mut()
+                    .zip(self.draft.needs_space(slots))
+                    .filter(|(_, needs)| *needs)
+                {
+                    member.answer(Outcome::DiskFull, out);
+                }
+                self.fail(End::Refused);
+            }
+            _ => self.fail(End::Silent(slot)),
+        }
+    }
+
+    fn has_run_for(&self, us: u64, now_us: u64) -> bool {
+        self.began_us.is_some_and(|began_us| now_us >= began_us + us)
+    }
+
+    fn fail(&mut self, end: End) {
+        self.failure.get_or_insert(end);
+    }
+
+    /// Answers SCRIPT KILL.
+    pub(super) fn kill_script(&mut self, now_us: u64) -> bool {
+        let is_old = self.has_run_for(KILLED_FROM_US, now_us);
+        if !matches!(self.phase, Phase::Running { .. }) {
+            return is_old && self.kill_next();
+        }
+        self.is_killed = is_old && self.members.iter().any(|member| member.transaction.has_script());
+        if self.is_killed {
+            self.stop_pass();
+        }
+        self.is_killed
+    }
+
+    /// Between two passes. Returns whether the next transaction has a script.
+    fn kill_next(&mut self) -> bool {
+        let next = self.members.get(self.draft.count());
+        let has_script = next.is_some_and(|next| next.transaction.has_script());
+        if has_script {
+            self.refuse_next(KILLED);
+        }
+        has_script
+    }
+
+    fn stop_pass(&self) {
+        if let Phase::Running { signals, .. } = &self.phase {
+            signals.is_killed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn tick(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
+        if self.is_deciding() {
+            return;
+        }
+        for member in self.members.iter_mut().filter(|member| member.is_late(around, 2)) {
+            member.answer(Outcome::Late { silent: None }, out);
+        }
+        // A script may loop for ever on a wrong guess.
+        if let Phase::Running { signals, had_missed } = &mut self.phase
+            && std::mem::replace(had_missed, signals.has_missed.load(Ordering::Relaxed))
+        {
+            self.stop_pass();
+        }
+        self.participants.tick(around.times.mono_us, out);
+    }
+
+    /// C11: only here does a result leave the batch.
+    pub(super) fn reply(mut self, out: &mut Outbox) {
+        assert_eq!(
+            self.members.len(),
+            self.draft.count(),
+            "{:?} commits what has run",
+            self.id
+        );
+        out.output.committed += 1;
+        out.output.transactions += self.members.len() as u64;
+        out.output.key_counts += self.draft.key_counts();
+        for (member, outcome) in self.members.iter_mut().zip(self.draft.outcomes()) {
+            member.answer(outcome.clone(), out);
+        }
+    }
+
+    /// Ends a batch that is not decided and never will be. Returns its members.
+    pub(super) fn abort(self, out: &mut Outbox) -> Vec<Member> {
+        self.stop_pass();
+        self.participants.abort(out);
+        out.output.aborted += 1;
+        self.members
+    }
+}

@@ -1,0 +1,169 @@
+//! The coordinator's replicated state: a row for each committed batch that a shard may not have finished.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model_common::layout::{HEADER_BYTES, malformed};
+use quorate_model_common::{Space, Txn};
+use quorate_model_redis::{control_key, control_range};
+use quorate_proto::{BatchId, Decide, Op, Publication};
+use quorate_raft::Term;
+use quorate_storage::ShardId;
+use quorate_storage::engine::{EngineError, View};
+
+use super::io::Outbox;
+use crate::pending::search::{Search, Searcher};
+
+fn row_of(space: Space, batch: BatchId) -> Vec<u8> {
+    let numbers = [batch.coordinator.0, batch.term.0, batch.number];
+    control_key(space, numbers.map(u64::to_be_bytes).as_flattened())
+}
+
+pub(crate) fn apply(txn: &mut Txn<'_>, space: Space, decide: &Decide) {
+    if let Some((batch, slots)) = &decide.commits {
+        txn.put(
+            row_of(space, *batch),
+            Vec::from_iter(slots.iter().flat_map(|slot| slot.to_be_bytes())),
+        );
+    }
+    for batch in &decide.forgets {
+        txn.delete(row_of(space, *batch));
+    }
+}
+
+/// All of them, each with a slot of every shard that it writes.
+pub(crate) fn kept((view, space): (&dyn View, Space)) -> Result<BTreeMap<BatchId, Vec<u16>>, EngineError> {
+    let (start, end) = control_range(space);
+    let mut all = BTreeMap::new();
+    for pair in view.scan(&start, &end) {
+        let (row, slots) = pair?;
+        let numbers = row[HEADER_BYTES..].as_chunks().0.first_chunk();
+        let [shard, term, number] = numbers
+            .ok_or_else(|| malformed("decision"))?
+            .map(u64::from_be_bytes);
+        let batch = BatchId {
+            coordinator: ShardId(shard),
+            term: Term(term),
+            number,
+        };
+        all.insert(
+            batch,
+            slots
+                .as_chunks()
+                .0
+                .iter()
+                .copied()
+                .map(u16::from_be_bytes)
+                .collect(),
+        );
+    }
+    Ok(all)
+}
+
+/// A leader's way from a decision to its removal (C9).
+#[derive(Default)]
+pub(super) struct Decisions {
+    /// Whether those of earlier leaders were read.
+    pub(super) are_loaded: bool,
+    loading: Search<BTreeMap<BatchId, Vec<u16>>>,
+    /// Those that have a row in the applied state, once they are loaded.
+    kept: BTreeSet<BatchId>,
+    /// With a slot of each shard that has not answered Finish.
+    unfinished: BTreeMap<BatchId, Vec<u16>>,
+    /// The shards that are to get Finish again at the next tick.
+    failed: Vec<(BatchId, u16)>,
+    finished: Vec<BatchId>,
+    /// Their removal is proposed, which the core may have refused.
+    forgetting: Vec<BatchId>,
+}
+
+impl Decisions {
+    /// Reads the decisions of earlier leaders, all of which are applied. The rows of forgotten ones make that long.
+    pub(super) fn load(
+        &mut self,
+        searcher: &mut impl Searcher,
+        space: Space,
+        out: &mut Outbox,
+    ) -> Result<(), EngineError> {
+        if !self.are_loaded
+            && let Some(all) = self.loading.run(searcher, move |rows| kept((rows, space)))?
+        {
+            self.are_loaded = true;
+            self.kept = all.keys().copied().collect();
+            for (batch, slots) in all {
+                self.finish(batch, slots, out);
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows the rows.
+    pub(super) fn applied(&mut self, decide: &Decide) {
+        if self.are_loaded {
+            self.kept.extend(decide.commits.iter().map(|(batch, _)| batch));
+            decide
+                .forgets
+                .iter()
+                .for_each(|batch| _ = self.kept.remove(batch));
+        }
+    }
+
+    pub(super) fn is_kept(&self, batch: BatchId) -> bool {
+        self.kept.contains(&batch)
+    }
+
+    /// All that was proposed is applied.
+    pub(super) fn catch_up(&mut self) {
+        self.finished.extend(
+            self.forgetting
+                .drain(..)
+                .filter(|batch| self.kept.contains(batch)),
+        );
+    }
+
+    /// `publications` are those of the batch that is committed.
+    pub(super) fn propose(
+        &mut self,
+        commits: Option<(BatchId, Vec<u16>)>,
+        publications: Vec<Publication>,
+        out: &mut Outbox,
+    ) {
+        let forgets = std::mem::take(&mut self.finished);
+        self.forgetting.extend(&forgets);
+        if commits.is_some() || !forgets.is_empty() {
+            let decide = Box::new(Decide { commits, forgets });
+            out.output.proposals.push(if publications.is_empty() {
+                Op::Decide(decide)
+            } else {
+                Op::DecideAndPublish { decide, publications }
+            });
+        }
+    }
+
+    /// Tells the shards of a batch that is committed.
+    pub(super) fn finish(&mut self, batch: BatchId, slots: Vec<u16>, out: &mut Outbox) {
+        assert!(!slots.is_empty(), "{batch:?} is decided and writes nothing");
+        slots.iter().for_each(|slot| out.commit(batch, *slot));
+        self.unfinished.insert(batch, slots);
+    }
+
+    pub(super) fn shard_finished(&mut self, batch: BatchId, slot: u16) {
+        let Some(left) = self.unfinished.get_mut(&batch) else {
+            return;
+        };
+        left.retain(|other| *other != slot);
+        if left.is_empty() {
+            self.unfinished.remove(&batch);
+            self.finished.push(batch);
+        }
+    }
+
+    pub(super) fn shard_failed(&mut self, batch: BatchId, slot: u16) {
+        self.failed.push((batch, slot));
+    }
+
+    pub(super) fn tick(&mut self, out: &mut Outbox) {
+        self.failed
+            .drain(..)
+            .for_each(|(batch, slot)| out.commit(batch, slot));
+    }
+}

@@ -1,0 +1,216 @@
+//! The shards that a batch holds, and the requests to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use quorate_model_redis::across::{Draft, Need};
+use quorate_proto::{BatchId, Feature, ForwardBody, Held, Hold, HoldTicket, Op, Publication, Query, Release};
+use quorate_request::Address;
+use quorate_storage::ShardId;
+
+use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
+
+/// What one request asks for, about. The rest follows when it is answered.
+const HOLD_BYTES_MAX: usize = 512 << 10;
+
+/// A hold is renewed after so long.
+const RENEWAL_US: u64 = Hold::SILENCE_US_MAX / 4;
+
+/// A Prepare has one more millisecond for so many bytes.
+const BYTES_PER_MS: usize = 4 << 10;
+
+pub(super) struct Participants {
+    batch: BatchId,
+    /// The slots and the ticket of each, by its first slot.
+    held: BTreeMap<u16, (Range<u16>, HoldTicket)>,
+    /// The slots by which the requests were routed that have not succeeded yet.
+    awaited: BTreeSet<u16>,
+    renewed_us: u64,
+    /// How long the shards are to keep a hold that is not renewed.
+    silence_us: u64,
+    /// The messages and events that no Prepare has, because the decision publishes them (E12).
+    pub(super) left_to_decision: Vec<Publication>,
+}
+
+impl Participants {
+    pub(super) fn new(batch: BatchId, now_us: u64) -> Self {
+        Self {
+            batch,
+            held: BTreeMap::new(),
+            awaited: BTreeSet::new(),
+            renewed_us: now_us,
+            silence_us: Hold::SILENCE_US_MAX,
+            left_to_decision: Vec::new(),
+        }
+    }
+
+    pub(super) fn have_answered(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
+    pub(super) fn of(&self, slot: u16) -> Option<&(Range<u16>, HoldTicket)> {
+        let (_, participant) = self.held.range(..=slot).next_back()?;
+        participant.0.contains(&slot).then_some(participant)
+    }
+
+    /// One request for each shard. If the store's routes are stale, its answer tells which slots are left for another.
+    pub(super) fn holds_for<'n>(
+        &self,
+        around: &Surroundings<'_>,
+        needs: impl Iterator<Item = &'n Need>,
+    ) -> Vec<(ShardId, Hold)> {
+        let mut holds = BTreeMap::new();
+        for need in needs {
+            let slot = need.slot();
+            let ticket = self.of(slot).map(|(_, ticket)| *ticket);
+            let shard = ticket.map_or_else(|| (around.shard_of)(slot), |ticket| ticket.shard);
+            let (hold, bytes) = holds
+                .entry((shard, ticket.is_some()))
+                .or_insert_with(|| (Hold::new(Address::from_slot(slot), self.batch, ticket), 0));
+            if *bytes < HOLD_BYTES_MAX {
+                *bytes += need.add_to(hold);
+            }
+        }
+        let tidy = |((shard, _), (mut hold, _)): ((ShardId, bool), (Hold, usize))| {
+            hold.slots.sort_unstable();
+            hold.slots.dedup();
+            hold.rows.sort_unstable();
+            hold.rows.dedup();
+            let mut seen = BTreeSet::new();
+            hold.ranges
+                .retain(|range| seen.insert((range.start.clone(), range.end.clone(), range.is_descending)));
+            (shard, hold)
+        };
+        holds.into_iter().map(tidy).collect()
+    }
+
+    pub(super) fn hold(&mut self, mut hold: Hold, patience_ms: u32, out: &mut Outbox) {
+        self.silence_us = self.silence_us.max(2_000 * u64::from(patience_ms));
+        hold.silence_us_max = self.silence_us;
+        let (slot, slots) = (hold.at.slot(), (!hold.is_whole).then(|| hold.slots.clone()));
+        self.awaited.insert(slot);
+        out.ask(
+            slot,
+            ForwardBody::Read(Query::Hold(Box::new(hold))),
+            patience_ms,
+            Purpose::Hold(self.batch, slots),
+        );
+    }
+
+    /// Sends a Hold that asks for nothing to the held shard of each slot, for the clock in its answer.
+    pub(super) fn ask_for_clocks(&mut self, slots: &[u16], patience_ms: u32, out: &mut Outbox) {
+        for slot in slots {
+            let ticket = self.of(*slot).map(|(_, ticket)| *ticket);
+            self.hold(
+                Hold::new(Address::from_slot(*slot), self.batch, ticket),
+                patience_ms,
+                out,
+            );
+        }
+    }
+
+    /// Takes a ticket. Returns false if one of its slots was held under another, which is then broken (C3).
+    pub(super) fn join(&mut self, held: &Held) -> bool {
+        let new = (held.span.slots(), held.ticket);
+        match self.held.range(..new.0.end).next_back() {
+            Some((_, known)) if known.0.end > new.0.start => *known == new,
+            _ => self.held.insert(new.0.start, new).is_none(),
+        }
+    }
+
+    pub(super) fn succeeded(&mut self, slot: u16) {
+        self.awaited.remove(&slot);
+    }
+
+    pub(super) fn tick(&mut self, now_us: u64, out: &mut Outbox) {
+        if now_us >= self.renewed_us + RENEWAL_US {
+            self.renewed_us = now_us;
+            self.renew(out);
+        }
+    }
+
+    /// Keeps the holds from timing out. One that is broken shows when its shard votes.
+    fn renew(&self, out: &mut Outbox) {
+        for (slot, (_, ticket)) in &self.held {
+            let mut hold = Hold::new(Address::from_slot(*slot), self.batch, Some(*ticket));
+            hold.silence_us_max = self.silence_us;
+            out.ask(
+                *slot,
+                ForwardBody::Read(Query::Hold(Box::new(hold))),
+                BACKGROUND_MS,
+                Purpose::Notice,
+            );
+        }
+    }
+
+    /// Sends Prepare to the shards that are written and Release to the others. Returns a slot of each written one.
+    pub(super) fn ask_for_votes(
+        &mut self,
+        around: &Surroundings<'_>,
+        draft: &Draft,
+        patience_ms: u32,
+        out: &mut Outbox,
+    ) -> Vec<u16> {
+        let batch = self.batch;
+        assert!(
+            self.have_answered(),
+            "C4: {batch:?} lets go of a slot before it holds all"
+        );
+        let sending_ms = (draft.bytes() / BYTES_PER_MS) as u32;
+        let timeout_ms = 2 * patience_ms + sending_ms;
+        if u64::from(sending_ms) * 1_000 > RENEWAL_US {
+            // Later renewals would travel behind the rows.
+            self.silence_us += u64::from(sending_ms) * 1_000;
+            self.renew(out);
+        }
+        // E8: what a script has read stays with the key's shard, ahead of the key's later changes.
+        let is_left = |publication: &Publication| {
+            around.cluster_version >= Feature::MessageOrder.since()
+                && !matches!(publication, Publication::Read { .. })
+        };
+        self.left_to_decision = draft
+            .publications()
+            .filter(|sent| is_left(sent))
+            .cloned()
+            .collect();
+        let (mut written, mut only_read) = (Vec::new(), Vec::new());
+        for (slots, ticket) in self.held.values() {
+            if let Some(mut prepare) = draft.prepare(slots, batch, *ticket) {
+                prepare.publications.retain(|sent| !is_left(sent));
+                out.ask(
+                    slots.start,
+                    ForwardBody::Write(Op::Prepare(Box::new(prepare))),
+                    timeout_ms,
+                    Purpose::Vote(batch),
+                );
+                written.push(slots.start);
+            } else {
+                only_read.push((slots.start, *ticket));
+            }
+        }
+        for (slot, ticket) in only_read {
+            let release = Release {
+                at: Address::from_slot(slot),
+                batch,
+                ticket,
+                batch_writes: !written.is_empty(),
+            };
+            out.ask(
+                slot,
+                ForwardBody::Read(Query::Release(Box::new(release))),
+                timeout_ms,
+                Purpose::Vote(batch),
+            );
+        }
+        self.awaited.extend(self.held.keys());
+        written
+    }
+
+    pub(super) fn abort(&self, out: &mut Outbox) {
+        let unanswered = self.awaited.iter().filter(|slot| self.of(**slot).is_none());
+        self.held
+            .keys()
+            .chain(unanswered)
+            .for_each(|slot| out.abort(self.batch, *slot));
+    }
+}

@@ -1,0 +1,70 @@
+//! One run over the transactions of a batch. The driver runs it beside the store.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use quorate_model_common::Space;
+use quorate_model_redis::EntryTime;
+use quorate_model_redis::across::{Draft, Need, Signals, Transaction};
+use quorate_model_redis::scripts::{Runner, Setting};
+use quorate_proto::{BatchId, KeyEvents};
+use quorate_storage::engine::EngineError;
+
+use crate::model::redis::audience::Audience;
+
+pub(crate) struct Pass {
+    pub(super) batch: BatchId,
+    pub(super) draft: Box<Draft>,
+    /// Those that have not run yet.
+    pub(super) transactions: Vec<Arc<Transaction>>,
+    pub(super) wall_ms: u64,
+    pub(super) key_events: KeyEvents,
+    pub(super) audience: Arc<Audience>,
+    pub(crate) cluster_version: u16,
+    pub(crate) signals: Signals,
+}
+
+#[derive(Debug)]
+pub(crate) struct Passed {
+    pub(crate) batch: BatchId,
+    pub(super) draft: Box<Draft>,
+    /// See [`Draft::pass`].
+    pub(super) missed: Vec<Vec<Need>>,
+    pub(crate) panics: Vec<EngineError>,
+}
+
+impl Pass {
+    pub(crate) fn run(self, runner: &mut dyn Runner) -> Passed {
+        let Self { batch, mut draft, .. } = self;
+        let setting = Setting {
+            spaces: Space::default().into(),
+            time: EntryTime {
+                shard_ms: self.wall_ms,
+                wall_ms: Some(self.wall_ms),
+            },
+            key_events: self.key_events,
+            cluster_version: self.cluster_version,
+            receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
+            counts: &RefCell::default(),
+        };
+        let missed = draft.pass(&self.transactions, setting, &self.signals, runner);
+        let panics = std::mem::take(&mut draft.panics);
+        Passed {
+            batch,
+            draft,
+            missed,
+            panics,
+        }
+    }
+}
+
+impl std::fmt::Debug for Pass {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "pass over {} transactions of {:?}",
+            self.transactions.len(),
+            self.batch
+        )
+    }
+}

@@ -1,0 +1,196 @@
+//! The transactions that wait for a batch.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use quorate_model_redis::across::{Need, Transaction};
+use quorate_proto::{Across, ForwardBody, Outcome, Query, Session, Work};
+use quorate_storage::{ShardId, StoreId};
+
+use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
+use crate::pending::waiters::Waiter;
+
+/// A batch takes no further transaction once it has so many, or once they are known to need so much.
+const MEMBERS_MAX: usize = 256;
+const NEEDS_MAX: usize = 2048;
+
+/// A transaction, and who waits for it.
+pub(crate) struct Member {
+    pub(super) transaction: Arc<Transaction>,
+    /// `None` once it is answered.
+    waiter: Option<Waiter>,
+    /// Its connection: the store that has forwarded it, and the stream there.
+    origin: (Option<StoreId>, u64),
+    since_us: u64,
+    pub(super) deadline_us: u64,
+    /// How long a read's answer may be.
+    bytes_max: Option<u32>,
+    /// What its batch has yet to fetch for it.
+    pub(super) needs: Vec<Need>,
+    /// How many of its batches have failed.
+    pub(super) failures: u32,
+    /// The silent shard for which it was set aside.
+    pub(super) waits_for: Option<ShardId>,
+    /// Whether it needs a batch of its own.
+    pub(super) is_alone: bool,
+    /// Whether a shard has panicked at the rows that it needs, so that its next batch only refuses it.
+    pub(super) has_panicked: bool,
+}
+
+impl Member {
+    pub(crate) fn new(
+        across: Across,
+        session: Option<Session>,
+        waiter: Waiter,
+        (since_us, deadline_us): (u64, u64),
+        bytes_max: Option<u32>,
+    ) -> Self {
+        let store = if let Waiter::Peer { store, .. } = waiter {
+            Some(store)
+        } else {
+            None
+        };
+        Self {
+            is_alone: matches!(across.work, Work::Moment { .. }),
+            transaction: Arc::new(Transaction::new(across.work, session)),
+            waiter: Some(waiter),
+            origin: (store, across.stream),
+            since_us,
+            deadline_us,
+            bytes_max,
+            needs: Vec::new(),
+            failures: 0,
+            waits_for: None,
+            has_panicked: false,
+        }
+    }
+
+    pub(super) fn answer(&mut self, outcome: Outcome, out: &mut Outbox) {
+        let outcome = match (outcome, self.bytes_max) {
+            (Outcome::Done(answer), Some(max)) if answer.bytes() > max as usize => {
+                Outcome::TooLong(answer.bytes() as u32)
+            }
+            (outcome, _) => outcome,
+        };
+        out.output
+            .answers
+            .extend(self.waiter.take().map(|waiter| (waiter, outcome)));
+    }
+
+    /// Divides the needs for several shards at their borders, so that all are asked at once.
+    pub(super) fn divide_needs(&mut self, around: &Surroundings<'_>) {
+        let is_wide = |need: &mut Need| matches!(need, Need::Shards(_));
+        for need in Vec::from_iter(self.needs.extract_if(.., is_wide)) {
+            let Need::Shards(Range { mut start, end }) = need else {
+                continue;
+            };
+            while start < end {
+                let shard = (around.shard_of)(start);
+                let border = (start..end)
+                    .find(|slot| (around.shard_of)(*slot) != shard)
+                    .unwrap_or(end);
+                self.needs.push(Need::Shards(start..border));
+                start = border;
+            }
+        }
+    }
+
+    pub(super) fn is_answered(&self) -> bool {
+        self.waiter.is_none()
+    }
+
+    /// Whether its deadline is at most so many ticks away. A refusal is early, so that it still reaches the client's store.
+    pub(super) fn is_late(&self, around: &Surroundings<'_>, ticks: u64) -> bool {
+        let tick_us = around
+            .tick_us
+            .min(self.deadline_us.saturating_sub(self.since_us) / 8);
+        around
+            .deadlines
+            .is_late(self.deadline_us, around.times.mono_us + ticks * tick_us)
+    }
+}
+
+/// Invariant: the transactions of a connection are in the order of their arrival, behind those in the batch.
+#[derive(Default)]
+pub(super) struct Queue {
+    pub(super) waiting: VecDeque<Member>,
+    /// The shards that have not answered in time. Each has a slot by which to probe it, unless a probe is under way.
+    pub(super) silent: BTreeMap<ShardId, Option<u16>>,
+}
+
+impl Queue {
+    pub(super) fn is_silent(&self, around: &Surroundings<'_>, shard: ShardId) -> bool {
+        self.silent.contains_key(&shard) || (around.outage)(shard, 0).is_some()
+    }
+
+    /// Moves the transactions that can run now to a batch.
+    pub(super) fn admit(&mut self, around: &Surroundings<'_>, members: &mut Vec<Member>) {
+        let mut identities =
+            BTreeSet::from_iter(members.iter().filter_map(|member| member.transaction.identity()));
+        let (mut aside, mut blocked, mut needs) = (Vec::new(), BTreeSet::new(), 0);
+        while members.len() < MEMBERS_MAX
+            && needs < NEEDS_MAX
+            && !members.first().is_some_and(|first| first.is_alone)
+            && let Some(mut next) = self.waiting.pop_front()
+        {
+            let may_run = !blocked.contains(&next.origin)
+                && (!next.is_alone || members.is_empty())
+                && self.has_its_shards(around, &mut next)
+                // C10: a repeat waits for a later batch, which finds the answer.
+                && next.transaction.identity().is_none_or(|identity| identities.insert(identity));
+            if may_run {
+                needs += next.needs.len();
+                members.push(next);
+            } else {
+                blocked.insert(next.origin);
+                aside.push(next);
+            }
+        }
+        self.put_back(aside);
+    }
+
+    fn has_its_shards(&self, around: &Surroundings<'_>, member: &mut Member) -> bool {
+        if !member
+            .waits_for
+            .is_some_and(|shard| self.is_silent(around, shard))
+        {
+            member.needs = member.transaction.needs();
+            member.divide_needs(around);
+            let mut shards = Vec::from_iter(member.needs.iter().map(|need| (around.shard_of)(need.slot())));
+            shards.dedup();
+            member.waits_for = shards.into_iter().find(|shard| self.is_silent(around, *shard));
+        }
+        member.waits_for.is_none()
+    }
+
+    pub(super) fn put_back(&mut self, members: Vec<Member>) {
+        for mut member in members.into_iter().rev().filter(|member| !member.is_answered()) {
+            member.needs = Vec::new();
+            self.waiting.push_front(member);
+        }
+    }
+
+    /// Refuses what has waited too long, and probes the silent shards.
+    pub(super) fn tick(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
+        self.waiting.retain_mut(|member| {
+            let silent = member.waits_for;
+            let is_hopeless = silent.and_then(|shard| (around.outage)(shard, member.since_us)) == Some(true);
+            // Earlier than in a batch, which it would take along.
+            if is_hopeless || member.is_late(around, 4) {
+                member.answer(Outcome::Late { silent }, out);
+            }
+            !member.is_answered()
+        });
+        for (shard, slot) in &mut self.silent {
+            if let Some(slot) = slot.take() {
+                out.ask(
+                    slot,
+                    ForwardBody::Read(Query::Barrier),
+                    BACKGROUND_MS,
+                    Purpose::Probe(*shard),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Fetches with a slot the elements that its last batch has read. For the ends of a queue that saves a pass.
+
+use std::collections::BTreeMap;
+
+use quorate_model_redis::across::Draft;
+use quorate_proto::{Hold, RowRange};
+
+const SLOTS_MAX: usize = 1024;
+const RANGES_PER_SLOT_MAX: usize = 8;
+const BOUNDS_BYTES_MAX: usize = 256;
+const ROWS_MAX: u32 = 256;
+
+#[derive(Default)]
+pub(super) struct ReadAhead(BTreeMap<u16, Vec<RowRange>>);
+
+impl ReadAhead {
+    pub(super) fn learn(&mut self, draft: &Draft) {
+        if self.0.len() >= SLOTS_MAX {
+            self.0.clear();
+        }
+        for (slot, read) in draft.reads().take(SLOTS_MAX) {
+            let ranges = self.0.entry(slot).or_default();
+            if ranges.len() < RANGES_PER_SLOT_MAX && read.start.len() + read.end.len() <= BOUNDS_BYTES_MAX {
+                let limit = 2 * (read.limit.min(ROWS_MAX) + 4);
+                ranges.push(RowRange {
+                    limit,
+                    ..read.clone()
+                });
+            }
+        }
+    }
+
+    /// What is used once is forgotten, unless it is learned again.
+    pub(super) fn add_to(&mut self, hold: &mut Hold) {
+        hold.ranges
+            .extend(hold.slots.iter().filter_map(|slot| self.0.remove(slot)).flatten());
+    }
+}

@@ -1,0 +1,77 @@
+//! The reads that a follower can serve: those that need nothing but the applied rows (R6).
+
+use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
+use quorate_proto::{Answer, ForwardBody, Query, RunIn};
+use quorate_storage::engine::{Engine, EngineError, View};
+
+use super::ordered;
+use super::reading::{Found, Reading};
+use super::requests::needs_quorum;
+use crate::records::descriptor::{Applied, Descriptor};
+
+/// Whether a follower may try a request. Only a leader keeps watches, waits, and the views of listings and backups.
+pub(crate) fn suits_follower(body: &ForwardBody) -> bool {
+    let ForwardBody::Read(query) = body else {
+        return false;
+    };
+    match query {
+        Query::Get { .. }
+        | Query::Exists { .. }
+        | Query::StrLen { .. }
+        | Query::GetRange { .. }
+        | Query::Deadline { .. } => true,
+        Query::Run(run) | Query::RunIn(RunIn { run, .. }) => {
+            run.watched.is_empty() && kv::watches::asked(query).is_none()
+        }
+        Query::Ordered(_) => !needs_quorum(query),
+        _ => false,
+    }
+}
+
+/// [`serve_as_follower`] for a job.
+pub(crate) fn reading_as_follower(
+    engine: &impl Engine,
+    descriptor: &Descriptor,
+    applied: Applied,
+    wall_ms: u64,
+    query: &Query,
+) -> Box<Reading> {
+    let (descriptor, query) = (descriptor.clone(), query.clone());
+    Reading::now(engine, move |view| {
+        let mut counts = KeyCounts::default();
+        let answer = serve_as_follower(view, &descriptor, applied, wall_ms, &query, &mut counts)?;
+        Ok(answer.map_or(Found::ForLeader, |answer| Found::Answer(answer, counts)))
+    })
+}
+
+/// Answers such a read; `None` if it turns out to need the leader.
+pub(crate) fn serve_as_follower(
+    view: &dyn View,
+    descriptor: &Descriptor,
+    applied: Applied,
+    wall_ms: u64,
+    query: &Query,
+    counts: &mut KeyCounts,
+) -> Result<Option<Answer>, EngineError> {
+    if let Query::Ordered(call) = query {
+        return Ok(Some(
+            quorate_model_ordered::read(view, ordered::shard_of(descriptor), call)?.into(),
+        ));
+    }
+    let time = ReadTime {
+        shard_ms: applied.stamp_ms,
+        wall_ms,
+    };
+    if let Some(part) = kv::part(view, descriptor.spaces(), time, query, None)? {
+        *counts += part.counts;
+        // The further parts of a long reply are asked of the leader, so it must have the view.
+        return Ok(part.next.is_none().then_some(Answer::Reply(part.tokens)));
+    }
+    Ok(
+        match kv::query_counting(view, descriptor.spaces(), time, query, counts)? {
+            Read::Answer(answer) => Some(answer),
+            // T2: the key or field must be removed through the log first.
+            Read::ExpiredByWall { .. } => None,
+        },
+    )
+}

@@ -1,0 +1,174 @@
+//! The rows that a shard leaves behind, of every kind that a model writes.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_model_common::layout::range_of;
+use quorate_model_common::{Space, Spaces};
+use quorate_model_redis as kv;
+use quorate_request::{Address, KeySpace, Span};
+use quorate_storage::engine::{EngineError, View, WriteBatch};
+
+use super::ordered;
+use crate::records::descriptor::Descriptor;
+
+/// Keys that nothing refers to.
+#[derive(Clone, Debug)]
+pub(crate) enum Garbage {
+    /// A range of keys in a space.
+    Keys(Space, (Vec<u8>, Vec<u8>)),
+    /// The entries of these spans in the expiry index. The index is not sorted by slot, so all of it is scanned, from
+    /// behind this engine key if there is one.
+    Expiry(Space, Vec<Span>, Option<Bytes>),
+}
+
+/// The keys of one kind in a space.
+type Range = fn(Space) -> (Vec<u8>, Vec<u8>);
+
+const DATA: [Range; 5] = [
+    kv::data_range,
+    kv::expiry_range,
+    kv::element_range,
+    kv::buried_range,
+    kv::census::slot_counts_range,
+];
+const ORDERED: Range = |space| range_of(quorate_model_ordered::KIND, space);
+const SESSIONS: [Range; 11] = [
+    kv::session_range,
+    kv::answer_range,
+    kv::control_range,
+    kv::generations_range,
+    kv::batches::prepared_range,
+    kv::database_ranges::table,
+    kv::database_ranges::keys,
+    kv::database_ranges::elements,
+    kv::database_ranges::buried,
+    kv::database_ranges::counts,
+    kv::database_ranges::expiry,
+];
+
+/// The data of a shard.
+pub(crate) fn data_of(spaces: Spaces) -> Vec<Garbage> {
+    let space = spaces.data;
+    match spaces.only {
+        None => DATA.map(|range| Garbage::Keys(space, range(space))).into(),
+        Some((start, end)) => slots_of(space, vec![Span::from_slots(start..end)]),
+    }
+}
+
+/// The data of ranges of slots, in a space that other shards use too.
+fn slots_of(space: Space, spans: Vec<Span>) -> Vec<Garbage> {
+    let ranges = spans
+        .iter()
+        .map(Span::slots)
+        .flat_map(|slots| kv::slot_ranges(space, slots.start, slots.end));
+    let mut all: Vec<_> = ranges.map(|range| Garbage::Keys(space, range)).collect();
+    all.push(Garbage::Expiry(space, spans, None));
+    all
+}
+
+/// The data of a span of ordered keys.
+fn keys_of(space: Space, span: &Span) -> Vec<Garbage> {
+    let ranges = ordered::ranges(space, span).into_iter();
+    ranges.map(|range| Garbage::Keys(space, range)).collect()
+}
+
+/// The data and sessions of a shard.
+pub(crate) fn all_of(spaces: Spaces, span: &Span) -> Vec<Garbage> {
+    let space = spaces.sessions;
+    let mut all = match span.key_space() {
+        None => data_of(spaces),
+        Some(_) => keys_of(spaces.data, span),
+    };
+    all.extend(SESSIONS.map(|range| Garbage::Keys(space, range(space))));
+    all
+}
+
+/// Finds keys that belong to no shard, without reading those that do. For spaces that several shards share, it returns
+/// the slots that no shard has, whether or not they hold keys.
+pub(crate) fn unreferenced(
+    view: &impl View,
+    descriptors: &[Descriptor],
+) -> Result<Vec<Garbage>, EngineError> {
+    let mut found = Vec::new();
+    for (at, range) in DATA.into_iter().chain([ORDERED]).chain(SESSIONS).enumerate() {
+        let used = |descriptor: &Descriptor| {
+            if at <= DATA.len() {
+                descriptor.space
+            } else {
+                descriptor.sessions
+            }
+        };
+        let mut from = Space(0);
+        loop {
+            let (start, _) = range(from);
+            let (_, end) = range(Space(u32::MAX));
+            let Some(pair) = view.scan(&start, &end).next() else {
+                break;
+            };
+            let (key, _) = pair?;
+            let Some(space) = space_of(&key) else { break };
+            if descriptors.iter().all(|descriptor| used(descriptor) != space) {
+                found.push(Garbage::Keys(space, range(space)));
+            }
+            if space.0 == u32::MAX {
+                break;
+            }
+            from = Space(space.0 + 1);
+        }
+    }
+    let shared: BTreeSet<(Space, Option<KeySpace>)> = descriptors
+        .iter()
+        .filter(|descriptor| descriptor.is_shared)
+        .map(|descriptor| (descriptor.space, descriptor.span.key_space()))
+        .collect();
+    for (space, key_space) in shared {
+        let sharing = descriptors.iter().filter(|descriptor| descriptor.space == space);
+        let holes = key_space
+            .map_or(Span::ALL_SLOTS, Span::whole)
+            .gaps(sharing.map(|descriptor| &descriptor.span));
+        if key_space.is_some() {
+            found.extend(holes.iter().flat_map(|hole| keys_of(space, hole)));
+        } else if !holes.is_empty() {
+            found.extend(slots_of(space, holes));
+        }
+    }
+    Ok(found)
+}
+
+impl Garbage {
+    pub(crate) fn space(&self) -> Space {
+        match self {
+            Garbage::Keys(space, _) | Garbage::Expiry(space, ..) => *space,
+        }
+    }
+
+    /// Looks at `limit` entries of an expiry index. Returns the removals of those that are garbage, and what is left to do.
+    pub(crate) fn next_entries(
+        &self,
+        view: &impl View,
+        limit: usize,
+    ) -> Result<(WriteBatch, Option<Self>), EngineError> {
+        let Garbage::Expiry(space, spans, after) = self else {
+            unreachable!("the engine drops ranges by itself")
+        };
+        let due = kv::due(view, *space, u64::MAX, after.as_deref(), limit)?;
+        let gone = |key: &Bytes| {
+            let address = Address::hashed(key);
+            spans.iter().any(|span| span.contains(&address))
+        };
+        let entries = due.entries.into_iter().filter(|(_, key)| gone(key));
+        let changes = entries
+            .map(|(deadline_ms, key)| (kv::expiry_key(*space, deadline_ms, &key).into(), None))
+            .collect();
+        let rest = due
+            .more
+            .map(|after| Garbage::Expiry(*space, spans.clone(), Some(after)));
+        Ok((WriteBatch { changes }, rest))
+    }
+}
+
+/// The space of a key of the engine: four bytes behind the kind (see `kv`).
+fn space_of(key: &[u8]) -> Option<Space> {
+    Some(Space(u32::from_be_bytes(key.get(1..5)?.try_into().ok()?)))
+}

@@ -1,0 +1,181 @@
+//! Applies writes to the keys, and tells watches, waits and subscribers of them.
+
+use bytes::Bytes;
+use quorate_model_redis::watches::{Hidden, Lookups};
+use quorate_model_redis::{self as kv, EntryTime, Generations, Keys};
+use quorate_proto::{Answer, Op, Ran};
+use quorate_raft::Role;
+use quorate_storage::engine::EngineError;
+
+use super::Redis;
+use super::expiry::Frontiers;
+use super::pubsub::Outbox;
+use super::summary::Summary;
+use crate::model::context::{Applying, Changes, ShardState};
+use crate::model::notes::Note;
+use crate::records::descriptor::Descriptor;
+
+impl Redis {
+    #[inline]
+    pub(crate) fn apply(
+        &mut self,
+        batch: &mut Applying<'_>,
+        descriptor: &Descriptor,
+        time: EntryTime,
+        op: &Op,
+    ) -> Result<Answer, EngineError> {
+        let txn = &mut batch.txn;
+        match op {
+            Op::Sweep { due } => {
+                batch.notes.push(Note::SweptKeys);
+                let is_ours = |due: &(u64, Bytes)| descriptor.has_slot(kv::slot_of(&due.1));
+                if !due.iter().all(is_ours) {
+                    // The keys were looked up before a split was applied.
+                    let due = due.iter().filter(|due| is_ours(due)).cloned().collect();
+                    return self.apply_to_keys(batch, descriptor, time, &Op::Sweep { due });
+                }
+            }
+            Op::SweepElements { slot, .. } => {
+                batch.notes.push(Note::SweptElements);
+                if !descriptor.has_slot(*slot) {
+                    // The collection was looked up before a split was applied.
+                    return Ok(Answer::Int(0));
+                }
+            }
+            Op::SweepDatabases { .. } => batch.notes.push(Note::SweptDatabases),
+            Op::Flush | Op::RunIn(_) => batch.notes.extend(Hidden::of(op).map(Note::Hidden)),
+            Op::Convert { database, key } => {
+                let hidden = Hidden::of_conversion(txn, descriptor.spaces(), *database, key)?;
+                batch.notes.extend(hidden.map(Note::Hidden));
+                batch.has_converted = true;
+            }
+            Op::Load { slot, records } => {
+                let mut keys = Keys::for_write(txn, descriptor.space, time, &mut self.generations, 0);
+                return kv::backup::load(&mut keys, &(*slot..descriptor.span.slots().end), records);
+            }
+            Op::CountKeys => {
+                kv::census::step(
+                    txn,
+                    descriptor.spaces(),
+                    descriptor.span.slots(),
+                    kv::census::STEP_ROWS,
+                )?;
+            }
+            Op::Ran(ran) => return self.apply_effects(batch, descriptor, ran),
+            _ => {}
+        }
+        self.apply_to_keys(batch, descriptor, time, op)
+    }
+
+    pub(super) fn apply_effects(
+        &mut self,
+        batch: &mut Applying<'_>,
+        descriptor: &Descriptor,
+        ran: &Ran,
+    ) -> Result<Answer, EngineError> {
+        self.generations = Generations::new(descriptor.sessions);
+        batch.notes.extend(Hidden::of_effects(ran).map(Note::Hidden));
+        if !ran.publications.is_empty() {
+            batch.publish(ran.publications.clone());
+        }
+        kv::scripts::apply(&mut batch.txn, descriptor.spaces(), ran)
+    }
+
+    #[inline]
+    fn apply_to_keys(
+        &mut self,
+        batch: &mut Applying<'_>,
+        descriptor: &Descriptor,
+        time: EntryTime,
+        op: &Op,
+    ) -> Result<Answer, EngineError> {
+        let mut keys = Keys::for_write(&mut batch.txn, descriptor.space, time, &mut self.generations, 0);
+        keys.key_events = batch.key_events;
+        let answer = kv::apply_to(&mut keys, op)?;
+        if !keys.counts.is_empty() {
+            batch.notes.push(Note::Counted(batch.entry.term, keys.counts));
+        }
+        let publications = keys.publications;
+        if !publications.is_empty() {
+            batch.publish(publications);
+        }
+        Ok(answer)
+    }
+
+    pub(crate) fn take_note(&mut self, outbox: &mut Outbox, shard: &ShardState<'_>, note: Note) {
+        let leads = shard.raft.role() == Role::Leader;
+        match note {
+            Note::SweptKeys => self.expiry.is_sweeping = false,
+            Note::SweptElements => self.expiry.is_sweeping_elements = false,
+            Note::SweptDatabases => self.expiry.is_sweeping_databases = false,
+            Note::Answered(seed) => self.waits.applied(seed),
+            Note::Hidden(hidden) if !self.watches.is_empty() => self.watches.note_hidden(hidden),
+            Note::Before(before) if !self.watches.is_empty() => self.watches.note_before(before),
+            Note::Counted(term, counts) if leads && term == shard.raft.term() => outbox.led_counts += counts,
+            Note::Published(entry, publications) => outbox.add(
+                shard.descriptor.shard,
+                shard.raft,
+                &mut self.last_published,
+                entry,
+                publications,
+            ),
+            Note::Hidden(_)
+            | Note::Before(_)
+            | Note::Decided(_)
+            | Note::Counted(..)
+            | Note::ExpiredSessions
+            | Note::Needs(_) => {}
+        }
+    }
+
+    #[inline]
+    pub(crate) fn lookups(&self, descriptor: &Descriptor, notes: &[Note]) -> Option<Lookups> {
+        if !self.watches.needs_lookups() {
+            return None;
+        }
+        let swapped = notes.iter().try_fold(0, |swapped, note| match note {
+            Note::Before(_) => None,
+            Note::Hidden(Hidden::Swapped(databases)) => Some(swapped | databases),
+            _ => Some(swapped),
+        })?;
+        Some(self.watches.lookups(descriptor.sessions, swapped))
+    }
+
+    /// A3: this goes by the watches and waits of now, some of which may have begun while the job ran.
+    pub(crate) fn note_summary(
+        &mut self,
+        descriptor: &Descriptor,
+        summary: &mut Summary,
+        has_flushed: bool,
+    ) -> Result<(), EngineError> {
+        if !summary.has_all_marks() {
+            self.expiry.frontiers = Frontiers::default();
+        }
+        summary.pick(self.watches.names());
+        summary.pick(self.waits.names());
+        self.note_changes(descriptor, &Changes::new(&summary.rows, has_flushed))
+    }
+
+    pub(crate) fn note_changes(
+        &mut self,
+        descriptor: &Descriptor,
+        changes: &Changes<'_>,
+    ) -> Result<(), EngineError> {
+        if changes.needs_sweep
+            && let Some(known) = &mut self.expiry.no_keys_due
+        {
+            known.until_ms = known
+                .until_ms
+                .min(kv::earliest_deadline(changes.rows).unwrap_or(0));
+        }
+        self.expiry.frontiers.note(changes.rows);
+        self.looks.note(changes);
+        if !self.watches.is_empty() {
+            self.watches.applied(descriptor.sessions, changes.rows)?;
+        }
+        if !self.waits.is_empty() {
+            self.waits.note(changes.rows, changes.has_flushed);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,28 @@
+//! Q3: the chains of scripts that a leader sends back, because an earlier script of theirs has left its slot.
+
+use std::collections::BTreeSet;
+
+use quorate_model_redis::scripts::chain_of;
+use quorate_proto::Op;
+
+/// At least so many are remembered. If one is forgotten too early, the client's node refuses the script that was overtaken.
+const KEPT_MIN: usize = 1 << 14;
+
+#[derive(Default)]
+pub(super) struct BrokenChains {
+    newer: BTreeSet<u64>,
+    older: BTreeSet<u64>,
+}
+
+impl BrokenChains {
+    pub(super) fn add(&mut self, left: &Op) {
+        if self.newer.len() >= KEPT_MIN {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.extend(chain_of(left));
+    }
+
+    pub(super) fn has(&self, op: &Op) -> bool {
+        chain_of(op).is_some_and(|chain| self.newer.contains(&chain) || self.older.contains(&chain))
+    }
+}

@@ -1,0 +1,54 @@
+//! Has a shard's old large keys converted, on the leader, through the log and a few with each tick (docs/adr/0026).
+
+use quorate_model_common::Txn;
+use quorate_model_redis::Generations;
+use quorate_model_redis::forms::{self, Stage};
+use quorate_proto::{Feature, Op};
+use quorate_raft::Index;
+use quorate_storage::engine::EngineError;
+
+use super::participant::holds::Holds;
+use crate::model::context::{ShardState, Tick};
+use crate::pending::search::{Search, Searcher};
+
+/// What a leader knows of it. How far it has come is replicated state.
+#[derive(Debug, Default)]
+pub(super) struct Conversion {
+    pub(super) has_ended: bool,
+    /// The next search waits until this index is applied.
+    proposed_until: Index,
+    search: Search<Vec<Op>>,
+}
+
+impl Conversion {
+    /// The entries to propose now.
+    pub(super) fn next(
+        &mut self,
+        generations: &mut Generations,
+        holds: &Holds,
+        searcher: &mut impl Searcher,
+        shard: &ShardState<'_>,
+        tick: Tick,
+    ) -> Result<Vec<Op>, EngineError> {
+        if let Some(stage) = searcher.try_here(|rows| generations.stage(&Txn::new(rows)))? {
+            self.has_ended = stage == Stage::Converted;
+        }
+        self.has_ended |= shard.descriptor.span.is_empty();
+        // A converted key takes its space twice until the engine has merged its tables.
+        let may_go_on = tick.version >= Feature::LargeKeys.since() && !tick.is_out_of_space;
+        if self.has_ended || !may_go_on || shard.applied.index < self.proposed_until {
+            return Ok(Vec::new());
+        }
+        let spaces = shard.descriptor.spaces();
+        let Some(mut ops) = self
+            .search
+            .run(searcher, move |rows| forms::search(rows, spaces))?
+        else {
+            return Ok(Vec::new());
+        };
+        self.has_ended = ops.is_empty();
+        ops.retain(|op| !quorate_model_redis::slot_of_op(op).is_some_and(|slot| holds.is_stalled(slot)));
+        self.proposed_until = Index(shard.last_taken().0 + ops.len() as u64);
+        Ok(ops)
+    }
+}

@@ -1,0 +1,46 @@
+//! A leader has its shard's keys counted for the first time, one entry after the other.
+
+use quorate_model_redis::census;
+use quorate_proto::{Feature, Op};
+use quorate_raft::{Index, Term};
+use quorate_storage::engine::EngineError;
+
+use crate::model::context::{ShardState, Tick};
+use crate::pending::search::{Search, Searcher};
+
+#[derive(Debug, Default)]
+pub(super) struct Counting {
+    pub(super) is_complete: bool,
+    /// About where the last step is in the log. A step too many does no harm.
+    proposed: (Term, Index),
+    search: Search<bool>,
+}
+
+impl Counting {
+    pub(super) fn next_step(
+        &mut self,
+        searcher: &mut impl Searcher,
+        shard: &ShardState<'_>,
+        tick: Tick,
+    ) -> Result<Option<Op>, EngineError> {
+        let term = shard.raft.term();
+        let is_behind = shard.applied.term < term || (term, shard.applied.index) < self.proposed;
+        if self.is_complete || is_behind || tick.version < Feature::LargeKeys.since() {
+            return Ok(None);
+        }
+        // The controller's shard has no keys.
+        let (has_no_keys, spaces) = (
+            shard.descriptor.span.slots().is_empty(),
+            shard.descriptor.spaces(),
+        );
+        let found = self.search.run(searcher, move |rows| {
+            Ok(has_no_keys || census::is_complete(rows, spaces)?)
+        })?;
+        let Some(is_complete) = found else {
+            return Ok(None);
+        };
+        self.is_complete = is_complete;
+        self.proposed = (term, shard.last_taken().next());
+        Ok((!self.is_complete).then_some(Op::CountKeys))
+    }
+}

@@ -1,0 +1,36 @@
+//! Whether Redis's model lets its shard sleep, and until when (Z1, Z4).
+
+use quorate_model_redis as kv;
+
+use super::Redis;
+use crate::model::context::ShardState;
+
+impl Redis {
+    /// Whether it keeps nothing that ticks have to end or to bound.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.holds_any() && !self.has_waits() && self.watches.is_empty()
+    }
+
+    /// The earliest deadline of a key or a field, by the leader's last searches; `None` while it has background work.
+    pub(crate) fn next_sweep_ms(&self, shard: &ShardState<'_>) -> Option<u64> {
+        if !self.counting.is_complete {
+            return None;
+        }
+        let frontiers = &self.expiry.frontiers;
+        if self.is_converting()
+            || self.expiry.search.is_under_way()
+            || frontiers.search.is_under_way()
+            || !frontiers.marks.is_exhausted()
+            || !frontiers.database_marks.is_exhausted()
+        {
+            return None;
+        }
+        let valid_for = (shard.raft.term(), shard.descriptor.space);
+        let keys = self
+            .expiry
+            .no_keys_due
+            .filter(|known| (known.term, known.space) == valid_for)?;
+        let databases_ms = kv::first_database_deadline(&frontiers.database_deadlines)?;
+        Some(u64::min(keys.until_ms, databases_ms))
+    }
+}

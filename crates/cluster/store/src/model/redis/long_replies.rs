@@ -1,0 +1,116 @@
+//! Replies that are too long for one message. The leader that begins one keeps a snapshot, and reads the next part each time
+//! it is asked. So the reply is what the collection held at one moment, and neither side has all of it in memory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_model_common::Spaces;
+use quorate_model_redis::{self as kv, KeyCounts, Part, ReadTime};
+use quorate_proto::{Answer, Outcome, Query, Rest};
+
+use crate::model::reading::{Found, Reading, SharedView, Step};
+use crate::model::verdicts::Served;
+use crate::pending::waiters::PendingRead;
+use crate::records::descriptor::Descriptor;
+
+/// The most that are kept at a time. Others have to wait.
+const KEPT_MAX: usize = 64;
+/// Microseconds after which one is given up that nobody has asked for.
+const IDLE_US_MAX: u64 = 60_000_000;
+
+/// The replies under way.
+pub(crate) struct LongReplies {
+    next: u64,
+    kept: BTreeMap<u64, Kept>,
+}
+
+struct Kept {
+    view: SharedView,
+    spaces: Spaces,
+    time: ReadTime,
+    query: Query,
+    asked_us: u64,
+}
+
+impl LongReplies {
+    /// `first` must differ between processes, so that none takes another's number for its own.
+    pub(crate) fn new(first: u64) -> Self {
+        Self {
+            next: first,
+            kept: BTreeMap::new(),
+        }
+    }
+
+    /// Answers a read with its first part. `view` gives the view from which that was read.
+    pub(crate) fn begin(
+        &mut self,
+        (part, view): (Part, impl FnOnce() -> SharedView),
+        (spaces, time): (Spaces, ReadTime),
+        (read, shard): (&PendingRead, &Descriptor),
+        now_us: u64,
+        counts: &mut KeyCounts,
+    ) -> Served {
+        let bytes = part.tokens.as_bytes().len() as u32;
+        if read.bytes_max.is_some_and(|max| bytes > max) {
+            return Served::TooLong(bytes);
+        }
+        let Some(at) = part.next else {
+            *counts += part.counts;
+            return Served::answer(Answer::Reply(part.tokens));
+        };
+        if self.kept.len() >= KEPT_MAX {
+            return Served::Done(Outcome::Busy);
+        }
+        *counts += part.counts;
+        let number = self.next;
+        self.next = number.wrapping_add(1);
+        let kept = Kept {
+            view: view(),
+            spaces,
+            time,
+            query: read.query.clone(),
+            asked_us: now_us,
+        };
+        self.kept.insert(number, kept);
+        let slot = match shard.span.database() {
+            // The question for the rest has no database by which it would find this shard.
+            Some(_) => shard.span.first_slot(),
+            None => kv::slot_of_query(&read.query).unwrap_or_default(),
+        };
+        Served::answer(Answer::Part {
+            tokens: part.tokens,
+            rest: Some(Rest { slot, number, at }),
+        })
+    }
+
+    /// Serves the next part, or nil if the snapshot is gone. A repeated question gets the same part.
+    pub(crate) fn go_on(&mut self, rest: Rest, now_us: u64) -> Served {
+        let Some(kept) = self.kept.get_mut(&rest.number) else {
+            return Served::answer(Answer::Nil);
+        };
+        kept.asked_us = now_us;
+        let (spaces, time, query) = (kept.spaces, kept.time, kept.query.clone());
+        Served::Reading(Reading::of(Arc::clone(&kept.view), move |view| {
+            let part = kv::part(view, spaces, time, &query, Some(rest.at))?;
+            Ok(Found::Step(Step::Next(part.map_or(Answer::Nil, |part| {
+                Answer::Part {
+                    tokens: part.tokens,
+                    rest: part.next.map(|at| Rest { at, ..rest }),
+                }
+            }))))
+        }))
+    }
+
+    /// That part was read.
+    pub(crate) fn part_read(&mut self, asked: Rest, answer: &Answer) {
+        if matches!(answer, Answer::Part { rest: None, .. }) {
+            self.kept.remove(&asked.number);
+        }
+    }
+
+    /// Gives up those whose client has gone.
+    pub(crate) fn tick(&mut self, now_us: u64) {
+        self.kept
+            .retain(|_, kept| now_us.saturating_sub(kept.asked_us) < IDLE_US_MAX);
+    }
+}

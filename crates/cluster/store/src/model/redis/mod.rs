@@ -1,0 +1,156 @@
+//! Redis's model. What commands do to keys is in the crate `keyspace`; here is what a replica keeps beside the keys.
+//!
+//! | file | duty |
+//! | --- | --- |
+//! | `apply`, `summary` | apply writes, and pick the rows of which the others must hear |
+//! | `reads`, `key_reads`, `long_replies` | answer reads: at once, in parts, or for a backup |
+//! | `sweeps`, `expiry` | remove what has expired or was deleted (rules T) |
+//! | `conversion` | gives large keys of older versions their new forms |
+//! | `queue`, `holding` | hold requests back while scripts run (rules X) |
+//! | `rounds`, `round` | have scripts run |
+//! | `waits`, `waking`, `trial`, `promises` | blocked clients, at the leader (rules W) |
+//! | `blocked` | a blocked client, at its own node |
+//! | `watching` | the keys that clients watch (rules V) |
+//! | `pubsub`, `audience` | messages and changed keys, and who listens to them (rules E) |
+//! | `participant` | holds slots for transactions over shards, and commits them (rules C) |
+//! | `idle` | whether the shard may sleep, and until when (rules Z) |
+//! | `counting` | has the keys counted for the first time |
+//! | `size_scan` | finds the slot at which to split |
+
+mod apply;
+pub(super) mod audience;
+pub(super) mod blocked;
+mod chains;
+mod conversion;
+mod counting;
+mod expiry;
+mod holding;
+mod idle;
+mod key_reads;
+pub(super) mod listings;
+pub(super) mod long_replies;
+mod pace;
+pub(super) mod participant;
+mod promises;
+pub(super) mod pubsub;
+mod queue;
+mod reads;
+pub(super) mod round;
+mod rounds;
+pub(super) mod size_scan;
+pub(super) mod summary;
+mod sweeps;
+mod trial;
+mod waits;
+mod waking;
+pub(super) mod watching;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_model_common::{Space, Txn};
+use quorate_model_redis::watches::Watches;
+use quorate_model_redis::{Generations, census};
+use quorate_proto::EntryMark;
+use quorate_raft::{Index, Term};
+use quorate_storage::engine::EngineError;
+
+use self::chains::BrokenChains;
+use self::conversion::Conversion;
+use self::counting::Counting;
+use self::expiry::Expiry;
+use self::participant::holds::Holds;
+use self::participant::looks::Looks;
+use self::pubsub::unknown_through;
+use self::queue::Queue;
+use self::waits::Waits;
+use crate::records::descriptor::{Applied, Descriptor};
+
+pub(crate) struct Redis {
+    generations: Generations,
+    expiry: Expiry,
+    conversion: Conversion,
+    removals: Removals,
+    queue: Queue,
+    broken_chains: BrokenChains,
+    pub(super) holds: Holds,
+    looks: Looks,
+    counting: Counting,
+    waits: Waits,
+    watches: Watches,
+    /// The term in which it led when `watches` was begun.
+    watches_term: Option<Term>,
+    /// No applied entry behind this one has published anything.
+    last_published: EntryMark,
+}
+
+/// Expired keys that reads have found, with the index at which their removal was proposed. `until` is the highest of
+/// these indexes.
+#[derive(Default)]
+struct Removals {
+    keys: BTreeMap<(u8, Bytes), Index>,
+    until: Index,
+}
+
+impl Redis {
+    pub(super) fn new(descriptor: &Descriptor, applied: Applied) -> Self {
+        Self {
+            generations: Generations::new(descriptor.sessions),
+            conversion: Conversion::default(),
+            removals: Removals::default(),
+            queue: Queue::default(),
+            broken_chains: BrokenChains::default(),
+            holds: Holds::default(),
+            looks: Looks::default(),
+            counting: Counting::default(),
+            waits: Waits::default(),
+            watches: Watches::default(),
+            watches_term: None,
+            last_published: unknown_through(applied),
+            expiry: Expiry::default(),
+        }
+    }
+
+    pub(super) fn snapshot_installed(&mut self, space: Space, applied: Applied) {
+        self.last_published = unknown_through(applied);
+        self.generations = Generations::new(space);
+    }
+
+    pub(super) fn forget_cached(&mut self, of: &Descriptor) {
+        self.generations = Generations::new(of.sessions);
+    }
+
+    /// Whether a leader has not yet seen that its shard has only new forms.
+    pub(super) fn is_converting(&self) -> bool {
+        !self.conversion.has_ended
+    }
+
+    pub(super) fn last_published(&self) -> EntryMark {
+        self.last_published
+    }
+
+    pub(super) fn split_off(
+        &mut self,
+        txn: &mut Txn<'_>,
+        parent: &Descriptor,
+        child: &Descriptor,
+    ) -> Result<(), EngineError> {
+        self.generations.copy_to(txn, child.sessions)?;
+        if child.span.as_whole().is_none() {
+            census::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn proposals_failed(&mut self) {
+        self.expiry.proposals_failed();
+        self.counting = Counting::default();
+        self.removals.keys.clear();
+        self.conversion = Conversion::default();
+    }
+
+    pub(super) fn free_buffers(&mut self) {
+        self.queue.writes.shrink_to_fit();
+        self.queue.reads.shrink_to_fit();
+    }
+}

@@ -1,0 +1,158 @@
+//! Answers a Hold, once the requests that came before it are through.
+
+use quorate_model_common::Txn;
+use quorate_model_common::sessions::Standing;
+use quorate_model_redis::ReadTime;
+use quorate_model_redis::backup::Cursor;
+use quorate_model_redis::batches::Fetcher;
+use quorate_proto::{Answer, Feature, Held, Hold, Outcome, TimedHeld};
+use quorate_storage::engine::Engine;
+
+use super::holds::{Phase, ticket_of};
+use super::prepared::standing;
+use super::slots::{Slots, slot_of_watch};
+use crate::model::backup_views::{Opener, Place};
+use crate::model::context::Context;
+use crate::model::reading::{Found, Reading, Step};
+use crate::model::redis::Redis;
+use crate::model::verdicts::Served;
+
+/// No coordinator keeps a hold for longer by being silent.
+const SILENCE_US_LIMIT: u64 = 30_000_000;
+
+impl Redis {
+    #[inline(never)]
+    pub(crate) fn serve_hold<E: Engine>(
+        &mut self,
+        context: &mut Context<'_, E>,
+        time: ReadTime,
+        hold: &Hold,
+        deadline_us: u64,
+    ) -> Served {
+        let shard = &context.shard;
+        let asked = Slots::asked_by(hold, shard.descriptor);
+        let batch = self.holds.unbroken(shard, hold.batch, ticket_of(shard));
+        let Some(batch) = batch.filter(|batch| batch.marked.covers(&asked)) else {
+            return Served::answer(Answer::Nil);
+        };
+        if batch.removals_until > shard.applied.index {
+            return Served::After(batch.removals_until, None);
+        }
+        batch.granted.get_or_insert_default().add(asked);
+        // The coordinator is not silent while it waits for the rows.
+        batch.phase = Phase::Held {
+            until_us: deadline_us,
+        };
+        if let Some(number) = hold.listing {
+            let (descriptor, listings) = (shard.descriptor, &mut context.services.listings);
+            let (part, state) = (
+                (number, descriptor.shard, shard.raft.term()),
+                (descriptor.spaces(), time),
+            );
+            listings.open(
+                context.engine,
+                part,
+                state,
+                descriptor.span.slots(),
+                context.times.mono_us,
+            );
+        }
+        Served::Reading(self.fetch(context, time, hold))
+    }
+
+    /// The rows for a Hold were read. Returns them, unless the hold has ended meanwhile.
+    pub(crate) fn fetched<E: Engine>(
+        &mut self,
+        context: &Context<'_, E>,
+        hold: &Hold,
+        held: Answer,
+    ) -> Answer {
+        let shard = &context.shard;
+        let Some(batch) = self.holds.unbroken(shard, hold.batch, ticket_of(shard)) else {
+            return Answer::Nil;
+        };
+        batch.phase = Phase::Held {
+            until_us: context.times.mono_us + hold.silence_us_max.min(SILENCE_US_LIMIT),
+        };
+        held
+    }
+
+    fn fetch<E: Engine>(&mut self, context: &Context<'_, E>, time: ReadTime, hold: &Hold) -> Box<Reading> {
+        let (shard, without_rows) = (&context.shard, self.held_without_rows(context, time, hold));
+        let (descriptor, hold, generations) =
+            (shard.descriptor.clone(), hold.clone(), self.generations.clone());
+        let (totals, stamp_ms) = (*shard.sessions, shard.next_time(context.times).shard_ms);
+        let knows_clocks = context.cluster_version >= Feature::ShardClocks.since();
+        let wall_ms = knows_clocks.then_some(context.times.wall_ms);
+        Reading::now(context.engine, move |view| {
+            let mut held = without_rows.clone();
+            let mut fetcher = Fetcher::new(
+                view,
+                descriptor.spaces(),
+                descriptor.span.slots(),
+                Held::BYTES_MAX,
+            );
+            for (_, write) in hold
+                .sessions
+                .iter()
+                .filter(|(slot, _)| descriptor.has_slot(*slot))
+            {
+                let outcome = match standing(view, &descriptor, &totals, stamp_ms, write)? {
+                    Standing::New(_) => None,
+                    Standing::Settled(outcome) => Some(outcome),
+                };
+                if !matches!(&outcome, Some(Outcome::Done(answer)) if !fetcher.takes(answer.bytes())) {
+                    held.sessions.push((*write, outcome));
+                }
+            }
+            held.rows = fetcher.rows(&hold.rows)?;
+            for range in &hold.ranges {
+                held.ranges.extend(fetcher.range(range)?);
+            }
+            held.generation = generations.clone().last(&Txn::new(view))?;
+            Ok(Found::Step(Step::Next(match wall_ms {
+                Some(wall_ms) => TimedHeld { held, wall_ms }.to_answer(),
+                None => held.to_answer(),
+            })))
+        })
+    }
+
+    /// The part of the answer that the leader has in memory.
+    fn held_without_rows<E: Engine>(
+        &mut self,
+        context: &Context<'_, E>,
+        time: ReadTime,
+        hold: &Hold,
+    ) -> Held {
+        let (shard, descriptor) = (&context.shard, context.shard.descriptor);
+        // V2: no entry that is under way writes these keys, so they need not wait to be judged.
+        let watches = self.own_watches(shard);
+        let watched = (hold.watched.iter())
+            .filter(|watched| descriptor.has_slot(slot_of_watch(watched)))
+            .map(|watched| {
+                (
+                    watched.clone(),
+                    watches.verdict(watched.database, &watched.key, watched.mark),
+                )
+            })
+            .collect();
+        let open = || {
+            let first = Place::Slots(
+                (descriptor.spaces(), time),
+                Cursor::first(descriptor.span.first_slot()),
+            );
+            context.open_view(descriptor.span.start(), first, Opener::Batch)
+        };
+        Held {
+            ticket: ticket_of(shard),
+            span: descriptor.span.clone(),
+            shard_ms: shard.applied.stamp_ms,
+            generation: 0,
+            rows: Vec::new(),
+            ranges: Vec::new(),
+            sessions: Vec::new(),
+            watched,
+            view: hold.opens_view.then(open),
+        }
+    }
+}

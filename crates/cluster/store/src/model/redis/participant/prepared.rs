@@ -1,0 +1,126 @@
+//! Applies Prepare and Finish. They go by the prepared row alone, never by what a leader has in memory.
+
+use quorate_model_common::Txn;
+use quorate_model_common::layout::malformed;
+use quorate_model_common::sessions::{self, Standing};
+use quorate_model_redis::batches::prepared_key;
+use quorate_model_redis::forms;
+use quorate_model_redis::watches::Hidden;
+use quorate_proto::{
+    Answer, Feature, Finish, Op, Prepare, PreparedAnswer, Ran, Reply, SessionTotals, SessionWrite,
+};
+use quorate_request::Address;
+use quorate_storage::engine::{EngineError, View};
+
+use crate::model::context::Applying;
+use crate::model::notes::Note;
+use crate::model::redis::Redis;
+use crate::records::descriptor::{Applied, Descriptor};
+
+/// What is prepared in a shard.
+pub(crate) fn load(view: &dyn View, of: &Descriptor) -> Result<Option<Prepare>, EngineError> {
+    let row = view.get(&prepared_key(of.sessions))?;
+    row.map(|row| Prepare::decode(&row).map_err(|_| malformed("prepared row")))
+        .transpose()
+}
+
+/// Whether a session's write in a batch may run.
+pub(super) fn standing(
+    view: &dyn View,
+    of: &Descriptor,
+    totals: &SessionTotals,
+    stamp_ms: u64,
+    write: &SessionWrite,
+) -> Result<Standing, EngineError> {
+    sessions::standing(
+        |key| view.get(key),
+        of.sessions,
+        totals,
+        stamp_ms,
+        write,
+        &Op::Noop,
+    )
+}
+
+/// Applies a Prepare that follows the entry `before`.
+pub(crate) fn put(
+    txn: &mut Txn<'_>,
+    of: &Descriptor,
+    totals: &SessionTotals,
+    before: Applied,
+    prepare: &Prepare,
+) -> Result<Answer, EngineError> {
+    // C7. Each term begins with an empty entry, so this one has the term of the one before.
+    if prepare.ticket.term != before.term || load(txn, of)?.is_some() {
+        return Ok(Answer::Nil);
+    }
+    // C10: a session can be forgotten without a write on the held slot.
+    for answer in &prepare.answers {
+        if matches!(
+            standing(txn, of, totals, before.stamp_ms, &answer.write)?,
+            Standing::Settled(_)
+        ) {
+            return Ok(Answer::Nil);
+        }
+    }
+    txn.put(prepared_key(of.sessions), prepare.encode());
+    Ok(Answer::Ok)
+}
+
+/// C6: removes the row of a batch. Returns it if it is to be committed.
+pub(crate) fn take(
+    txn: &mut Txn<'_>,
+    of: &Descriptor,
+    finish: &Finish,
+) -> Result<Option<Prepare>, EngineError> {
+    let prepare = load(txn, of)?.filter(|prepare| prepare.batch == finish.batch);
+    if prepare.is_some() {
+        txn.delete(prepared_key(of.sessions));
+    }
+    Ok(prepare.filter(|_| finish.commits))
+}
+
+impl Redis {
+    /// Writes what was prepared. If it flushes, the store has given the shard an empty space.
+    pub(crate) fn commit(
+        &mut self,
+        batch: &mut Applying<'_>,
+        of: &Descriptor,
+        totals: &mut SessionTotals,
+        stamp_ms: u64,
+        prepare: Prepare,
+    ) -> Result<(), EngineError> {
+        if prepare.flushes {
+            batch.notes.push(Note::Hidden(Hidden::Flushed));
+        }
+        // From here on they are like the effects of a script, also for watches, waits and subscribers.
+        let effects = Ran {
+            slot: prepare.at.slot(),
+            changes: prepare.changes,
+            publications: prepare.publications,
+            reply: Reply::of(|_| {}),
+        };
+        self.apply_effects(batch, of, &effects)?;
+        // The coordinator may have heard of the switch before this store.
+        if forms::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
+            batch.notes.push(Note::Needs(Feature::LargeKeys));
+        }
+        let txn = &mut batch.txn;
+        self.generations.raise(txn, prepare.generation)?;
+        for PreparedAnswer { slot, write, answer } in &prepare.answers {
+            // C10: a row for a session that was forgotten meanwhile would let its other writes run again.
+            if let Standing::New(place) = standing(txn, of, totals, stamp_ms, write)? {
+                sessions::record(
+                    txn,
+                    of.sessions,
+                    totals,
+                    place,
+                    write,
+                    Some(Address::from_slot(*slot)),
+                    answer,
+                );
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! The slots of a batch, and the requests that meet them.
+
+use std::collections::BTreeSet;
+
+use quorate_model_redis::batches::{slot_of_row, slots_of_range};
+use quorate_model_redis::{self as kv, DATABASES_SLOT};
+use quorate_proto::{BackupStep, Hold, Op, Prepare, Query, WatchedKey};
+
+use crate::records::descriptor::Descriptor;
+
+/// Some or all slots of a shard.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Slots {
+    is_whole: bool,
+    some: BTreeSet<u16>,
+}
+
+pub(super) fn slot_of_watch(watched: &WatchedKey) -> u16 {
+    match watched.database {
+        0 => kv::slot_of(&watched.key),
+        _ => DATABASES_SLOT,
+    }
+}
+
+impl Slots {
+    /// Those of this shard that a Hold needs.
+    pub(super) fn asked_by(hold: &Hold, descriptor: &Descriptor) -> Self {
+        let ranges = hold.ranges.iter().filter_map(slots_of_range);
+        let named = (hold.slots.iter().copied())
+            .chain(hold.rows.iter().filter_map(|row| slot_of_row(row)))
+            .chain(ranges.clone().map(|slots| slots.start))
+            .chain(hold.sessions.iter().map(|(slot, _)| *slot))
+            .chain(hold.watched.iter().map(slot_of_watch));
+        Self {
+            is_whole: hold.is_whole
+                || hold.opens_view
+                || hold.listing.is_some()
+                || ranges.clone().any(|slots| slots.len() > 1),
+            some: named.filter(|slot| descriptor.has_slot(*slot)).collect(),
+        }
+    }
+
+    /// Those that a Prepare writes. C10: a session's answer is a write of its slot.
+    pub(super) fn written_by(prepare: &Prepare) -> Self {
+        let rows = prepare.changes.iter().filter_map(|(row, _)| slot_of_row(row));
+        Self {
+            is_whole: prepare.flushes,
+            some: rows
+                .chain(prepare.answers.iter().map(|answer| answer.slot))
+                .collect(),
+        }
+    }
+
+    pub(super) fn add(&mut self, more: Self) {
+        self.is_whole |= more.is_whole;
+        self.some.extend(more.some);
+    }
+
+    pub(super) fn has(&self, slot: u16) -> bool {
+        self.is_whole || self.some.contains(&slot)
+    }
+
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        self.is_whole || !other.is_whole && self.some.is_superset(&other.some)
+    }
+
+    pub(super) fn are_in(&self, descriptor: &Descriptor) -> bool {
+        self.some.iter().all(|slot| descriptor.has_slot(*slot))
+    }
+
+    pub(super) fn count(&self, descriptor: &Descriptor) -> u32 {
+        if self.is_whole {
+            descriptor.span.slot_count().into()
+        } else {
+            self.some.len() as u32
+        }
+    }
+
+    /// C1: whether a write must wait for the batch that has these.
+    pub(super) fn stop_write(&self, op: &Op) -> bool {
+        match op {
+            Op::Flush | Op::Load { .. } | Op::ForgetSessions { .. } | Op::Split(_) => true,
+            Op::Sweep { due } => due.iter().any(|(_, key)| self.has(kv::slot_of(key))),
+            Op::SweepElements { slot, .. } => self.has(*slot),
+            op => kv::slot_of_op(op).is_some_and(|slot| self.has(slot)),
+        }
+    }
+
+    /// C1: whether a read must.
+    pub(super) fn stop_read(&self, query: &Query) -> bool {
+        match query {
+            // A follower asks once for its reads of all slots.
+            Query::ReadIndex => true,
+            Query::Scan { .. } => true,
+            Query::ScanIn(scan) if scan.database == 0 => true,
+            Query::Backup(backup) => backup.step == BackupStep::Open,
+            Query::Look(look) => look.keys.iter().any(|key| self.has(kv::slot_of(key))),
+            Query::SecondLook(look) => look.slots.iter().any(|slot| self.has(*slot)),
+            // These read an older view.
+            Query::Rest(_) => false,
+            Query::Listing { page, .. } if page.database == 0 => false,
+            // These show no data: a client that is woken sends its command again.
+            Query::Wait(_) | Query::Leave { .. } => false,
+            query => kv::slot_of_query(query).is_some_and(|slot| self.has(slot)),
+        }
+    }
+}

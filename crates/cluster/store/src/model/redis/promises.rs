@@ -1,0 +1,130 @@
+//! The clients that a leader has woken, until their pops are applied (rules W).
+//!
+//! They are woken together, and their pops come in any order. Each is held until those that were promised something before it
+//! on the same keys have come. Otherwise one that takes several elements could take those of the others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_model_redis::waits::sources;
+use quorate_proto::Wait;
+use quorate_storage::StoreId;
+
+use crate::pending::waiters::QueuedWrite;
+
+/// The waits on a key of a database form a line.
+pub(super) type Line = (Bytes, u8);
+
+pub(super) fn lines_of(wait: &Wait) -> impl Iterator<Item = Line> {
+    sources(wait).iter().map(|key| (key.clone(), wait.database))
+}
+
+#[derive(Debug)]
+pub(super) struct Promise {
+    pub(super) wait: Arc<Wait>,
+    pub(super) until_us: u64,
+    /// The client's node, unless it is this one.
+    pub(super) store: Option<StoreId>,
+    pop: Pop,
+}
+
+#[derive(Debug)]
+enum Pop {
+    Awaited,
+    Held(Box<QueuedWrite>),
+    Passed,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Promises {
+    /// In the order in which they were given.
+    given: Vec<Promise>,
+    /// Pops that were held, and whose promise has ended.
+    freed: Vec<QueuedWrite>,
+}
+
+impl Promises {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.given.is_empty() && self.freed.is_empty()
+    }
+
+    pub(super) fn given(&self) -> &[Promise] {
+        &self.given
+    }
+
+    pub(super) fn give(&mut self, wait: Arc<Wait>, until_us: u64, store: Option<StoreId>) {
+        self.given.push(Promise {
+            wait,
+            until_us,
+            store,
+            pop: Pop::Awaited,
+        });
+    }
+
+    /// Ends promises. Returns their lines.
+    pub(super) fn end(&mut self, which: impl Fn(&Promise) -> bool) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for promise in self.given.extract_if(.., |promise| which(promise)) {
+            lines.extend(lines_of(&promise.wait));
+            if let Pop::Held(pop) = promise.pop {
+                self.freed.push(*pop);
+            }
+        }
+        lines
+    }
+
+    /// Holds a write if it is the pop of a promise. Returns any other.
+    pub(crate) fn hold(&mut self, write: QueuedWrite) -> Option<QueuedWrite> {
+        let seed = write.op.commands().map(|(_, run)| run.seed);
+        let awaits = |promise: &&mut Promise| {
+            Some(promise.wait.run.seed) == seed && matches!(promise.pop, Pop::Awaited)
+        };
+        let Some(promise) = self.given.iter_mut().find(awaits) else {
+            return Some(write);
+        };
+        promise.pop = Pop::Held(Box::new(write));
+        None
+    }
+
+    /// Takes out the pops whose turn has come, in order.
+    pub(crate) fn take_due(&mut self) -> Vec<QueuedWrite> {
+        let mut due = std::mem::take(&mut self.freed);
+        let last = self
+            .given
+            .iter()
+            .rposition(|promise| matches!(promise.pop, Pop::Held(_)));
+        let mut held_up = BTreeSet::new();
+        for promise in self.given.iter_mut().take(last.map_or(0, |last| last + 1)) {
+            let is_first = |wait| lines_of(wait).all(|line| !held_up.contains(&line));
+            match std::mem::replace(&mut promise.pop, Pop::Passed) {
+                Pop::Passed => {}
+                Pop::Held(pop) if is_first(&promise.wait) => due.push(*pop),
+                pop => {
+                    promise.pop = pop;
+                    held_up.extend(lines_of(&promise.wait));
+                }
+            }
+        }
+        due
+    }
+
+    /// Takes out the pops that cannot be held any longer.
+    pub(super) fn take_late(&mut self, is_late: impl Fn(&QueuedWrite) -> bool) -> Vec<QueuedWrite> {
+        let mut late: Vec<_> = self.freed.extract_if(.., |pop| is_late(pop)).collect();
+        for promise in &mut self.given {
+            match std::mem::replace(&mut promise.pop, Pop::Awaited) {
+                Pop::Held(pop) if is_late(&pop) => late.push(*pop),
+                pop => promise.pop = pop,
+            }
+        }
+        late
+    }
+
+    /// Ends all promises, and takes out the pops that are held.
+    pub(super) fn take_all(&mut self) -> Vec<QueuedWrite> {
+        self.end(|_| true);
+        std::mem::take(&mut self.freed)
+    }
+}

@@ -1,0 +1,531 @@
+//! Publish/subscribe between stores (rules E).
+//!
+//! A message is out when its entry is applied. The leader sends it to every store, also to those of whose subscribers it has
+//! not heard yet. Every replica keeps the newest messages, because it may be the next leader, and then cannot know which of
+//! them the last one has sent.
+//!
+//! | file | duty |
+//! | --- | --- |
+//! | `listening` | sends probes and answers them, for the files below |
+//! | `confirmations` | waits until all stores know of a subscription (E4) |
+//! | `gaps` | notices lost messages (E5) |
+//! | `receipts` | withholds answers until subscribers' stores have the messages (E9, E10) |
+//! | `inbox` | makes sure that no message was overtaken by a later one (E11) |
+//! | `key_feed` | reports changed keys (E6) |
+//! | `key_sources` | notices lost reports (E7) |
+//! | `sending` | reaches other stores and workers |
+
+mod confirmations;
+mod gaps;
+mod inbox;
+mod key_feed;
+mod key_sources;
+mod listening;
+mod receipts;
+mod sending;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_member::Member;
+use quorate_model_redis::KeyCounts;
+use quorate_proto::{
+    EntryMark, Feature, KeyEvents, KeyEventsSetting, PeerMessage, PubSubMessage, Publication, Published,
+    Receipt, ReceiptRequest, ShardProgress, Topic,
+};
+use quorate_raft::{Index, Role, Term};
+use quorate_storage::engine::{EngineError, View};
+use quorate_storage::{ShardId, StoreId};
+
+use self::inbox::{REMEMBERED_TIMEOUTS, Sending};
+use self::key_feed::Report;
+pub(crate) use self::listening::Here;
+use self::listening::Listening;
+use self::receipts::Receipts;
+use self::sending::{send, send_to_all, tell_workers};
+use super::audience::Audience;
+use crate::model::post::Post;
+use crate::pending::waiters::{PendingRead, Waiter};
+use crate::records::descriptor::{Applied, FIRST, damaged};
+use crate::time::Times;
+
+/// How much a store keeps to send it again, and for how long. An election takes a second or two.
+const TAIL_BYTES_MAX: usize = 4 << 20;
+const TAIL_US: u64 = 10_000_000;
+
+/// The engine's row with `notify-keyspace-events`.
+const ROW: &[u8] = b"k";
+
+#[derive(Debug, Default)]
+pub(crate) struct PubSub {
+    /// Shared with the rounds that run.
+    audience: Arc<Audience>,
+    /// The subscribers of stores whose connection has ended, with the first tick since. They are no longer counted, but may
+    /// still listen, so answers wait for them.
+    absent: Vec<(Option<u64>, Audience)>,
+    setting: KeyEventsSetting,
+    /// What the replicas here have applied, with the time. Oldest first.
+    tail: VecDeque<(u64, Link)>,
+    tail_bytes: usize,
+    /// The last entry of each shard whose messages this worker has got.
+    delivered: BTreeMap<ShardId, (Term, Index)>,
+    /// The last term in which a replica here has led each shard.
+    led: BTreeMap<ShardId, Term>,
+    pub(crate) listening: Listening,
+    pub(crate) receipts: Receipts,
+}
+
+/// What an entry has published, and the entry that did so before it.
+#[derive(Clone, Debug)]
+pub(crate) struct Link {
+    after: EntryMark,
+    published: Published,
+    /// The term of the replica here when it applied the entry, or was last elected.
+    sent_in: Term,
+    /// The stores whose receipts it has waited for in that term.
+    awaited: Vec<StoreId>,
+}
+
+impl Link {
+    /// The newest form that the store can take, which may be this one.
+    fn message_for(self, post: &impl Post, to: StoreId) -> PubSubMessage {
+        let Self {
+            after,
+            published,
+            sent_in,
+            awaited,
+        } = self;
+        if post.is_in_force(Feature::MessageOrder) {
+            let is_awaited = awaited.contains(&to);
+            PubSubMessage::Ordered {
+                after,
+                published,
+                sent_in,
+                is_awaited,
+            }
+        } else if to == post.id() || post.peer_knows(to, Feature::Probes) {
+            PubSubMessage::Chained { after, published }
+        } else {
+            PubSubMessage::Published(published)
+        }
+    }
+
+    fn send(self, post: &mut impl Post, to: StoreId) {
+        let message = self.message_for(post, to);
+        send(post, to, message);
+    }
+}
+
+/// Why a replica may have to send the messages of an entry that it has applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Duty {
+    Leader,
+    /// It has proposed the entry or a later one, and still owes the answer, although it no longer leads.
+    FormerLeader,
+    Follower,
+}
+
+/// What the entries of a batch publish. It goes out when the batch is written.
+#[derive(Default)]
+pub(crate) struct Outbox {
+    /// The messages of each entry.
+    pub(in crate::model) published: Vec<(Link, Duty)>,
+    /// The term of the newest write that waits for its entry, at the replica whose notes are being taken.
+    pub(crate) proposed_in: Term,
+    /// The keys that leaders have changed, while any client tracks keys.
+    pub(in crate::model) changed: Option<Box<Report>>,
+    /// What the entries that were proposed here have found of keys.
+    pub(in crate::model) led_counts: KeyCounts,
+}
+
+impl Outbox {
+    /// Adds what an entry publishes. `last` is the shard's entry that did so before, and becomes this one.
+    pub(in crate::model) fn add(
+        &mut self,
+        shard: ShardId,
+        raft: &Member<PendingRead>,
+        last: &mut EntryMark,
+        entry: EntryMark,
+        publications: Vec<Publication>,
+    ) {
+        let duty = match raft.role() {
+            Role::Leader => Duty::Leader,
+            _ if entry.term <= self.proposed_in => Duty::FormerLeader,
+            _ => Duty::Follower,
+        };
+        let link = Link {
+            after: std::mem::replace(last, entry),
+            published: Published {
+                shard,
+                term: entry.term,
+                index: entry.index,
+                wall_ms: entry.wall_ms,
+                is_late: entry.term != raft.term(),
+                publications,
+            },
+            sent_in: raft.term(),
+            awaited: Vec::new(),
+        };
+        self.published.push((link, duty));
+    }
+
+    /// Adds the keys that a command has changed; `None` stands for all.
+    pub(crate) fn note_changed(&mut self, keys: Option<Vec<Bytes>>, writer: Option<&Waiter>) {
+        self.changed.get_or_insert_default().add(keys, writer);
+    }
+}
+
+/// E5: a replica that has its state from the disk or from a snapshot must assume that the last entry has published.
+pub(in crate::model) fn unknown_through(applied: Applied) -> EntryMark {
+    if applied.index <= FIRST.0 {
+        return EntryMark::default();
+    }
+    EntryMark {
+        term: applied.term,
+        index: applied.index,
+        wall_ms: applied.stamp_ms,
+    }
+}
+
+fn bytes_of(link: &Link) -> usize {
+    size_of::<Link>()
+        + link
+            .published
+            .publications
+            .iter()
+            .map(Publication::bytes)
+            .sum::<usize>()
+}
+
+impl PubSub {
+    pub(crate) fn load(view: &impl View) -> Result<Self, EngineError> {
+        let mut pubsub = Self::default();
+        if let Some(row) = view.get(ROW)? {
+            let Some((set_ms, &[low, high])) = row.split_first_chunk() else {
+                return Err(damaged("key events"));
+            };
+            pubsub.setting = KeyEventsSetting {
+                set_ms: u64::from_le_bytes(*set_ms),
+                flags: u16::from_le_bytes([low, high]),
+            };
+        }
+        Ok(pubsub)
+    }
+
+    pub(crate) fn audience(&self) -> &Arc<Audience> {
+        &self.audience
+    }
+
+    pub(crate) fn key_events(&self) -> KeyEvents {
+        KeyEvents(self.setting.flags)
+    }
+
+    /// A client of this node sets `notify-keyspace-events`.
+    pub(crate) fn set_key_events(
+        &mut self,
+        post: &mut impl Post,
+        times: Times,
+        events: KeyEvents,
+    ) -> Result<(), EngineError> {
+        let set_ms = times.wall_ms.max(self.setting.set_ms.saturating_add(1));
+        let setting = KeyEventsSetting {
+            set_ms,
+            flags: events.0,
+        };
+        tell_workers(post, &PubSubMessage::KeyEvents(setting));
+        self.adopt(post, setting)
+    }
+
+    /// Keeps a setting that is newer, and passes it on: its sender may not reach every store.
+    fn adopt(&mut self, post: &mut impl Post, setting: KeyEventsSetting) -> Result<(), EngineError> {
+        if setting <= self.setting {
+            return Ok(());
+        }
+        self.setting = setting;
+        if !post.is_first() {
+            return Ok(());
+        }
+        let row = [&setting.set_ms.to_le_bytes()[..], &setting.flags.to_le_bytes()].concat();
+        post.keep(Bytes::from_static(ROW), row.into())?;
+        send_to_all(post, &PubSubMessage::KeyEvents(setting));
+        Ok(())
+    }
+
+    /// So many clients of this worker subscribe to a topic now.
+    pub(crate) fn subscribed(&mut self, post: &mut impl Post, here: &Here<'_>, topic: Topic, now: u32) {
+        let before = self.listening.subscribed(post, &topic, now);
+        if post.has_company() {
+            post.tell_subscribers(topic.clone(), before, now);
+        }
+        self.count_changed(post, topic, before, now);
+        self.listening.count_topic(post, here, before, now);
+    }
+
+    /// Some worker of this store has another number of subscribers.
+    pub(crate) fn count_changed(&mut self, post: &mut impl Post, topic: Topic, before: u32, now: u32) {
+        let count = self.audience.count(post.id(), &topic) - before + now;
+        Arc::make_mut(&mut self.audience).set(post.id(), &topic, count);
+        if post.is_first() {
+            send_to_all(post, &PubSubMessage::Subscribers { topic, count });
+        }
+    }
+
+    pub(crate) fn message(
+        &mut self,
+        post: &mut impl Post,
+        here: &Here<'_>,
+        from: StoreId,
+        message: PubSubMessage,
+    ) -> Result<(), EngineError> {
+        let (now_us, timeout_us) = (here.now_us, post.election_timeout_us());
+        match message {
+            PubSubMessage::Published(published) => {
+                self.listening
+                    .check_unchained(post, published.shard, (published.term, published.index));
+                self.deliver(post, now_us, published, None);
+            }
+            PubSubMessage::Subscribers { topic, count } => {
+                Arc::make_mut(&mut self.audience).set(from, &topic, count)
+            }
+            PubSubMessage::KeyEvents(setting) => self.adopt(post, setting)?,
+            PubSubMessage::Chained { after, published } => {
+                self.take_link(post, now_us, after, published, None)
+            }
+            PubSubMessage::Ordered {
+                after,
+                published,
+                sent_in: term,
+                is_awaited,
+            } => {
+                self.take_link(post, now_us, after, published, Some(Sending { term, is_awaited }));
+            }
+            PubSubMessage::ReceiptRequest(request) => {
+                if let Some(receipt) = self.receipt_for(post, &request) {
+                    post.send_back(
+                        from,
+                        PeerMessage::PubSub(Box::new(PubSubMessage::Receipt(receipt))),
+                    );
+                }
+            }
+            PubSubMessage::Receipt(receipt) => self.receipts.received(from, &receipt, now_us, timeout_us),
+            PubSubMessage::Probe(probe) => {
+                let grants_lease = post.is_in_force(Feature::MessageOrder)
+                    && self.receipts.grants_lease(from, now_us, timeout_us);
+                self.listening.take_probe(post, here, from, probe, grants_lease);
+            }
+            PubSubMessage::Echo(echo) => self.listening.take_echo(post, from, &echo, false),
+            PubSubMessage::EchoWithLease(echo) => self.listening.take_echo(post, from, &echo, true),
+            PubSubMessage::Handover(progress) => self.listening.take_progress(post, &progress),
+            PubSubMessage::Changed {
+                worker,
+                number,
+                entries,
+            } => self
+                .listening
+                .take_changed(post, here, (from, worker), number, entries),
+        }
+        Ok(())
+    }
+
+    /// Tells a store what it may have missed. `leads` says whether this store leads a shard.
+    pub(crate) fn peer_up(&mut self, post: &mut impl Post, store: StoreId, leads: impl Fn(ShardId) -> bool) {
+        self.listening.peer_up(post, store);
+        self.receipts.peer_up(store);
+        if post.is_first() {
+            for (topic, count) in self.audience.of(post.id()) {
+                send(post, store, PubSubMessage::Subscribers { topic, count });
+            }
+            if self.setting != KeyEventsSetting::default() {
+                send(post, store, PubSubMessage::KeyEvents(self.setting));
+            }
+        }
+        for link in self.late(leads) {
+            link.send(post, store);
+        }
+    }
+
+    pub(crate) fn peer_down(&mut self, post: &mut impl Post, store: StoreId) {
+        self.listening.peer_down(post, store);
+        let mut absent = Audience::default();
+        for (topic, count) in self.audience.of(store) {
+            Arc::make_mut(&mut self.audience).set(store, &topic, 0);
+            absent.set(store, &topic, count);
+        }
+        if !absent.is_empty() && post.is_in_force(Feature::MessageOrder) {
+            self.absent.push((None, absent));
+            self.receipts.listener_down(store);
+        }
+    }
+
+    /// A leader here hands its shard over.
+    pub(crate) fn hand_over(&mut self, post: &mut impl Post, progress: ShardProgress) {
+        if !self.audience.is_empty() {
+            self.listening.announce(post, progress);
+        }
+    }
+
+    /// E2: a replica here leads in this term. Only the first call for a term has an effect.
+    pub(crate) fn elected(&mut self, post: &mut impl Post, now_us: u64, shard: ShardId, term: Term) {
+        if self.led.insert(shard, term) == Some(term) {
+            return;
+        }
+        let mut tail = std::mem::take(&mut self.tail);
+        for (_, link) in tail.iter_mut().filter(|(_, link)| link.published.shard == shard) {
+            (link.sent_in, link.published.is_late) = (term, true);
+            self.spread(post, now_us, link, Duty::Leader);
+        }
+        self.tail = tail;
+        self.ask_for_receipts(post, now_us);
+    }
+
+    /// A replica here has applied an entry that publishes.
+    pub(crate) fn applied(&mut self, post: &mut impl Post, now_us: u64, mut link: Link, duty: Duty) {
+        if duty == Duty::Leader || duty == Duty::FormerLeader && self.keeps_order(post) {
+            self.spread(post, now_us, &mut link, duty);
+        }
+        if let [Publication::Overdue(store)] = link.published.publications[..]
+            && duty == Duty::Leader
+            && link.published.term == link.sent_in
+        {
+            self.receipts.logged(link.published.shard, link.sent_in, store);
+        }
+        self.tail_bytes += bytes_of(&link);
+        self.tail.push_back((now_us, link));
+        self.trim(now_us);
+    }
+
+    pub(crate) fn trim(&mut self, now_us: u64) {
+        while let Some((at_us, oldest)) = self.tail.front()
+            && (self.tail_bytes > TAIL_BYTES_MAX || at_us + TAIL_US < now_us)
+        {
+            self.tail_bytes -= bytes_of(oldest);
+            self.tail.pop_front();
+        }
+    }
+
+    /// The tail of some shards, to be sent again.
+    fn late(&self, is_wanted: impl Fn(ShardId) -> bool) -> Vec<Link> {
+        let kept = self
+            .tail
+            .iter()
+            .filter(|(_, link)| is_wanted(link.published.shard));
+        kept.map(|(_, link)| {
+            let mut link = link.clone();
+            link.published.is_late = true;
+            link
+        })
+        .collect()
+    }
+
+    fn spread(&mut self, post: &mut impl Post, now_us: u64, link: &mut Link, duty: Duty) {
+        link.awaited.clear();
+        if self.keeps_order(post) {
+            let published = &link.published;
+            let stores = self.listeners_of(&published.publications);
+            link.awaited
+                .extend(stores.iter().filter(|store| !self.receipts.is_overdue(**store)));
+            let led = (duty == Duty::Leader).then_some(link.sent_in);
+            self.receipts
+                .sent(published.shard, (published.term, published.index), led, stores);
+        }
+        for to in post.peers() {
+            link.clone().send(post, to);
+        }
+        if post.has_company() {
+            let message = link.clone().message_for(post, post.id());
+            tell_workers(post, &message);
+        }
+        // This worker has the messages before any answer leaves, whether or not the rest of its store is overdue.
+        let sending = post.is_in_force(Feature::MessageOrder).then_some(Sending {
+            term: link.sent_in,
+            is_awaited: true,
+        });
+        self.take_link(post, now_us, link.after, link.published.clone(), sending);
+    }
+
+    fn take_link(
+        &mut self,
+        post: &mut impl Post,
+        now_us: u64,
+        after: EntryMark,
+        published: Published,
+        sending: Option<Sending>,
+    ) {
+        self.listening
+            .check_gap(post, published.shard, after, (published.term, published.index));
+        self.deliver(post, now_us, published, sending);
+    }
+
+    /// E3: the driver gets the messages of a shard in the order of its log, and none twice.
+    fn deliver(&mut self, post: &mut impl Post, now_us: u64, published: Published, sending: Option<Sending>) {
+        let last = self.delivered.entry(published.shard).or_default();
+        if *last < (published.term, published.index) {
+            *last = (published.term, published.index);
+            self.listening.take_entry(post, now_us, published, sending);
+        }
+    }
+}
+
+/// Receipts (E9).
+impl PubSub {
+    /// Whether answers wait for subscribers. Without any, messages cost no receipts.
+    pub(crate) fn keeps_order(&self, post: &impl Post) -> bool {
+        !(self.audience.is_empty() && self.absent.is_empty()) && post.is_in_force(Feature::MessageOrder)
+    }
+
+    /// Whether the store must probe, propose or answer for publish/subscribe.
+    #[inline]
+    pub(crate) fn has_work(&self) -> bool {
+        self.receipts.has_output() || self.listening.wants_probe()
+    }
+
+    /// The stores that may have subscribers for one of these publications.
+    fn listeners_of(&self, publications: &[Publication]) -> BTreeSet<StoreId> {
+        let mut found = BTreeSet::new();
+        let absent = self.absent.iter().map(|(_, audience)| audience);
+        for audience in absent.chain([&*self.audience]) {
+            audience.each_match(publications, |_, _, stores| found.extend(stores.keys()));
+        }
+        found
+    }
+
+    /// Sends the requests for receipts that are due, behind the messages that they are about.
+    pub(crate) fn ask_for_receipts(&mut self, post: &mut impl Post, now_us: u64) {
+        for (store, request) in self.receipts.take_requests(post.place().0, now_us) {
+            if store != post.id() {
+                send(post, store, PubSubMessage::ReceiptRequest(request));
+                continue;
+            }
+            if let Some(receipt) = self.receipt_for(post, &request) {
+                self.receipts
+                    .received(store, &receipt, now_us, post.election_timeout_us());
+            }
+            tell_workers(post, &PubSubMessage::ReceiptRequest(request));
+        }
+    }
+
+    /// `None` if subscribers here lack one of the entries. It could still come, behind a message that is newer.
+    fn receipt_for(&self, post: &impl Post, request: &ReceiptRequest) -> Option<Receipt> {
+        let has = |(shard, entry): &(ShardId, (Term, Index))| self.delivered.get(shard) >= Some(entry);
+        let (worker, workers) = post.place();
+        (!self.listening.has_subscribers() || request.entries.iter().all(has)).then_some(Receipt {
+            asker: request.worker,
+            sent_us: request.sent_us,
+            worker,
+            workers,
+        })
+    }
+
+    pub(crate) fn tick(&mut self, post: &mut impl Post, here: &Here<'_>) {
+        let (now_us, timeout_us) = (here.now_us, post.election_timeout_us());
+        self.listening.tick(post, here);
+        // Twice as long as their store counts on it.
+        let kept_us = 2 * REMEMBERED_TIMEOUTS * timeout_us;
+        self.absent
+            .retain_mut(|(since_us, _)| *since_us.get_or_insert(now_us) + kept_us > now_us);
+        let is_connected = |store| store == post.id() || post.peer_knows(store, Feature::MessageOrder);
+        self.receipts.tick(now_us, timeout_us, is_connected);
+        self.ask_for_receipts(post, now_us);
+    }
+}

@@ -1,0 +1,271 @@
+//! Answers reads from the applied state.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_model_common::panics::contain;
+use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime, watches};
+use quorate_proto::{Answer, BackupQuery, Look, Query, ScanPosition};
+use quorate_request::Address;
+use quorate_storage::ShardId;
+use quorate_storage::engine::{Engine, EngineError, View};
+
+use super::Redis;
+use super::watching::origin_of;
+use crate::model::backup_views::Place;
+use crate::model::context::{Context, ShardState};
+use crate::model::reading::{Found, Reading, SharedView, Step};
+use crate::model::verdicts::Served;
+use crate::pending::waiters::PendingRead;
+use crate::records::descriptor::Descriptor;
+
+#[inline]
+fn time_of<E: Engine>(context: &Context<'_, E>, read: &PendingRead) -> ReadTime {
+    ReadTime {
+        shard_ms: context.shard.applied.stamp_ms,
+        wall_ms: context.times.wall_ms.min(read.wall_ms_max),
+    }
+}
+
+impl Redis {
+    #[inline]
+    pub(crate) fn serve<E: Engine>(
+        &mut self,
+        context: &mut Context<'_, E>,
+        view: &dyn View,
+        read: &PendingRead,
+    ) -> Result<Served, EngineError> {
+        let (shard, engine, times) = (&context.shard, context.engine, context.times);
+        let (descriptor, now_us) = (shard.descriptor, times.mono_us);
+        let (spaces, time) = (descriptor.spaces(), time_of(context, read));
+        match read.query {
+            Query::Wait(_)
+            | Query::Replicas { .. }
+            | Query::Leave { .. }
+            | Query::KillScript
+            | Query::Release(_) => {
+                return Ok(Served::Adopted);
+            }
+            Query::Rest(rest) => return Ok(context.services.long_replies.go_on(rest, now_us)),
+            Query::Listing { number, ref page } => {
+                let (listings, part) = (
+                    &mut context.services.listings,
+                    (number, descriptor.shard, shard.raft.term()),
+                );
+                return Ok(listings.page(engine, (spaces, time), part, page, now_us));
+            }
+            Query::Backup(query) => return Ok(serve_backup(context, time, query)),
+            Query::Hold(ref hold) => return Ok(self.serve_hold(context, time, hold, read.deadline_us)),
+            Query::Look(ref look) => return Ok(self.serve_look(context, time, read, look)),
+            Query::SecondLook(ref look) => return Ok(Served::answer(self.looks.second(shard, look))),
+            Query::Run(_) | Query::RunIn(_) => {
+                if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
+                    let first = (part, || -> SharedView { Arc::new(engine.snapshot()) });
+                    let (replies, counts) = (
+                        &mut context.services.long_replies,
+                        &mut context.services.key_counts,
+                    );
+                    return Ok(replies.begin(first, (spaces, time), (read, descriptor), now_us, counts));
+                }
+            }
+            _ => {}
+        }
+        let part = own_part(descriptor, &read.query);
+        let (query, mut counts) = (part.as_ref().unwrap_or(&read.query), KeyCounts::default());
+        Ok(
+            match contain(|| kv::query_counting(view, spaces, time, query, &mut counts))? {
+                Read::Answer(mut answer) => {
+                    if part.is_some() {
+                        go_on_at(descriptor.span.slots().end, &mut answer);
+                    }
+                    let answer = self.mark_watched(shard, times, &read.query, answer);
+                    context.services.answer_within(answer, counts, read.bytes_max)
+                }
+                Read::ExpiredByWall { database, key } => {
+                    self.remove_expired(shard, &read.query, (database, key))
+                }
+            },
+        )
+    }
+
+    /// The same for a job, of the reads that `serve` does by itself.
+    pub(crate) fn reading<E: Engine>(
+        &mut self,
+        context: &Context<'_, E>,
+        read: &PendingRead,
+    ) -> Box<Reading> {
+        let (shard, descriptor) = (&context.shard, context.shard.descriptor);
+        let (spaces, time) = (descriptor.spaces(), time_of(context, read));
+        let part = own_part(descriptor, &read.query);
+        let end_slot = part.as_ref().map(|_| descriptor.span.slots().end);
+        let query = part.unwrap_or_else(|| read.query.clone());
+        // V2: a write behind the view is a change, although the client has no answer yet.
+        let marks = watches::asked(&query).map(|asked| {
+            self.own_watches(shard)
+                .begin(asked, origin_of(shard, context.times))
+        });
+        Reading::now(context.engine, move |view| {
+            if let Some(part) = kv::part(view, spaces, time, &query, None)? {
+                return Ok(match part.next {
+                    None => Found::Answer(Answer::Reply(part.tokens), part.counts),
+                    Some(_) => Found::Step(Step::FirstPart(part, (spaces, time))),
+                });
+            }
+            let mut counts = KeyCounts::default();
+            Ok(
+                match (
+                    kv::query_counting(view, spaces, time, &query, &mut counts)?,
+                    &marks,
+                ) {
+                    (Read::Answer(answer), Some(marks)) => Found::Step(Step::Watched(answer, marks.clone())),
+                    (Read::Answer(mut answer), None) => {
+                        if let Some(slot) = end_slot {
+                            go_on_at(slot, &mut answer);
+                        }
+                        Found::Answer(answer, counts)
+                    }
+                    (Read::ExpiredByWall { database, key }, _) => Found::Expired(database, key),
+                },
+            )
+        })
+    }
+
+    pub(crate) fn conclude<E: Engine>(
+        &mut self,
+        context: &mut Context<'_, E>,
+        read: &PendingRead,
+        reading: &Reading,
+        found: Found,
+    ) -> Served {
+        let (shard, now_us) = (&context.shard, context.times.mono_us);
+        let step = match found {
+            Found::Step(step) => step,
+            Found::Expired(database, key) => return self.remove_expired(shard, &read.query, (database, key)),
+            Found::Answer(..) | Found::ForLeader => unreachable!("the store needs no model for these"),
+        };
+        Served::answer(match (step, &read.query, watches::asked(&read.query)) {
+            (Step::FirstPart(part, state), ..) => {
+                let first = (part, || Arc::clone(&reading.view));
+                let (replies, counts) = (
+                    &mut context.services.long_replies,
+                    &mut context.services.key_counts,
+                );
+                return replies.begin(first, state, (read, shard.descriptor), now_us, counts);
+            }
+            (Step::Watched(answer, marks), _, Some(asked)) => {
+                self.own_watches(shard).complete(asked, &answer, &marks)
+            }
+            (Step::Next(answer), Query::Rest(rest), _) => {
+                context.services.long_replies.part_read(*rest, &answer);
+                answer
+            }
+            (Step::Next(answer), Query::Listing { number, page }, _) => {
+                let part = (*number, shard.descriptor.shard, shard.raft.term());
+                context.services.listings.page_read(part, page, answer)
+            }
+            (Step::Next(answer), Query::Hold(hold), _) => self.fetched(context, hold, answer),
+            (_, query, _) => unreachable!("{query:?} has no such step"),
+        })
+    }
+
+    #[inline(never)]
+    fn serve_look<E: Engine>(
+        &mut self,
+        context: &Context<'_, E>,
+        time: ReadTime,
+        read: &PendingRead,
+        look: &Look,
+    ) -> Served {
+        let shard = &context.shard;
+        // A read of one slot that came before the hold may show the state before the batch. This one could show it beside
+        // later writes on other slots.
+        if self.holds.is_ahead_of(&read.query, shard.applied.index) {
+            return Served::Behind(None);
+        }
+        Served::Reading(self.looks.first(context.engine, shard, time, look))
+    }
+
+    /// T2: the key has expired by the wall clock and still exists. It is removed through the log, so that no later read can
+    /// see it again, whatever clock it goes by. One proposal serves all reads of the key.
+    #[cold]
+    fn remove_expired(&mut self, shard: &ShardState<'_>, query: &Query, expired: (u8, Bytes)) -> Served {
+        let applied = shard.applied.index;
+        // X2, C1: a script or a batch may have found the key alive.
+        if self.queue.running.is_some() || self.holds.is_ahead_of(query, applied) {
+            return Served::Behind(Some(Box::new(kv::removal_of(expired.0, expired.1))));
+        }
+        if !shard.serves() {
+            return Served::Elsewhere;
+        }
+        if self.removals.until <= applied {
+            self.removals.keys.clear();
+        }
+        if let Some(index) = self.removals.keys.get(&expired).filter(|index| **index > applied) {
+            return Served::After(*index, None);
+        }
+        let removal = kv::removal_of(expired.0, expired.1.clone());
+        let index = shard.last_taken().next();
+        self.removals.keys.insert(expired, index);
+        self.removals.until = index;
+        self.holds.note_removal(&removal, index);
+        Served::After(index, Some(Box::new(removal)))
+    }
+
+    pub(crate) fn reads_abandoned(&mut self) {
+        self.removals.keys.clear();
+    }
+}
+
+/// Answers a step of a backup.
+fn serve_backup<E: Engine>(context: &Context<'_, E>, time: ReadTime, query: BackupQuery) -> Served {
+    let first = Place::Slots(
+        (context.shard.descriptor.spaces(), time),
+        kv::backup::Cursor::first(query.slot),
+    );
+    context.serve_backup(&Address::from_slot(query.slot), query.step, first)
+}
+
+/// Has a scan that has ended with its shard go on in the next one.
+fn go_on_at(slot: u16, answer: &mut Answer) {
+    if let Answer::Page {
+        next: next @ None, ..
+    } = answer
+    {
+        *next = Some(ScanPosition { slot, hash: 0 });
+    }
+}
+
+/// The part of a scan that a shard can answer, if the scan goes beyond its slots.
+fn own_part(descriptor: &Descriptor, query: &Query) -> Option<Query> {
+    match query {
+        Query::Scan {
+            from,
+            end_slot,
+            limit,
+            pattern,
+            count_only,
+        } if *end_slot > descriptor.span.slots().end
+            && descriptor.has_slot(from.slot)
+            && descriptor.shard != ShardId(0) =>
+        {
+            Some(Query::Scan {
+                from: *from,
+                end_slot: descriptor.span.slots().end,
+                limit: *limit,
+                pattern: pattern.clone(),
+                count_only: *count_only,
+            })
+        }
+        Query::ScanIn(scan)
+            if scan.database == 0
+                && scan.end_slot > descriptor.span.slots().end
+                && descriptor.has_slot(scan.from.slot)
+                && descriptor.shard != ShardId(0) =>
+        {
+            let mut scan = scan.clone();
+            scan.end_slot = descriptor.span.slots().end;
+            Some(Query::ScanIn(scan))
+        }
+        _ => None,
+    }
+}

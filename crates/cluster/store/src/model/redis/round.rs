@@ -1,0 +1,203 @@
+//! A round: the scripts of a shard that have waited, and the writes between them. The driver runs it beside the store.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use quorate_model_common::sessions::{self, Standing};
+use quorate_model_common::{Spaces, Txn, panics};
+use quorate_model_redis::scripts::{self, Runner, Setting};
+use quorate_model_redis::{self as kv, EntryTime, Generations, KeyCounts};
+use quorate_proto::{Answer, Command, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
+use quorate_storage::ShardId;
+use quorate_storage::engine::{EngineError, View};
+
+use super::audience::Audience;
+use crate::model::verdicts::Encoded;
+
+/// A round ends behind the write with which it has changed, published and replied so many bytes.
+const CHANGED_BYTES_MAX: usize = 1 << 20;
+
+/// Writes, and the state behind all entries before them.
+pub(crate) struct Round {
+    pub(crate) shard: ShardId,
+    /// No other round of this process has it.
+    pub(super) number: u64,
+    pub(super) view: Box<dyn View + Send>,
+    pub(super) spaces: Spaces,
+    pub(super) sessions: SessionTotals,
+    pub(super) time: EntryTime,
+    pub(super) key_events: KeyEvents,
+    pub(crate) cluster_version: u16,
+    pub(super) audience: Arc<Audience>,
+    /// With their deadlines made absolute and their watches judged. The first one has a script.
+    pub(super) writes: Vec<(Op, Option<SessionWrite>)>,
+    /// Smaller effects are left to the reactor to encode.
+    pub(crate) large_bytes: usize,
+    pub(crate) is_killed: Arc<AtomicBool>,
+}
+
+/// What a [`Round`] has done.
+#[derive(Debug)]
+pub(crate) struct Rounded {
+    pub(crate) shard: ShardId,
+    pub(super) number: u64,
+    /// For the first of its writes: the effects of those with scripts.
+    pub(super) effects: Result<Vec<Option<Ran>>, EngineError>,
+    /// The entry for the last of them, if that is large.
+    pub(super) last: Option<Encoded>,
+    /// Whether the write behind those has a script that needs the coordinator.
+    pub(super) next_leaves: bool,
+    pub(crate) counts: KeyCounts,
+    /// Set if the last of the writes has panicked. Its effects are an error reply.
+    pub(crate) panic: Option<EngineError>,
+}
+
+impl Round {
+    /// Runs at least the first write, and others as long as there is time.
+    pub(crate) fn run(self, runner: &mut dyn Runner) -> Rounded {
+        let (counts, mut next_leaves, mut panic) = (RefCell::default(), false, None);
+        let mut effects = self.effects(runner, &counts, &mut next_leaves, &mut panic);
+        let last = effects
+            .as_mut()
+            .ok()
+            .and_then(|effects| self.encode_last(effects));
+        Rounded {
+            shard: self.shard,
+            number: self.number,
+            effects,
+            last,
+            next_leaves,
+            counts: counts.take(),
+            panic,
+        }
+    }
+
+    /// Spares the reactor the encoding of large effects. Only the last ones can be far above [`CHANGED_BYTES_MAX`].
+    fn encode_last(&self, effects: &mut [Option<Ran>]) -> Option<Encoded> {
+        let (effects, (_, session)) = effects.iter_mut().zip(&self.writes).next_back()?;
+        let stamp_ms = self.time.shard_ms;
+        let command = Command {
+            stamp_ms,
+            behind_ms: Some(stamp_ms - self.time.wall_ms?),
+            session: *session,
+            op: Op::Ran(Box::new(
+                effects.take_if(|ran| bytes_of(ran) >= self.large_bytes)?,
+            )),
+        };
+        let data = command.encode_to_bytes();
+        if let Op::Ran(ran) = command.op {
+            *effects = Some(*ran);
+        }
+        Some(Encoded { stamp_ms, data })
+    }
+
+    /// Each write is applied to a transaction as its entry will be, so that the next one sees it.
+    fn effects(
+        &self,
+        runner: &mut dyn Runner,
+        counts: &RefCell<KeyCounts>,
+        next_leaves: &mut bool,
+        panic: &mut Option<EngineError>,
+    ) -> Result<Vec<Option<Ran>>, EngineError> {
+        let setting = Setting {
+            spaces: self.spaces,
+            time: self.time,
+            key_events: self.key_events,
+            cluster_version: self.cluster_version,
+            receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
+            counts,
+        };
+        let (mut txn, mut totals, space) = (Txn::new(&*self.view), self.sessions, self.spaces.sessions);
+        let (mut effects, mut sent_bytes) = (Vec::new(), 0);
+        for (op, session) in &self.writes {
+            // V2: it was judged by the view, so it waits for the next round.
+            if kv::watches::may_break(&txn, self.spaces, op)? {
+                break;
+            }
+            let slot = kv::slot_of_op(op).unwrap_or_default();
+            let standing = session.as_ref().map(|write| {
+                sessions::standing(|key| txn.get(key), space, &totals, self.time.shard_ms, write, op)
+            });
+            let standing = standing.transpose()?;
+            if matches!(standing, Some(Standing::Settled(_))) {
+                // Its entry will find the same, and get the outcome of the first one.
+                let repeat = |_| scripts::nothing(slot, b"ERR the script has run before");
+                effects.push(scripts::scripted(op).map(repeat));
+                continue;
+            }
+            let (ran, answer) =
+                match panics::contain(|| self.run_write(&mut txn, setting, (op, slot), runner)) {
+                    Ok(Some(done)) => done,
+                    Ok(None) => {
+                        *next_leaves = true;
+                        break;
+                    }
+                    // O4: the transaction may have a part of the write, so the later ones wait for the next round.
+                    Err(error) if panics::is_panic(&error) => {
+                        effects.push(Some(scripts::nothing(slot, panics::REPLY.as_bytes())));
+                        *panic = Some(error);
+                        break;
+                    }
+                    Err(error) => return Err(error),
+                };
+            if let (Some(write), Some(Standing::New(place))) = (session, standing) {
+                let address = kv::address_of_op(op);
+                sessions::record(&mut txn, space, &mut totals, place, write, address, &answer);
+            }
+            sent_bytes += ran
+                .iter()
+                .flat_map(|ran| &ran.publications)
+                .map(|sent| sent.bytes())
+                .sum::<usize>();
+            sent_bytes += ran.as_ref().map_or(0, |ran| ran.reply.as_bytes().len());
+            effects.push(ran);
+            let is_full = txn.bytes() + sent_bytes > CHANGED_BYTES_MAX;
+            if is_full || !runner.has_time() || self.is_killed.load(Ordering::Relaxed) {
+                break;
+            }
+        }
+        Ok(effects)
+    }
+
+    /// Applies a write to `txn`. Returns its effects if it has a script, and its answer; `None` if it needs the coordinator.
+    fn run_write(
+        &self,
+        txn: &mut Txn<'_>,
+        setting: Setting<'_>,
+        (op, slot): (&Op, u16),
+        runner: &mut dyn Runner,
+    ) -> Result<Option<(Option<Ran>, Answer)>, EngineError> {
+        let Some((database, run)) = scripts::scripted(op) else {
+            let mut generations = Generations::new(self.spaces.sessions);
+            let answer = kv::apply(txn, self.spaces.data, self.time, &mut generations, op)?;
+            return Ok(Some((None, answer)));
+        };
+        let Some(ran) = scripts::run(txn, setting, (database, slot), run, runner)? else {
+            return Ok(None);
+        };
+        let answer = scripts::apply(txn, self.spaces, &ran)?;
+        Ok(Some((Some(ran), answer)))
+    }
+}
+
+fn bytes_of(ran: &Ran) -> usize {
+    let rows = ran
+        .changes
+        .iter()
+        .map(|(row, value)| row.len() + value.as_ref().map_or(0, |value| value.len()));
+    let sent = ran.publications.iter().map(|sent| sent.bytes());
+    rows.chain(sent).sum::<usize>() + ran.reply.as_bytes().len()
+}
+
+impl std::fmt::Debug for Round {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "round {} of shard {} with {} writes",
+            self.number,
+            self.shard,
+            self.writes.len()
+        )
+    }
+}

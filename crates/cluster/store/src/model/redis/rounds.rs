@@ -1,0 +1,167 @@
+//! Runs the scripts of a shard in rounds, and has their effects proposed (rules X).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use quorate_model_redis as kv;
+use quorate_model_redis::scripts::scripted;
+use quorate_proto::{Answer, Op};
+use quorate_storage::engine::{Engine, EngineError};
+
+use super::Redis;
+use super::queue::Running;
+use super::round::{Round, Rounded};
+use crate::model::context::{Context, ShardState};
+use crate::model::verdicts::{Proposals, Released};
+use crate::pending::waiters::QueuedWrite;
+use crate::time::Times;
+
+/// The most writes of a round.
+const WRITES_MAX: usize = 1024;
+
+/// SCRIPT KILL spares a round that is younger, so that it hits none of the quick scripts of other clients.
+const KILLED_FROM_US: u64 = 100_000;
+
+/// Whether a write concerns nothing but keys, so that a round can apply it in advance. Any other ends the round.
+fn fits_round(op: &Op) -> bool {
+    op.commands().is_some() || op.keys().next().is_some() && !matches!(op, Op::Sweep { .. })
+}
+
+/// Whether no split has taken a write's keys away.
+fn belongs_to(shard: &ShardState<'_>, op: &Op) -> bool {
+    kv::address_of_op(op).is_none_or(|address| shard.descriptor.has(&address))
+        && shard
+            .descriptor
+            .gave_away(|| kv::apart::whole_of_op(op))
+            .is_none()
+}
+
+impl Redis {
+    /// Takes out what is first in the queue, if it can go now.
+    pub(crate) fn release(&mut self, shard: &ShardState<'_>, may_split: bool) -> Option<Released> {
+        self.follow_finish(shard);
+        if let Some(read) = self.queue.next_read() {
+            return Some(Released::Read(read));
+        }
+        let first = self
+            .queue
+            .writes
+            .front()
+            .filter(|_| self.queue.running.is_none())?;
+        if matches!(first.op, Op::Split(_)) && !may_split {
+            return None;
+        }
+        if self.broken_chains.has(&first.op) {
+            return self.queue.writes.pop_front().map(Released::Left);
+        }
+        let is_here = belongs_to(shard, &first.op);
+        let has_script = scripted(&first.op).is_some();
+        if is_here && has_script {
+            // X1: the view must have all entries before those of the round.
+            let is_ready =
+                shard.applied.index == shard.last_taken() && shard.raft.transferring_to().is_none();
+            return is_ready.then_some(Released::Round);
+        }
+        if !self.can_judge(shard, &first.op) {
+            return None;
+        }
+        let mut queued = self.queue.writes.pop_front()?;
+        if has_script {
+            return Some(Released::Moved(queued));
+        }
+        self.own_watches(shard).judge(&mut queued.op);
+        Some(self.let_go(shard, queued))
+    }
+
+    pub(crate) fn begin_round<E: Engine>(
+        &mut self,
+        context: &Context<'_, E>,
+        number: u64,
+        cluster_version: u16,
+    ) -> Round {
+        let (shard, times, pubsub) = (&context.shard, context.times, &context.services.pubsub);
+        let fits = |queued: &&QueuedWrite| fits_round(&queued.op) && belongs_to(shard, &queued.op);
+        let fitting = self.queue.writes.iter().take(WRITES_MAX).take_while(fits);
+        let fitting = fitting.take_while(|queued| !self.broken_chains.has(&queued.op));
+        // What follows the last script need not be applied in advance.
+        let scripts = fitting
+            .enumerate()
+            .filter(|(_, queued)| scripted(&queued.op).is_some());
+        let count = scripts.last().map_or(0, |(last, _)| last + 1);
+        let writes: Vec<QueuedWrite> = self.queue.writes.drain(..count).collect();
+        let resolved = |queued: &QueuedWrite| {
+            let mut op = kv::resolve(queued.op.clone(), times.wall_ms);
+            self.own_watches(shard).judge(&mut op);
+            (op, queued.session)
+        };
+        let resolved = writes.iter().map(resolved).collect();
+        let round = Round {
+            shard: shard.descriptor.shard,
+            number,
+            view: Box::new(context.engine.snapshot()),
+            spaces: shard.descriptor.spaces(),
+            sessions: *shard.sessions,
+            time: shard.next_time(times),
+            key_events: pubsub.key_events(),
+            cluster_version,
+            audience: Arc::clone(pubsub.audience()),
+            writes: resolved,
+            is_killed: Arc::default(),
+            large_bytes: usize::MAX,
+        };
+        self.queue.running = Some(Running {
+            number: round.number,
+            behind: (shard.raft.term(), shard.last_taken()),
+            began: times,
+            is_killed: Arc::clone(&round.is_killed),
+            writes,
+            verdicts: round.writes.iter().map(|(op, _)| op.watched().to_vec()).collect(),
+        });
+        round
+    }
+
+    pub(crate) fn round_ended(
+        &mut self,
+        shard: &ShardState<'_>,
+        rounded: Rounded,
+    ) -> Result<Option<Proposals>, EngineError> {
+        let Some(round) = self.queue.running.take_if(|round| round.number == rounded.number) else {
+            return Ok(None);
+        };
+        // X2: otherwise the scripts have seen a state that their entries would not follow, and they run again.
+        let is_valid = shard.serves() && round.behind == (shard.raft.term(), shard.last_taken());
+        let effects = if is_valid { rounded.effects? } else { Vec::new() };
+        // X3: the entries have the time that the scripts have seen.
+        let mut proposals = Proposals {
+            wall_ms: round.began.wall_ms,
+            scripts: effects.iter().flatten().count() as u64,
+            writes: Vec::with_capacity(effects.len()),
+            // Its write may have been sent back as late.
+            last: rounded.last.filter(|_| effects.len() <= round.writes.len()),
+            left: None,
+        };
+        let mut writes = round.writes.into_iter();
+        for ((ran, verdicts), mut queued) in effects.into_iter().zip(round.verdicts).zip(&mut writes) {
+            queued.op.watched_mut().clone_from_slice(&verdicts);
+            if let Some(ran) = ran {
+                queued.op = Op::Ran(Box::new(ran));
+            }
+            proposals.writes.push(queued);
+        }
+        if is_valid && rounded.next_leaves {
+            proposals.left = writes.next().inspect(|left| self.broken_chains.add(&left.op));
+        }
+        writes
+            .rev()
+            .for_each(|queued| self.queue.writes.push_front(queued));
+        Ok(Some(proposals))
+    }
+
+    /// Answers SCRIPT KILL.
+    pub(super) fn kill_script(&self, times: Times) -> Answer {
+        let round = self.queue.running.as_ref();
+        let round = round.filter(|round| times.mono_us >= round.began.mono_us + KILLED_FROM_US);
+        round.inspect(|round| round.is_killed.store(true, Ordering::Relaxed));
+        Answer::Int(round.is_some().into())
+    }
+}

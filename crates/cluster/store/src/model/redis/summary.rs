@@ -1,0 +1,73 @@
+//! The rows of a job's batch that watches, waits, looks and sweeps must hear of. The job picks them, so that the reactor need
+//! not go through all.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_model_redis::batches::slot_of_key_row;
+use quorate_model_redis::waits::{Changed, changed};
+use quorate_model_redis::{self as kv, Frontier};
+
+type Row = (Bytes, Option<Bytes>);
+
+/// After more new rows to sweep than this, the searches for them begin anew.
+const MARKS_MAX: usize = 1024;
+
+#[derive(Default)]
+pub(crate) struct Summary {
+    /// The tables of databases, the rows to sweep, the earliest deadline, and one key of each slot.
+    pub(super) rows: Vec<Row>,
+    /// The rows of all keys, in the order of their names.
+    keys: Vec<(Bytes, Row)>,
+    marks: usize,
+}
+
+impl Summary {
+    pub(crate) fn of(rows: &[Row]) -> Self {
+        let mut summary = Self::default();
+        let mut slots = BTreeSet::new();
+        summary
+            .rows
+            .extend(rows.iter().filter(|row| kv::needs_sweep(row)).min().cloned());
+        for row in rows {
+            let is_kept = match changed(&row.0) {
+                Some(Changed::Key(name)) => {
+                    summary.keys.push((name, row.clone()));
+                    slot_of_key_row(&row.0).is_some_and(|slot| slots.insert(slot))
+                }
+                Some(Changed::Database) => true,
+                None if Frontier::must_hear_of(row) => {
+                    summary.marks += 1;
+                    summary.has_all_marks()
+                }
+                None => false,
+            };
+            if is_kept {
+                summary.rows.push(row.clone());
+            }
+        }
+        summary.keys.sort_by(|one, other| one.0.cmp(&other.0));
+        summary
+    }
+
+    /// The rows of keys that it holds.
+    pub(crate) fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub(super) fn has_all_marks(&self) -> bool {
+        self.marks <= MARKS_MAX
+    }
+
+    /// Adds at least the keys with these names to `rows`. It goes through the shorter of the two lists.
+    pub(super) fn pick<'a>(&mut self, names: impl ExactSizeIterator<Item = &'a Bytes>) {
+        if self.keys.len() <= names.len() {
+            return self.rows.extend(self.keys.drain(..).map(|(_, row)| row));
+        }
+        for name in names {
+            let from = self.keys.partition_point(|(other, _)| other < name);
+            let named = self.keys[from..].iter().take_while(|(other, _)| other == name);
+            self.rows.extend(named.map(|(_, row)| row.clone()));
+        }
+    }
+}

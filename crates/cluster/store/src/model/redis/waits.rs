@@ -1,0 +1,223 @@
+//! The clients that are blocked on keys of a shard, at its leader (rules W).
+//!
+//! A wait is a read that is answered late. The answer is only a hint: the client's node then pops by an ordinary write.
+//!
+//! Until that write is applied, the element that it will find is **promised**. The leader tries the waits out in the order in
+//! which they began, on a state from which the promised elements are gone. So a push wakes as many as it can serve, and one
+//! who comes later does not overtake.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_model_redis::waits::{Changed, changed};
+use quorate_proto::Wait;
+use quorate_raft::Index;
+use quorate_storage::StoreId;
+
+use super::promises::{Line, Promise, Promises, lines_of};
+use super::trial::{Tried, Turn, Untried};
+use crate::pending::search::Search;
+use crate::pending::waiters::{PendingRead, Waiter};
+use crate::time::Times;
+
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) wait: Arc<Wait>,
+    pub(super) read: PendingRead,
+}
+
+/// A WAIT for replicas that have the log up to an index.
+#[derive(Debug)]
+pub(super) struct Count {
+    pub(super) wanted: u32,
+    pub(super) index: Index,
+    pub(super) read: PendingRead,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Waits {
+    pub(super) held: BTreeMap<Turn, Held>,
+    lines: BTreeMap<Line, BTreeSet<Turn>>,
+    by_seed: BTreeSet<(u64, Turn)>,
+    pub(super) untried: Untried,
+    /// The job that tries waits out, and those of them that are new.
+    pub(super) trial: Search<Tried>,
+    pub(super) new_on_trial: BTreeSet<Turn>,
+    pub(super) promises: Promises,
+    pub(super) counts: Vec<Count>,
+    came: u64,
+}
+
+/// Whether a read has waited until only the time for the way back is left.
+pub(super) fn is_over(read: &PendingRead, times: Times) -> bool {
+    times.mono_us + u64::from(Wait::GRACE_MS) * 1000 >= read.deadline_us
+}
+
+impl Waits {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.held.is_empty() && self.promises.is_empty() && self.counts.is_empty()
+    }
+
+    /// The keys that are waited for.
+    pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+        self.lines.keys().map(|(key, _)| key)
+    }
+
+    /// Keeps a read that asks for `wait`.
+    pub(crate) fn hold(&mut self, wait: Arc<Wait>, read: PendingRead) {
+        // It was woken before, and another was faster.
+        self.end_promises(|promise| promise.wait.run.seed == wait.run.seed);
+        self.came += 1;
+        let turn = (wait.since_ms, self.came);
+        for line in lines_of(&wait) {
+            self.lines.entry(line).or_default().insert(turn);
+        }
+        self.by_seed.insert((wait.run.seed, turn));
+        self.untried.new.insert(turn);
+        self.held.insert(turn, Held { wait, read });
+    }
+
+    /// Keeps a read until `wanted` other replicas have the log up to `index`.
+    pub(crate) fn count(&mut self, wanted: u32, index: Index, read: PendingRead) {
+        self.counts.push(Count { wanted, index, read });
+    }
+
+    /// Ends the wait and the promise of a client. Returns who is to be answered.
+    pub(crate) fn leave(&mut self, seed: u64) -> Vec<Waiter> {
+        self.end_promises(|promise| promise.wait.run.seed == seed);
+        self.end(self.turns_of(seed))
+    }
+
+    /// The write of a client was applied.
+    pub(crate) fn applied(&mut self, seed: u64) {
+        if self.is_empty() {
+            return;
+        }
+        self.end_promises(|promise| promise.wait.run.seed == seed);
+        // Under ONCE its client may wait anew, on another connection. That write has its answer now.
+        self.untried.new.extend(self.turns_of(seed));
+    }
+
+    /// Takes note of a batch that is applied. `has_flushed`: it has emptied a shard.
+    pub(crate) fn note(&mut self, changes: &[(Bytes, Option<Bytes>)], has_flushed: bool) {
+        let mut is_all = has_flushed;
+        for change in changes.iter().filter_map(|(row, _)| changed(row)) {
+            match change {
+                Changed::Key(key) => {
+                    let lines = self.lines.range((key.clone(), 0)..=(key, u8::MAX));
+                    self.untried.changed.extend(lines.map(|(line, _)| line.clone()));
+                }
+                Changed::Database => is_all = true,
+            }
+        }
+        if is_all {
+            self.untried.changed.extend(self.lines.keys().cloned());
+        }
+    }
+
+    /// Forgets the waits that came from a store whose connection broke. It asks again.
+    pub(crate) fn peer_down(&mut self, peer: StoreId) {
+        self.end_promises(|promise| promise.store == Some(peer));
+        let is_its = |held: &Held| matches!(held.read.waiter, Waiter::Peer { store, .. } if store == peer);
+        for turn in self.turns_where(is_its) {
+            self.remove(turn);
+        }
+    }
+
+    /// Takes out all reads, because they are for another leader or another shard now.
+    pub(crate) fn take_all(&mut self) -> Vec<PendingRead> {
+        self.promises.end(|_| true);
+        let Self {
+            held,
+            counts,
+            promises,
+            ..
+        } = std::mem::take(self);
+        // It may have pops that were held.
+        self.promises = promises;
+        let held = held.into_values().map(|held| held.read);
+        held.chain(counts.into_iter().map(|count| count.read)).collect()
+    }
+
+    /// Ends the waits and the promises whose time is over. Returns who is to be answered.
+    pub(crate) fn tick(&mut self, times: Times) -> Vec<Waiter> {
+        self.end_promises(|promise| promise.until_us <= times.mono_us);
+        let mut over = self.turns_where(|held| is_over(&held.read, times));
+        over.retain(|turn| !self.untried.new.contains(turn) && !self.new_on_trial.contains(turn));
+        self.end(over)
+    }
+
+    fn end(&mut self, turns: Vec<Turn>) -> Vec<Waiter> {
+        let ended = turns.into_iter().filter_map(|turn| self.remove(turn));
+        ended.map(|held| held.read.waiter).collect()
+    }
+
+    fn turns_of(&self, seed: u64) -> Vec<Turn> {
+        let same = self.by_seed.range((seed, (0, 0))..=(seed, (u64::MAX, u64::MAX)));
+        same.map(|(_, turn)| *turn).collect()
+    }
+
+    fn turns_where(&self, which: impl Fn(&Held) -> bool) -> Vec<Turn> {
+        let chosen = self.held.iter().filter(|(_, held)| which(held));
+        chosen.map(|(turn, _)| *turn).collect()
+    }
+
+    /// What was promised may be there for the next one.
+    fn end_promises(&mut self, which: impl Fn(&Promise) -> bool) {
+        let lines = self.promises.end(which).into_iter();
+        self.untried
+            .changed
+            .extend(lines.filter(|line| self.lines.contains_key(line)));
+    }
+
+    pub(super) fn remove(&mut self, turn: Turn) -> Option<Held> {
+        let held = self.held.remove(&turn)?;
+        for line in lines_of(&held.wait) {
+            if let Some(turns) = self.lines.get_mut(&line)
+                && turns.remove(&turn)
+                && turns.is_empty()
+            {
+                self.lines.remove(&line);
+                self.untried.changed.remove(&line);
+            }
+        }
+        self.by_seed.remove(&(held.wait.run.seed, turn));
+        self.untried.new.remove(&turn);
+        Some(held)
+    }
+
+    /// The first wait behind `after` that is new, or on a key that has changed.
+    pub(super) fn next(&self, untried: &Untried, after: Turn) -> Option<(Turn, &Wait)> {
+        let behind = (after.0, after.1 + 1)..;
+        let lines = untried.changed.iter().filter_map(|line| self.lines.get(line));
+        let firsts = lines
+            .chain([&untried.new])
+            .filter_map(|turns| turns.range(behind.clone()).next());
+        firsts.min().map(|turn| (*turn, &*self.held[turn].wait))
+    }
+
+    /// All such waits, for a job.
+    pub(super) fn copy_untried(&self) -> BTreeMap<Turn, Arc<Wait>> {
+        let lines = self
+            .untried
+            .changed
+            .iter()
+            .filter_map(|line| self.lines.get(line));
+        let turns = lines.chain([&self.untried.new]).flatten();
+        turns
+            .map(|turn| (*turn, Arc::clone(&self.held[turn].wait)))
+            .collect()
+    }
+
+    /// Has those of these waits tried out later that are still here.
+    pub(super) fn try_later(&mut self, Untried { new, changed }: Untried) {
+        self.untried
+            .new
+            .extend(new.into_iter().filter(|turn| self.held.contains_key(turn)));
+        self.untried
+            .changed
+            .extend(changed.into_iter().filter(|line| self.lines.contains_key(line)));
+    }
+}

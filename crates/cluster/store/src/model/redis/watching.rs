@@ -1,0 +1,84 @@
+//! When a leader may trust its table of watched keys, and how large the tables get (rules V).
+
+use quorate_model_redis::watches::{self, BYTES_MAX, Origin, Watches};
+use quorate_proto::{Answer, Op, Query};
+
+use super::Redis;
+use crate::model::context::ShardState;
+use crate::time::Times;
+
+/// A leader hears neither of UNWATCH nor of closed connections, so it forgets a key that no WATCH has named for so long.
+const LIFE_US: u64 = 3_600_000_000;
+
+/// Ticks between two searches for such keys.
+const AGING_TICKS: u64 = 1024;
+
+/// The state from which a WATCH is answered now.
+pub(super) fn origin_of(shard: &ShardState<'_>, times: Times) -> Origin {
+    let applied = shard.applied;
+    Origin {
+        state: [
+            shard.descriptor.shard.0,
+            applied.term.0,
+            applied.index.0,
+            applied.stamp_ms,
+        ],
+        proposed: shard.last_taken().0,
+        now_us: times.mono_us,
+    }
+}
+
+impl Redis {
+    /// The table, which is empty unless this replica has led ever since it was begun (V4): it knows nothing of what
+    /// another leader has proposed, nor of what a snapshot has brought.
+    pub(super) fn own_watches(&mut self, shard: &ShardState<'_>) -> &mut Watches {
+        let leads_in = shard.serves().then(|| shard.raft.term());
+        if std::mem::replace(&mut self.watches_term, leads_in) != leads_in {
+            self.watches = Watches::default();
+        }
+        &mut self.watches
+    }
+
+    /// The answer to a read as its client gets it: that to a WATCH has marks.
+    #[inline]
+    pub(super) fn mark_watched(
+        &mut self,
+        shard: &ShardState<'_>,
+        times: Times,
+        query: &Query,
+        answer: Answer,
+    ) -> Answer {
+        let Some(asked) = watches::asked(query) else {
+            return answer;
+        };
+        self.own_watches(shard)
+            .watch(asked, &answer, origin_of(shard, times))
+    }
+
+    /// V2: whether every entry is applied that may break a watch of this write.
+    pub(super) fn can_judge(&self, shard: &ShardState<'_>, op: &Op) -> bool {
+        // Writes that the core has refused never got their index.
+        self.watches.in_doubt_until(op).min(shard.last_taken().0) <= shard.applied.index.0
+    }
+}
+
+/// V4: forgets the watches that are too old, and the oldest ones while there are too many.
+pub(crate) fn bound_watches(all: &mut [(&mut Redis, ShardState<'_>)], ticks: u64, now_us: u64) {
+    let forget_through = |all: &mut [(&mut Redis, ShardState<'_>)], through_us| {
+        for (redis, shard) in all {
+            redis.own_watches(shard).forget_through(through_us);
+        }
+    };
+    if ticks.is_multiple_of(AGING_TICKS) {
+        forget_through(all, now_us.saturating_sub(LIFE_US));
+    }
+    while all.iter().map(|(redis, _)| redis.watches.bytes()).sum::<usize>() > BYTES_MAX {
+        let oldest = all
+            .iter()
+            .filter_map(|(redis, _)| redis.watches.oldest_us())
+            .min();
+        // Half of the time at once, because each pass looks at every key.
+        let through_us = oldest.map_or(now_us, |oldest| oldest.midpoint(now_us).max(oldest));
+        forget_through(all, through_us);
+    }
+}

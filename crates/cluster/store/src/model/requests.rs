@@ -1,0 +1,245 @@
+//! What the store asks about a request. Its kind tells the model, so no replica is needed.
+
+use bytes::Bytes;
+use quorate_model_redis as kv;
+use quorate_proto::ordered::OrderedRead;
+use quorate_proto::{Command, Expiry, Feature, ForwardBody, Manage, Op, Query};
+use quorate_request::{Address, KeySpace};
+use siphasher::sip::SipHasher13;
+
+use super::{ordered, wholes};
+use crate::api::Target;
+
+impl Target {
+    /// The target of a call on ordered keys, or of a split at such a key.
+    #[must_use]
+    pub fn of_ordered(body: &ForwardBody) -> Self {
+        let address = address_of_body(body);
+        let key = address.as_ref().and_then(Address::key);
+        Self::Key {
+            space: address
+                .as_ref()
+                .and_then(Address::key_space)
+                .unwrap_or(KeySpace::Raw),
+            lane: key.map_or(0, |key| SipHasher13::new().hash(key)),
+        }
+    }
+}
+
+/// Whether it is a write on ordered keys.
+fn is_ordered(op: &Op) -> bool {
+    matches!(op, Op::Ordered(_))
+}
+
+/// Whether a lease is not enough for a read. Transactions and the collection of versions write what follows from these
+/// answers, and stored data must never depend on clocks.
+#[inline]
+pub(crate) fn needs_quorum(query: &Query) -> bool {
+    match query {
+        Query::TxnTimestamps { .. } => true,
+        Query::Release(release) => release.batch_writes,
+        Query::Ordered(read) => matches!(**read, OrderedRead::ScanLocks { .. }),
+        _ => false,
+    }
+}
+
+/// The address of a write; `None` for one on the whole shard.
+#[inline]
+pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
+    kv::address_of_op(op).or_else(|| match op {
+        Op::Ordered(write) => Some(ordered::address_of_write(write)),
+        Op::Prepare(prepare) => Some(prepare.at.clone()),
+        Op::Finish(finish) => Some(finish.at.clone()),
+        Op::SettleAt(address) | Op::ForgetSessionsAt(address) => Some(address.clone()),
+        _ => None,
+    })
+}
+
+/// The address of a read; `None` for one on the whole shard.
+#[inline]
+pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
+    kv::address_of_query(query).or_else(|| match query {
+        Query::Ordered(read) => Some(ordered::address_of_read(read)),
+        Query::Hold(hold) => Some(hold.at.clone()),
+        Query::Release(release) => Some(release.at.clone()),
+        Query::RawBackup { start, .. } => Some(start.clone()),
+        _ => None,
+    })
+}
+
+/// The slot by which a read is routed, if it has one.
+pub(crate) fn slot_of_query(query: &Query) -> Option<u16> {
+    kv::slot_of_query(query)
+}
+
+/// The address of a request; `None` for one on the whole shard.
+#[inline]
+pub(crate) fn address_of_body(body: &ForwardBody) -> Option<Address> {
+    match body {
+        ForwardBody::Write(op) => address_of_op(op),
+        ForwardBody::Read(query) => address_of_query(query),
+        ForwardBody::Manage(Manage::SplitAt(border)) => Some(border.clone()),
+        ForwardBody::Manage(_) => None,
+    }
+}
+
+/// Whether it has a key that does not fit the engine.
+#[inline]
+pub(crate) fn has_too_long_key(body: &ForwardBody) -> bool {
+    kv::longest_key(body) > kv::KEY_BYTES_MAX
+}
+
+/// Whether it needs a session even if its leader is here, because it may come back without its operation.
+#[inline]
+pub(crate) fn needs_session(body: &ForwardBody) -> bool {
+    matches!(body, ForwardBody::Write(op) if matches!(op, Op::Across(_)) || kv::scripts::scripted(op).is_some())
+}
+
+/// Whether a repeat of this write is harmless without a session. These change the session table themselves, which would
+/// interfere with the recording of their own answer.
+#[inline]
+pub(crate) fn is_never_recorded(op: &Op) -> bool {
+    matches!(op, Op::ForgetSessions { .. } | Op::ForgetSessionsAt(_)) || is_step_of_batch(op)
+}
+
+/// Whether it is a write that a coordinator sends, and repeats itself if need be.
+#[inline]
+pub(crate) fn is_step_of_batch(op: &Op) -> bool {
+    matches!(op, Op::Prepare(_) | Op::Finish(_))
+}
+
+/// The slot whose shard records the answer of a write, if the write goes elsewhere (C10).
+#[inline]
+pub(crate) fn slot_of_answer(body: &ForwardBody) -> Option<u16> {
+    match body {
+        ForwardBody::Write(Op::Across(across)) => Some(kv::across::home_slot(&across.work)),
+        _ => None,
+    }
+}
+
+/// Whether it is a read that can be deferred if its answer is too long.
+#[inline]
+pub(crate) fn may_be_limited(body: &ForwardBody) -> bool {
+    matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Backup(_) | Query::RawBackup { .. }))
+}
+
+/// A hash that the repeats of a write share (S4).
+#[inline]
+pub(crate) fn fingerprint(op: &Op) -> u64 {
+    kv::sessions::fingerprint(op)
+}
+
+/// The question whether a write has run; `None` for one on the whole shard.
+pub(crate) fn question_about(op: &Op) -> Option<Op> {
+    if let (Op::RunIn(_), Some(whole)) = (op, wholes::of_op(op)) {
+        return Some(Op::SettleAt(whole.address()));
+    }
+    let key = match op {
+        // The question has to come to the same shard. Databases from 1 on lie at the slot of the empty key, whatever
+        // their keys are called.
+        Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
+        Op::Across(across) => return kv::across::question_about(across),
+        Op::Ordered(_) => return address_of_op(op).map(Op::SettleAt),
+        op => op.keys().next().cloned(),
+    };
+    key.map(|key| Op::Settle { key })
+}
+
+/// Readies a write that was proposed, and did not run, for another attempt.
+pub(crate) fn prepare_retry(op: &mut Op) {
+    // V3: the verdicts were for its old place in the log, and its marks mean nothing to another leader.
+    op.watched_mut()
+        .iter_mut()
+        .for_each(|(_, verdict)| *verdict = kv::watches::BROKEN);
+}
+
+/// The feature to which a cluster must have switched before it takes this.
+#[inline]
+pub(crate) fn feature_of(body: &ForwardBody) -> Option<Feature> {
+    let in_database =
+        |run| std::cmp::max_by_key(kv::commands::feature_of(run), Feature::Databases, |of| of.since());
+    match body {
+        ForwardBody::Write(Op::Run(run)) => Some(kv::commands::feature_of(run)),
+        ForwardBody::Read(Query::Run(run)) => Some(kv::commands::feature_of(run)),
+        ForwardBody::Write(Op::RunIn(run_in)) => Some(in_database(&run_in.run)),
+        ForwardBody::Read(Query::RunIn(run_in)) => Some(in_database(&run_in.run)),
+        ForwardBody::Write(op) => op.feature(),
+        ForwardBody::Read(query) => query.feature(),
+        ForwardBody::Manage(Manage::SplitAt(_)) => Some(Feature::OrderedKeys),
+        ForwardBody::Manage(_) => None,
+    }
+}
+
+/// Whether a full store accepts this write. After log GC, such writes leave the disk no fuller than it was.
+pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
+    match op {
+        Op::Delete { .. }
+        | Op::GetDelete { .. }
+        | Op::Flush
+        | Op::Sweep { .. }
+        | Op::SweepElements { .. }
+        | Op::FlushDatabases
+        | Op::SweepDatabases { .. }
+        | Op::ExpireSessions { .. }
+        | Op::ForgetSessions { .. }
+        | Op::ForgetSessionsAt(_)
+        | Op::Split(_)
+        | Op::CountKeys
+        | Op::Noop
+        // Small, and without it a write that was sent twice could not be told why it is refused.
+        | Op::Settle { .. }
+        | Op::SettleAt(_)
+        // These are small, and something that frees space may wait for them.
+        | Op::Control(_) => true,
+        Op::Ordered(write) => write.frees_space(),
+        Op::Prepare(prepare) => prepare.frees_space,
+        // Its slots would stay closed, also for deletes.
+        Op::Finish(_) | Op::Decide(_) => true,
+        // Closed slots or withheld answers wait for these.
+        Op::DecideAndPublish { .. } | Op::Overdue(_) => true,
+        // The shards that it writes judge it.
+        Op::Across(_) => true,
+        Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),
+        Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands, wall_ms),
+        Op::Expire { expiry, .. } | Op::GetExpire { expiry: Some(expiry), .. } => match *expiry {
+            Expiry::In(ms) => ms <= 0,
+            Expiry::At(ms) => ms <= wall_ms.cast_signed(),
+        },
+        Op::Set { .. }
+        | Op::Sets { .. }
+        | Op::Append { .. }
+        | Op::SetRange { .. }
+        | Op::Increment { .. }
+        | Op::IncrementFloat { .. }
+        | Op::GetExpire { .. }
+        | Op::Persist { .. }
+        | Op::SetAllIfAbsent { .. }
+        | Op::CompareAndSet { .. }
+        | Op::Walked { .. }
+        | Op::Convert { .. }
+        | Op::Ran(_)
+        | Op::Load { .. } => false,
+    }
+}
+
+/// Whether a write names keys, rather than being meant for its shard as a whole.
+pub(crate) fn is_on_keys(op: &Op) -> bool {
+    op.keys().next().is_some() || is_ordered(op)
+}
+
+/// Adds commands that together read the rows that this one will, and that can be tried out side by side in any state.
+pub(crate) fn add_trials(command: Command, trials: &mut Vec<Command>) {
+    let of_key = |key: &Bytes| Command::new(command.stamp_ms, None, Op::Delete { key: key.clone() });
+    match &command.op {
+        Op::Sets { sets, .. } => {
+            trials.extend(sets.iter().map(|set| of_key(&sets.bytes().slice_ref(set.key))))
+        }
+        Op::Sweep { due } => trials.extend(due.iter().map(|(_, key)| of_key(key))),
+        op @ (Op::Run(_) | Op::SetAllIfAbsent { .. }) => {
+            trials.push(command.clone());
+            trials.extend(op.keys().skip(1).map(of_key));
+        }
+        op if is_on_keys(op) => trials.push(command),
+        _ => {}
+    }
+}

@@ -1,0 +1,73 @@
+//! What the driver runs beside the store, on a thread that has an interpreter.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use quorate_model_redis::scripts::Runner;
+use quorate_proto::Feature;
+use quorate_storage::ShardId;
+
+use super::coordinator::pass::{Pass, Passed};
+use super::redis::round;
+
+/// The scripts of a shard, or a pass over a batch of transactions.
+#[derive(Debug)]
+pub struct Round(pub(crate) RoundOf);
+
+#[derive(Debug)]
+pub(crate) enum RoundOf {
+    Shard(Box<round::Round>),
+    Batch(Box<Pass>),
+}
+
+/// What a [`Round`] has done. The driver passes it to [`Store::round_ended`](crate::Store::round_ended).
+#[derive(Debug)]
+pub struct Rounded(pub(crate) RoundEnd);
+
+#[derive(Debug)]
+pub(crate) enum RoundEnd {
+    Shard(round::Rounded),
+    Batch(Passed),
+}
+
+impl Rounded {
+    /// The shard whose round it was.
+    #[must_use]
+    pub fn shard(&self) -> ShardId {
+        match &self.0 {
+            RoundEnd::Shard(rounded) => rounded.shard,
+            RoundEnd::Batch(passed) => passed.batch.coordinator,
+        }
+    }
+}
+
+impl Round {
+    /// What the store must know before it proposes the effects. X3: only then their entries have the wall clock.
+    pub(crate) const FEATURE: Feature = Feature::Queues;
+
+    /// The version of the cluster that is in force.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        match &self.0 {
+            RoundOf::Shard(round) => round.cluster_version,
+            RoundOf::Batch(pass) => pass.cluster_version,
+        }
+    }
+
+    /// Set when the script that runs is to be cut off.
+    #[must_use]
+    pub fn is_killed(&self) -> Arc<AtomicBool> {
+        match &self.0 {
+            RoundOf::Shard(round) => Arc::clone(&round.is_killed),
+            RoundOf::Batch(pass) => Arc::clone(&pass.signals.is_killed),
+        }
+    }
+
+    /// Runs at least the first request, and others as long as there is time.
+    pub fn run(self, runner: &mut dyn Runner) -> Rounded {
+        Rounded(match self.0 {
+            RoundOf::Shard(round) => RoundEnd::Shard(round.run(runner)),
+            RoundOf::Batch(pass) => RoundEnd::Batch(pass.run(runner)),
+        })
+    }
+}

@@ -1,0 +1,62 @@
+//! A shard's rows as a whole. The first byte of a row tells its model, so these need no replica.
+
+use bytes::Bytes;
+use quorate_model_common::{Exported, Space, Spaces};
+use quorate_model_redis::{self as kv, Stored};
+use quorate_proto::Feature;
+use quorate_request::Span;
+use quorate_storage::engine::{EngineError, View};
+
+use super::ordered;
+use crate::records::descriptor::Descriptor;
+
+/// Rows behind `after` for a snapshot, without their space: about `bytes_max` of them.
+pub(crate) fn export(
+    view: &impl View,
+    spaces: Spaces,
+    span: &Span,
+    after: Option<&[u8]>,
+    bytes_max: usize,
+) -> Result<Exported, EngineError> {
+    if span.key_space().is_some() {
+        let pairs = ordered::export(view, spaces.data, span, after, bytes_max)?;
+        // The session table sorts behind these rows, and comes in further parts.
+        if let Some((last, _)) = pairs.last() {
+            let more = Some(last.clone());
+            return Ok(Exported { pairs, more });
+        }
+    }
+    kv::export(view, spaces, after, bytes_max)
+}
+
+/// The engine's key of an exported row; `None` if no model has such a row.
+pub(crate) fn import_key(space: Space, exported: &[u8]) -> Option<Vec<u8>> {
+    kv::import_key(space, exported).or_else(|| ordered::import_key(space, exported))
+}
+
+/// The feature that has introduced rows like this one.
+pub(crate) fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
+    kv::feature_of_pair(key, value)
+}
+
+/// A digest of a shard's content: equal on replicas that have applied the same. Reads the whole shard.
+///
+/// # Errors
+///
+/// The engine's.
+pub fn digest(view: &impl View, of: &Descriptor) -> Result<u64, EngineError> {
+    let rows = match of.span.key_space() {
+        Some(_) => ordered::digest(view, of)?,
+        None => 0,
+    };
+    Ok(kv::digest(view, of.spaces())? ^ rows)
+}
+
+/// The stored value of a key, even if it has expired.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn value(view: &impl View, of: &Descriptor, key: &[u8]) -> Result<Option<Stored>, EngineError> {
+    kv::whole_value(view, of.space, key)
+}

@@ -1,0 +1,119 @@
+//! What the models of a worker share, because it outlasts a replica or concerns no single shard.
+
+use quorate_model_redis::KeyCounts;
+use quorate_model_redis::commands::count_receivers;
+use quorate_proto::ordered::OrderedAnswer;
+use quorate_proto::{Answer, ForwardBody, Op, Query};
+use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::{ClusterId, Identity};
+
+use super::backup_views::BackupViews;
+use super::post::Post;
+use super::redis::listings::Listings;
+use super::redis::long_replies::LongReplies;
+use super::redis::pubsub::{Outbox, PubSub};
+use super::verdicts::Served;
+use crate::shared::Shared;
+
+pub(crate) struct Services<E: Engine> {
+    pub(super) cluster: ClusterId,
+    pub(crate) pubsub: PubSub,
+    /// Of the shards that were led here, so that each counts once in the cluster.
+    pub(crate) key_counts: KeyCounts,
+    pub(super) long_replies: LongReplies,
+    pub(super) listings: Listings,
+    /// A backup comes back for its view to the node, not to a worker.
+    pub(super) backup_views: Shared<BackupViews<E>>,
+}
+
+impl<E: Engine> Services<E> {
+    /// Those of the worker with this number, which shares some with the `first`. `first_id` must differ between processes.
+    pub(crate) fn load(
+        engine: &E,
+        identity: Identity,
+        worker: usize,
+        first_id: u64,
+        first: Option<&Self>,
+    ) -> Result<Self, EngineError> {
+        Ok(Self {
+            cluster: identity.cluster,
+            key_counts: KeyCounts::default(),
+            pubsub: PubSub::load(engine)?,
+            // After a split, the question for the rest of a reply may come to another worker.
+            long_replies: LongReplies::new(first_id.wrapping_add((worker as u64) << 48)),
+            listings: Listings::new(),
+            backup_views: match first {
+                Some(first) => first.backup_views.clone(),
+                None => Shared::new(BackupViews::new(identity.store, first_id)),
+            },
+        })
+    }
+
+    /// Answers a request that is not to be routed: a view is read where it was taken, whoever leads its shard by now.
+    #[inline]
+    pub(crate) fn serve_here(&self, body: &ForwardBody, now_us: u64) -> Option<Served> {
+        match body {
+            ForwardBody::Read(Query::Backup(query)) => self.backup_views.lock().serve(query.step, now_us),
+            // What is too large reaches neither a peer nor a log.
+            ForwardBody::Write(Op::Ordered(write)) => write
+                .check()
+                .err()
+                .map(|error| Served::answer(OrderedAnswer::from(error).into())),
+            _ => None,
+        }
+    }
+
+    /// Counts the keys of a read, unless its answer is too long and it will be made again.
+    #[inline]
+    pub(crate) fn answer_within(
+        &mut self,
+        answer: Answer,
+        counts: KeyCounts,
+        bytes_max: Option<u32>,
+    ) -> Served {
+        if bytes_max.is_some_and(|max| answer.bytes() > max as usize) {
+            return Served::TooLong(answer.bytes() as u32);
+        }
+        self.key_counts += counts;
+        Served::answer(answer)
+    }
+
+    /// Adds to a write what only its leader knows: how many get its messages.
+    #[inline]
+    pub(crate) fn complete(&self, op: &mut Op) {
+        let commands = match op {
+            Op::Run(run) => &mut run.commands[..],
+            Op::RunIn(run_in) => &mut run_in.run.commands[..],
+            _ => &mut [],
+        };
+        for args in commands {
+            count_receivers(args, &|channel, is_sharded| {
+                self.pubsub.audience().receivers(channel, is_sharded)
+            });
+        }
+    }
+
+    /// The engine has a batch of applied entries.
+    pub(crate) fn written(&mut self, post: &mut impl Post, now_us: u64, outbox: Outbox) {
+        self.key_counts += outbox.led_counts;
+        if !outbox.published.is_empty() {
+            for (link, duty) in outbox.published {
+                self.pubsub.applied(post, now_us, link, duty);
+            }
+            self.pubsub.ask_for_receipts(post, now_us);
+        }
+        if let Some(report) = outbox.changed {
+            self.pubsub.listening.report(post, &report);
+        }
+    }
+
+    /// Lets go of what has been kept for too long.
+    pub(crate) fn tick(&mut self, post: &impl Post, now_us: u64) {
+        self.long_replies.tick(now_us);
+        self.listings.tick(now_us);
+        self.pubsub.trim(now_us);
+        if post.is_first() {
+            self.backup_views.lock().tick(now_us);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Measures a shard in slices, and finds the border with about half of its data on either side.
+
+use quorate_model_ordered::Survey;
+use quorate_request::{Address, KeySpace};
+use quorate_storage::engine::{EngineError, View};
+
+use super::ordered::shard_of;
+use super::redis::size_scan::Sizes;
+use crate::records::descriptor::Descriptor;
+
+/// Rows of an ordered shard in a slice.
+const SLICE_ROWS: usize = 2_048;
+/// For an operator who waits, slices are larger, and there are no more than fit into a request's time. Keys cannot be
+/// sampled as slots can, so a larger shard is split in the middle of its first part.
+const AWAITED_SLICE_ROWS: usize = 16_384;
+const AWAITED_SLICES_MAX: u32 = 32;
+
+#[derive(Debug)]
+pub(crate) enum SplitSearch {
+    Slots(Sizes),
+    Keys {
+        space: KeySpace,
+        survey: Survey,
+        slices: u32,
+    },
+}
+
+impl SplitSearch {
+    /// Measures the next slice. Returns whether it was the last. `is_awaited` says that an operator waits for the end.
+    pub(crate) fn slice(
+        &mut self,
+        view: &impl View,
+        of: &Descriptor,
+        is_awaited: bool,
+    ) -> Result<bool, EngineError> {
+        match self {
+            Self::Slots(sizes) => sizes.slice(view, of, is_awaited),
+            Self::Keys { survey, slices, .. } if is_awaited => {
+                *slices += 1;
+                Ok(survey.step(view, shard_of(of), AWAITED_SLICE_ROWS)? || *slices >= AWAITED_SLICES_MAX)
+            }
+            Self::Keys { survey, .. } => survey.step(view, shard_of(of), SLICE_ROWS),
+        }
+    }
+
+    /// The bytes that were found.
+    pub(crate) fn total(&self) -> u64 {
+        match self {
+            Self::Slots(sizes) => sizes.total(),
+            Self::Keys { survey, .. } => survey.bytes(),
+        }
+    }
+
+    /// `None` if all data has one address.
+    pub(crate) fn halfway(&self) -> Option<Address> {
+        match self {
+            Self::Slots(sizes) => sizes.halfway().map(Address::from_slot),
+            Self::Keys { space, survey, .. } => survey.middle().map(|key| Address::from_key(*space, &key)),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Work that the driver does beside the store, because it is long or waits for the disk (rules J).
+//!
+//! A job owns all that it needs, mostly a view of the engine. Jobs end in any order, and after a crash never.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quorate_model_common::Budgeted;
+use quorate_raft::ReplicaId;
+use quorate_storage::ShardId;
+use quorate_storage::engine::View;
+
+use super::waiters::ReadPlace;
+
+/// Jobs of one kind never wait for those of another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum JobKind {
+    /// Reads a bounded number of rows, and spends its time waiting for the disk.
+    Short,
+    /// A client's read that computes for a bounded time.
+    Medium,
+    /// A client's read of any length.
+    Long,
+    /// Applies entries. Their shard waits for it.
+    Apply,
+    /// No client waits for it.
+    Background,
+}
+
+impl JobKind {
+    /// The kind for a read that this view of the reactor has postponed.
+    pub(crate) fn after(view: &Budgeted<'_, impl View + ?Sized>) -> Self {
+        if view.is_spent() {
+            Self::Medium
+        } else {
+            Self::Short
+        }
+    }
+}
+
+/// What the store looks at when a job has ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wake {
+    /// Its owner asks at each tick.
+    Nobody,
+    Read(ReadPlace, JobKind),
+    /// Chunks can be sent to this replica.
+    Snapshot(ShardId, ReplicaId),
+    /// The shard's replica gets a turn.
+    Replica(ShardId),
+}
+
+/// Puts a result where its [`Awaited`] finds it.
+type Delivery = Box<dyn FnOnce() + Send>;
+
+/// Work for another thread.
+pub struct Job {
+    kind: JobKind,
+    wake: Wake,
+    work: Box<dyn FnOnce() -> Option<Delivery> + Send>,
+}
+
+/// What a [`Job`] has done. The driver passes it to [`Store::job_ended`](crate::Store::job_ended).
+pub struct JobDone {
+    wake: Wake,
+    delivery: Option<Delivery>,
+}
+
+/// The result of a job, once that has ended. If this is dropped before the job begins, the job does nothing.
+pub(crate) struct Awaited<T>(Arc<Mutex<Option<T>>>);
+
+impl Job {
+    pub(crate) fn new<T: Send + 'static>(
+        kind: JobKind,
+        wake: Wake,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> (Self, Awaited<T>) {
+        let awaited = Awaited(Arc::new(Mutex::new(None)));
+        let place = Arc::downgrade(&awaited.0);
+        let work = Box::new(move || -> Option<Delivery> {
+            let is_wanted = || place.strong_count() > 0;
+            // A result that nobody wants any more is freed on this thread.
+            let result = is_wanted().then(work).filter(|_| is_wanted())?;
+            Some(Box::new(move || {
+                if let Some(place) = place.upgrade() {
+                    *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
+                }
+            }))
+        });
+        (Self { kind, wake, work }, awaited)
+    }
+
+    /// Which threads are to run it.
+    #[must_use]
+    pub fn kind(&self) -> JobKind {
+        self.kind
+    }
+
+    /// Does the work.
+    #[must_use]
+    pub fn run(self) -> JobDone {
+        JobDone {
+            wake: self.wake,
+            delivery: (self.work)(),
+        }
+    }
+}
+
+impl JobDone {
+    pub(crate) fn deliver(self) -> Wake {
+        if let Some(delivery) = self.delivery {
+            delivery();
+        }
+        self.wake
+    }
+}
+
+impl<T> Awaited<T> {
+    /// Takes the result out, if it is there.
+    pub(crate) fn take(&self) -> Option<T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Whether the result is there.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Job({:?}, {:?})", self.kind, self.wake)
+    }
+}
+
+impl fmt::Debug for JobDone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "JobDone({:?})", self.wake)
+    }
+}
+
+impl<T> fmt::Debug for Awaited<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Awaited(has_ended: {})", self.has_ended())
+    }
+}

@@ -1,0 +1,369 @@
+//! Lets a shard that lost its majority for ever continue with one replica (docs/adr/0006). Only here can something be
+//! lost that a majority has acknowledged. It happens only if an operator has ordered it, by a command in the
+//! controller's log.
+//!
+//! A replica without a leader reports what it holds to the controller's leader ([`Survivor`]). When a [`Recovery`]
+//! names it:
+//!
+//! 1. It commits and applies everything that any survivor knows to be committed. The old configuration is still in
+//!    force.
+//! 2. One engine batch writes a configuration of which it is the only member, and a *mark*. The configuration has an
+//!    epoch that the lost members cannot have reached. The mark holds the term above which the replica campaigns, and
+//!    the last index of its log: membership changes up to there are void, because they were made for the former
+//!    members. The replica uses none of this until it is durable (P4).
+//! 3. It campaigns above that term, becomes leader at once, and commits the rest of its log.
+//!
+//! The lost replicas are no longer members. If one comes back, it is answered like any removed replica (M4), and erases
+//! itself. What it reports about the members carries an older epoch, and is ignored.
+
+use quorate_model_common::{Txn, sessions};
+use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor, Wholes};
+use quorate_raft::{ConfState, HardState, Index, ReplicaId, Term};
+use quorate_storage::engine::{Engine, WriteBatch};
+
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::host::durability::Next;
+use crate::io::HEARTBEAT_EVERY_TICKS;
+use crate::model::rsm::CONTROLLER;
+use crate::model::wholes::{self, GivenUp};
+use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
+use crate::records::forced::{Forced, runs, sole_member};
+use crate::replica::Replica;
+use crate::replica::consensus::{self, first_state, new_core, snapshot_meta};
+use crate::replica::members::members_of;
+use crate::replica::stage::Stage;
+use crate::shards::Shards;
+use crate::shards::awake::WAKES_PER_TICK;
+use crate::snapshots::excerpt::Excerpt;
+use crate::time::Times;
+use crate::workers::notes::REPORT_TICKS_MAX;
+
+/// Election timeouts without a leader after which a replica reports what it holds.
+const SILENT_TIMEOUTS: u64 = 3;
+
+impl Replica {
+    /// Whether it has heard no leader for `silent_us`.
+    fn is_silent(&self, now_us: u64, silent_us: u64) -> bool {
+        let heard_us = self.lease.heard_at_us();
+        !self.is_leader()
+            && !self.is_asleep()
+            && heard_us.is_none_or(|heard| now_us >= heard.saturating_add(silent_us))
+    }
+
+    /// Its report, if it has no leader. `known` is the newest epoch of the shard that other stores have reported.
+    fn survivor(&self, now_us: u64, silent_us: u64, known: Option<Epoch>) -> Option<Survivor> {
+        let heard_us = self.lease.heard_at_us();
+        if !self.is_silent(now_us, silent_us)
+            || !self.is_initialized()
+            || self.descriptor().shard == CONTROLLER
+        {
+            return None;
+        }
+        // Everything that it reports must be durable.
+        let is_settled = !self.raft.is_writing() && matches!(self.stage(), Stage::Serving);
+        let descriptor = self.descriptor();
+        let log = self.raft.log();
+        let base = std::iter::once(log.base());
+        let entries = log.iter().map(|entry| (entry.index, entry.term));
+        let commit = self.raft.commit();
+        let members = members_of(self);
+        let newer = self.newer_membership();
+        let is_removed = |id: &ReplicaId| newer.is_some_and(|(_, of)| of.has_removed(*id));
+        let known = known.unwrap_or_default();
+        Some(Survivor {
+            shard: descriptor.shard,
+            replica: descriptor.replica,
+            span: descriptor.span.clone(),
+            epoch: descriptor.epoch,
+            known: Epoch {
+                conf_ver: newer
+                    .map_or(descriptor.epoch.conf_ver, |(conf_ver, _)| *conf_ver)
+                    .max(known.conf_ver),
+                version: descriptor.epoch.version.max(known.version),
+            },
+            removed: members
+                .iter()
+                .map(|member| member.replica)
+                .filter(is_removed)
+                .collect(),
+            members,
+            last_replica: descriptor.membership.last_replica,
+            term: self.raft.term(),
+            commit,
+            last: self.raft.last_index(),
+            runs: runs(base.chain(entries), commit),
+            heard: self.recovery().heard_index,
+            silent_ms: heard_us.map(|heard| now_us.saturating_sub(heard) / 1000),
+            sessions: self.sessions().sessions,
+            is_unfit: self.is_being_rebuilt() || !is_settled,
+        })
+    }
+}
+
+fn silent_us<E: Engine>(host: &Host<E>) -> u64 {
+    host.options.election_timeout_us() * SILENT_TIMEOUTS
+}
+
+/// Milliseconds without a leader after which the controller's leader has a replica's report: it comes with the next
+/// heartbeat, and one heartbeat may be lost.
+pub(crate) fn reports_after_ms<E: Engine>(host: &Host<E>) -> u64 {
+    let on_the_way = if host.worker().has_company() {
+        REPORT_TICKS_MAX
+    } else {
+        0
+    };
+    let to_wake = (host.roster().lock().len() / WAKES_PER_TICK) as u64;
+    (silent_us(host) + (on_the_way + to_wake + 2 * HEARTBEAT_EVERY_TICKS) * host.options.tick_us)
+        .div_ceil(1000)
+}
+
+/// The reports of this store's replicas that have no leader.
+pub(crate) fn survivors<E: Engine>(host: &Host<E>, shards: &Shards, times: Times) -> Vec<Survivor> {
+    let silent_us = silent_us(host);
+    if times.mono_us < host.process.started_us().saturating_add(silent_us) {
+        return Vec::new();
+    }
+    let survivor = |replica: &Replica| {
+        let told = shards.reported(replica.descriptor().shard).map(|info| info.epoch);
+        replica.survivor(times.mono_us, silent_us, told)
+    };
+    shards.awake().filter_map(survivor).collect()
+}
+
+/// Takes the next step of a recovery, which comes again until it is done: a replica here becomes the only member, or
+/// the shard begins again without data. `apart` are the databases that the controller knows to have left the shard.
+pub(crate) fn recover<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    times: Times,
+    recovery: &Recovery,
+    apart: Wholes,
+) -> Result<(), StoreError> {
+    if recovery.store != host.id() || host.is_stopping() {
+        return Ok(());
+    }
+    // A controller of an older release names none.
+    let apart = shards.wholes().map(|(whole, _)| whole).fold(apart, Wholes::with);
+    let Some(left) = &recovery.left else {
+        return create_empty(host, shards, times, recovery, apart);
+    };
+    let here = shards.find(recovery.shard);
+    let Some(at) = here.filter(|at| can_go_on(host, shards, times, *at, recovery, left.last)) else {
+        return Ok(());
+    };
+    let replica = &shards[at];
+    if replica.raft.commit() < left.commit {
+        // Step 1. These entries are committed, so the old configuration and its changes hold for them.
+        let state = HardState {
+            commit: left.commit,
+            ..replica.raft.hard_state()
+        };
+        let descriptor = replica.descriptor().clone();
+        return restart_core(host, shards, at, &descriptor, state);
+    }
+    if replica.applied().index < replica.raft.commit() {
+        return Ok(());
+    }
+    force(host, shards, at, recovery, apart)
+}
+
+/// Whether the recovery is for this replica, the replica is as it reported itself, and nothing is under way.
+fn can_go_on<E: Engine>(
+    host: &Host<E>,
+    shards: &Shards,
+    times: Times,
+    at: usize,
+    recovery: &Recovery,
+    last: (Index, Term),
+) -> bool {
+    let replica = &shards[at];
+    let log = replica.raft.log();
+    let own = log
+        .iter()
+        .last()
+        .map_or(log.base(), |entry| (entry.index, entry.term));
+    replica.descriptor().replica == recovery.replica
+        && replica.descriptor().epoch.conf_ver < recovery.epoch.conf_ver
+        && own == last
+        && replica.is_initialized()
+        && replica.is_silent(times.mono_us, silent_us(host))
+        && matches!(replica.stage(), Stage::Serving)
+        && !replica.is_being_rebuilt()
+        && !replica.raft.is_writing()
+        && replica.backlog.is_empty()
+}
+
+/// Restarts the core on the same log.
+fn restart_core<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    at: usize,
+    descriptor: &Descriptor,
+    state: HardState,
+) -> Result<(), StoreError> {
+    let replica = &mut shards[at];
+    let (shard, applied) = (descriptor.shard, replica.applied());
+    let config = consensus::config(&host.options, descriptor, applied);
+    replica
+        .raft
+        .restart(config, state, snapshot_meta(descriptor, applied))
+        .map_err(|source| StoreError::Start { shard, source })?;
+    shards[at].mark_dirty(host);
+    Ok(())
+}
+
+/// Step 2: writes the configuration and the mark in one batch.
+fn force<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    at: usize,
+    recovery: &Recovery,
+    apart: Wholes,
+) -> Result<(), StoreError> {
+    let own = host.id();
+    let replica = &mut shards[at];
+    let (basis, before) = ((replica.applied().index, apart), replica.descriptor().clone());
+    let found = replica.giving_up.run(host, move |rows| {
+        wholes::give_up(rows, &before, apart).map(|given_up| (basis, given_up))
+    })?;
+    // A job may have to read the rows. The order comes again with the next heartbeat.
+    let Some((_, given_up)) = found.filter(|(read_for, _)| *read_for == basis) else {
+        return Ok(());
+    };
+    let forced = Forced {
+        term: recovery.term.max(replica.raft.term()),
+        through: replica.raft.last_index(),
+    };
+    let mut descriptor = sole_member(replica.descriptor(), own, recovery);
+    assert!(
+        replica.applied().index == replica.raft.commit() && descriptor.epoch > replica.descriptor().epoch,
+        "shard {}: {:?} would follow {:?}, applied {} of {}",
+        recovery.shard,
+        descriptor.epoch,
+        replica.descriptor().epoch,
+        replica.applied().index,
+        replica.raft.commit()
+    );
+    let changes = forcing_batch(&mut descriptor, forced, given_up);
+    replica.become_only_member(descriptor, forced);
+    let batch = host.engine.write(changes)?;
+    host.roster().lock().written(replica.descriptor());
+    host.durability
+        .after_batch(batch, recovery.shard, Next::LeadAlone(recovery.replica));
+    shards.refresh();
+
+    Ok(())
+}
+
+/// The batch that writes a forced descriptor and its mark, with the databases that the shard gives up.
+pub(super) fn forcing_batch(descriptor: &mut Descriptor, forced: Forced, given_up: GivenUp) -> WriteBatch {
+    descriptor.given_away = given_up.given_away;
+    let mut batch = given_up.rows;
+    let (key, value) = descriptor.record();
+    batch
+        .changes
+        .extend([(key, Some(value)), forced.record(descriptor.shard)]);
+    batch
+}
+
+/// Step 3: the replica campaigns as the shard's only member.
+pub(crate) fn lead_alone<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    at: usize,
+) -> Result<(), StoreError> {
+    let replica = &mut shards[at];
+    let Some(forced) = replica.serve_alone() else {
+        return Ok(());
+    };
+    let state = HardState {
+        commit: replica.applied().index,
+        ..forced.raise(replica.raft.hard_state())
+    };
+    let descriptor = replica.descriptor().clone();
+    restart_core(host, shards, at, &descriptor, state)?;
+    let campaign = shards[at].raft.campaign();
+    campaign.map_err(StoreError::raft(descriptor.shard))?;
+    host.routes_changed();
+    Ok(())
+}
+
+/// No replica of the shard is left, so it begins again here, without data. All sessions count as forgotten (S3), since
+/// nobody knows whether their writes ran.
+fn create_empty<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    times: Times,
+    recovery: &Recovery,
+    apart: Wholes,
+) -> Result<(), StoreError> {
+    let shard = recovery.shard;
+    let roster = host.roster().clone();
+    let mut roster = roster.lock();
+    let is_known = roster.replica_of(shard).is_some()
+        || roster.was_here(shard, recovery.replica)
+        || host.durability.is_erasing(shard);
+    if is_known || !roster.is_free(shard, &recovery.span) {
+        return Ok(());
+    }
+    let space = host.spaces.take();
+    let mut descriptor = Descriptor {
+        shard,
+        replica: recovery.replica,
+        span: recovery.span.clone(),
+        epoch: recovery.epoch,
+        conf_state: ConfState {
+            voters: vec![recovery.replica],
+            ..ConfState::default()
+        },
+        membership: Membership {
+            last_replica: recovery.last_replica.max(recovery.replica),
+            ..members_only(vec![(recovery.replica, host.id())])
+        },
+        space,
+        sessions: space,
+        is_shared: false,
+        is_new: true,
+        given_away: Wholes::NONE,
+    };
+    let applied = Applied {
+        index: FIRST.0,
+        term: FIRST.1,
+        stamp_ms: times.wall_ms,
+    };
+    let totals = SessionTotals {
+        expired_through_ms: times.wall_ms,
+        ..SessionTotals::default()
+    };
+    let forced = Forced {
+        term: recovery.term,
+        through: FIRST.0,
+    };
+    let mut txn = Txn::new(&host.engine);
+    sessions::put_totals(&mut txn, space, &totals);
+    wholes::begin(&mut txn, &descriptor);
+    // The new space has no rows to read.
+    let given_up = wholes::give_up(&Excerpt::default(), &descriptor, apart)?;
+    descriptor.given_away = given_up.given_away;
+    for (key, value) in [descriptor.record(), applied.record(shard)] {
+        txn.put(key, value);
+    }
+    if let (key, Some(value)) = forced.record(shard) {
+        txn.put(key, value);
+    }
+    let mut batch = txn.into_batch();
+    batch.changes.extend(given_up.rows.changes);
+    let batch = host.engine.write(batch)?;
+    roster.written(&descriptor);
+    let state = forced.raise(first_state(HardState::default()));
+    let raft = new_core(&host.options, &descriptor, applied, state, FIRST, Vec::new())?;
+    let stage = Stage::Creating { batch };
+    let replica = Replica::new(raft, descriptor, applied, totals).beginning(stage, None, Some(forced));
+    shards.push(replica);
+    shards.refresh();
+    host.routes_changed();
+    host.durability
+        .after_batch(batch, shard, Next::WriteFirstRecords(recovery.replica));
+    Ok(())
+}

@@ -1,0 +1,347 @@
+//! Lets applied entries take effect in a replica: its state, its records, and the outcomes of its writes.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use quorate_member::entry_bytes;
+use quorate_model_common::{Spaces, sessions};
+use quorate_proto::{
+    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Decide, Feature, Op, Outcome, UnknownReason,
+    decode_membership,
+};
+use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
+use quorate_request::Address;
+use quorate_storage::engine::WriteBatch;
+
+use super::Replica;
+use super::execute::{CommandResult, Executed, Limits, Run};
+use crate::error::StoreError;
+use crate::host::spaces::FreshSpaces;
+use crate::model::{self, Applying, Note, Outbox};
+use crate::pending::waiters::Waiter;
+use crate::replica::steps;
+
+/// An answer up to this size is never dropped: its client has set so much aside.
+const SHORT_ANSWER_BYTES: usize = 64 << 10;
+
+/// A write whose outcome is known. It is answered once the batch is written.
+pub(crate) struct DecidedWrite {
+    /// The place of its replica.
+    pub(crate) at: usize,
+    pub(crate) waiter: Waiter,
+    pub(crate) deadline_us: u64,
+    pub(crate) outcome: Outcome,
+    /// The operation, if it certainly did not run and can be tried again.
+    pub(crate) retry: Option<Retry>,
+}
+
+/// Why a write did not run, and its operation.
+pub(crate) enum Retry {
+    /// Its address belongs to another shard by now.
+    Moved(Address, Op),
+    /// An entry of another leader took its place in the log.
+    Superseded(Op),
+}
+
+/// The version of the cluster that introduced this kind of entry.
+pub(crate) fn version_of(entry: &Entry) -> u16 {
+    match &entry.payload {
+        Payload::Normal(data) => quorate_proto::feature_of(data).map_or(CLUSTER_VERSION_MIN, Feature::since),
+        Payload::ConfChange(_) => CLUSTER_VERSION_MIN,
+    }
+}
+
+/// The next batch of the engine, and what follows once it is written.
+pub(crate) struct Batch {
+    pub(crate) rows: WriteBatch,
+    /// The newest version that one of its entries needs.
+    pub(crate) version: u16,
+    /// The old spaces of flushed data.
+    pub(crate) dropped: Vec<Spaces>,
+    pub(crate) outbox: Outbox,
+    pub(crate) decided: Vec<Decide>,
+    pub(crate) ended: Vec<DecidedWrite>,
+    /// The places of the replicas whose members have changed.
+    pub(crate) new_members: Vec<usize>,
+    /// Bytes that long answers may still take in this turn.
+    room_bytes: u64,
+    /// An empty list, which one run hands to the next.
+    results: Vec<CommandResult>,
+}
+
+impl Batch {
+    #[inline]
+    pub(crate) fn new(room_bytes: u64) -> Self {
+        Self {
+            rows: WriteBatch::default(),
+            version: CLUSTER_VERSION_MIN,
+            dropped: Vec::new(),
+            outbox: Outbox::default(),
+            decided: Vec::new(),
+            ended: Vec::new(),
+            new_members: Vec::new(),
+            room_bytes,
+            results: Vec::new(),
+        }
+    }
+
+    /// Adds the rows of a run that its replica has adopted.
+    #[inline]
+    pub(crate) fn add(&mut self, mut rows: WriteBatch, executed: Executed) {
+        // The shorter list is copied. The two have no key in common, so their order does not matter.
+        if rows.changes.len() > self.rows.changes.len() {
+            std::mem::swap(&mut rows, &mut self.rows);
+        }
+        self.rows.changes.append(&mut rows.changes);
+        self.results = executed.results;
+        self.results.clear();
+    }
+
+    fn put(&mut self, (key, value): (Bytes, Bytes)) {
+        self.rows.changes.push((key, Some(value)));
+    }
+
+    /// Counts the answer that was decided last, or drops it. The driver can send answers or close their connections only
+    /// after the turn, and short entries can have any amount of them. A write under a session is asked for again.
+    #[cold]
+    fn limit_last_answer(&mut self, since: usize) {
+        for write in &mut self.ended[since..] {
+            if let Outcome::Done(answer) = &write.outcome {
+                match self.room_bytes.checked_sub(answer.bytes() as u64) {
+                    Some(left) => self.room_bytes = left,
+                    None => write.outcome = Outcome::Unknown(UnknownReason::NoRoom),
+                }
+            }
+        }
+    }
+}
+
+/// Runs of entries.
+impl Replica {
+    /// What cannot be undone goes one entry at a time, and to its end.
+    #[inline]
+    pub(crate) fn limits(&self, entry_rows: u64, run_rows: u64) -> Limits {
+        let (entry_rows, run_rows) = if self.model.can_be_undone() {
+            (entry_rows, run_rows)
+        } else {
+            (u64::MAX, 0)
+        };
+        Limits { entry_rows, run_rows }
+    }
+
+    /// A run on the reactor, and the entries that wait.
+    #[inline]
+    pub(crate) fn begin_run<'a>(
+        &'a mut self,
+        state: Applying<'a>,
+        spaces: &'a FreshSpaces,
+        is_tracked: bool,
+        batch: &mut Batch,
+    ) -> (Run<'a>, &'a VecDeque<Entry>) {
+        let run = Run {
+            state,
+            model: &mut self.model,
+            descriptor: Cow::Borrowed(&self.descriptor),
+            applied: self.applied,
+            sessions: self.sessions,
+            spaces,
+            is_tracked,
+            dropped: Vec::new(),
+            results: std::mem::take(&mut batch.results),
+        };
+        (run, &self.backlog.entries)
+    }
+
+    /// Moves on to the state behind a run, whose rows the caller writes with the batch. Returns whether it has flushed the shard.
+    pub(crate) fn adopt(&mut self, run: &mut Executed, is_tracked: bool, batch: &mut Batch) -> bool {
+        let mut bytes = 0;
+        for entry in self
+            .backlog
+            .entries
+            .range(..(run.applied.index.0 - self.applied.index.0) as usize)
+        {
+            bytes += entry_bytes(entry);
+            batch.version = batch.version.max(version_of(entry));
+        }
+        self.applied.stamp_ms = run.applied.stamp_ms;
+        self.mark_applied((run.applied.index, run.applied.term), bytes);
+        batch.put(self.applied.record(self.descriptor.shard));
+        if std::mem::replace(&mut self.sessions, run.sessions) != run.sessions {
+            batch.put(sessions::totals_record(self.descriptor.sessions, &self.sessions));
+        }
+        let has_flushed = !run.dropped.is_empty();
+        if has_flushed {
+            (self.descriptor.space, self.descriptor.is_shared) = (run.space, false);
+            batch.dropped.append(&mut run.dropped);
+            batch.put(self.descriptor.record());
+        }
+        if !run.notes.is_empty() {
+            let newest = self.writes.pending.last_key_value();
+            batch.outbox.proposed_in = newest.map_or(Term(0), |((_, term), _)| *term);
+        }
+        for note in std::mem::take(&mut run.notes) {
+            self.forgetting.is_under_way &= !matches!(note, Note::ExpiredSessions);
+            if let Note::Needs(feature) = &note {
+                batch.version = batch.version.max(feature.since());
+            }
+            if let Note::Decided(decide) = note {
+                batch.decided.push(*decide);
+                continue;
+            }
+            let (model, shard) = self.lend();
+            model.take_note(&mut batch.outbox, &shard, note);
+        }
+        if is_tracked || self.has_writes() {
+            for result in &mut run.results {
+                self.take_result(result, is_tracked, batch);
+            }
+        }
+        has_flushed
+    }
+
+    /// Takes out of a result what somebody waits for. The rest may be long, and is freed with the run.
+    #[inline]
+    fn take_result(&mut self, result: &mut CommandResult, is_tracked: bool, batch: &mut Batch) {
+        let outcome = std::mem::replace(&mut result.outcome, Outcome::Busy);
+        let is_long = matches!(&outcome, Outcome::Done(answer) if answer.bytes() > SHORT_ANSWER_BYTES);
+        let decided = batch.ended.len();
+        self.decide_writes(result.entry, outcome, result.moved.take(), &mut batch.ended);
+        if is_long {
+            batch.limit_last_answer(decided);
+        }
+        if is_tracked {
+            let mut writes = batch.ended[decided..].iter();
+            let write = writes.find(|write| matches!(write.outcome, Outcome::Done(_)));
+            batch
+                .outbox
+                .note_changed(result.changed.take(), write.map(|write| &write.waiter));
+        }
+    }
+}
+
+/// Applies a membership change. Configuration, members and epoch change together, in the batch of the entry (P4).
+fn apply_change(replica: &mut Replica, index: Index, change: &ConfChange) -> Result<Answer, StoreError> {
+    let is_void = replica.is_void(index);
+    let descriptor = &mut replica.descriptor;
+    let shard = descriptor.shard;
+    let mut change = Cow::Borrowed(change);
+    let mut answer = Answer::Ok;
+    if is_void {
+        change = Cow::Owned(void_change());
+        answer = Answer::Error(CommandError::ShardChanged);
+    } else if !change.context.is_empty() {
+        let request = decode_membership(&change.context).map_err(|error| StoreError::Entry {
+            shard,
+            index,
+            reason: error.to_string(),
+        })?;
+        let (conf, membership) = (&descriptor.conf_state, &mut descriptor.membership);
+        if let Err(error) = steps::set_wanted(conf, membership, request.wanted) {
+            answer = Answer::Error(error);
+        }
+    } else if !steps::is_allowed(&descriptor.membership, &change) {
+        let void = &mut change.to_mut().changes;
+        void.iter_mut().for_each(|single| single.replica = ReplicaId(0));
+    }
+    let conf_state = replica
+        .raft
+        .apply_conf_change(&change)
+        .map_err(StoreError::raft(shard))?;
+    replica.raft.snapshot_mut().conf_state = conf_state.clone();
+    steps::update_members(&mut replica.descriptor.membership, &conf_state);
+    replica.descriptor.conf_state = conf_state;
+    replica.descriptor.epoch.conf_ver += 1;
+    Ok(answer)
+}
+
+/// A membership change that changes nothing.
+fn void_change() -> ConfChange {
+    ConfChange {
+        changes: vec![ConfChangeSingle {
+            kind: ConfChangeKind::Update,
+            replica: ReplicaId(0),
+        }],
+        ..ConfChange::default()
+    }
+}
+
+impl Replica {
+    /// The entry that is to be applied next.
+    pub(crate) fn next_entry(&self) -> Entry {
+        let next = self
+            .backlog
+            .first()
+            .filter(|entry| entry.index == self.applied.index.next());
+        let shard = self.descriptor.shard;
+        next.cloned()
+            .unwrap_or_else(|| unreachable!("shard {shard}: entries are applied in order and without gaps"))
+    }
+
+    /// Applies the next entry, which is a membership change.
+    #[cold]
+    pub(crate) fn apply_membership_change(&mut self, batch: &mut Batch) -> Result<(), StoreError> {
+        let entry = self.next_entry();
+        let Payload::ConfChange(change) = &entry.payload else {
+            unreachable!("{entry:?} is no membership change")
+        };
+        let answer = apply_change(self, entry.index, change)?;
+        let position = (entry.index, entry.term);
+        self.mark_applied(position, entry_bytes(&entry));
+        batch.put(self.applied.record(self.descriptor.shard));
+        batch.put(self.descriptor.record());
+        batch.new_members.push(self.at);
+        self.decide_writes(position, Outcome::Done(answer), None, &mut batch.ended);
+        Ok(())
+    }
+
+    /// Records that entries of so many bytes were applied, up to this one.
+    pub(super) fn mark_applied(&mut self, last: (Index, Term), bytes: u64) {
+        (self.applied.index, self.applied.term) = last;
+        let snapshot = self.raft.snapshot_mut();
+        (snapshot.index, snapshot.term) = last;
+        self.applied_bytes(bytes);
+    }
+
+    /// Whether a membership change at `index` was made for members that are lost.
+    fn is_void(&self, index: Index) -> bool {
+        self.recovery.forced.is_some_and(|forced| index <= forced.through)
+    }
+
+    /// Determines the outcome of the writes that were proposed at an entry's index (O1).
+    #[inline(always)]
+    pub(crate) fn decide_writes(
+        &mut self,
+        (index, term): (Index, Term),
+        mut outcome: Outcome,
+        mut moved: Option<Box<(Address, Op)>>,
+        ended: &mut Vec<DecidedWrite>,
+    ) {
+        let is_due =
+            |first: &std::collections::btree_map::OccupiedEntry<'_, (Index, Term), _>| first.key().0 <= index;
+        while let Some(first) = self.writes.pending.first_entry().filter(is_due) {
+            let (at, proposed_in) = *first.key();
+            let shard = self.descriptor.shard;
+            assert_eq!(at, index, "shard {shard}: a write at {at} was skipped");
+            let write = first.remove();
+            let Some(waiter) = write.waiter else { continue };
+            let (outcome, retry) = if proposed_in == term {
+                // Only one write has this position.
+                let retry = moved.take().map(|moved| Retry::Moved(moved.0, moved.1));
+                (std::mem::replace(&mut outcome, Outcome::Superseded), retry)
+            } else {
+                let command = write.replaced.and_then(|data| Command::decode(&data).ok());
+                // Only writes on keys are tried again. Others were meant for the shard as it was.
+                let op = command.map(|command| command.op).filter(model::is_on_keys);
+                (Outcome::Superseded, op.map(Retry::Superseded))
+            };
+            ended.push(DecidedWrite {
+                at: self.at,
+                waiter,
+                deadline_us: write.deadline_us,
+                outcome,
+                retry,
+            });
+        }
+    }
+}

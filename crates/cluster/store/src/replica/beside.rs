@@ -1,0 +1,220 @@
+//! Has a job apply entries that are long or need the disk (rules A).
+//!
+//! The job runs them on a view of the engine and a copy of the shard's state. It waits for the disk itself, so it ends whatever
+//! the caches keep. Other jobs only speed it up: they try out the commands further on, so that those rows are read in parallel.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use quorate_model_common::Budgeted;
+use quorate_proto::{Command, KeyEvents, SessionTotals};
+use quorate_raft::Entry;
+use quorate_storage::engine::{Engine, PreparedBatch, View};
+
+use super::Replica;
+use super::backlog::{Beside, Ran, Running};
+use super::execute::{Attempt, Limits, Run, data_of};
+use super::fetched::{Fetched, Fetching};
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::host::spaces::FreshSpaces;
+use crate::model::{self, Applying, Lookups, Model, Summary};
+use crate::pending::deadlines::LONG_JOB_US;
+use crate::pending::jobs::{JobKind, Wake};
+use crate::records::descriptor::{Applied, Descriptor};
+use crate::time::Times;
+
+/// A job begins no further entry after so many entries or rows. The reactor answers all of them in one turn.
+const ENTRIES_MAX: usize = 1024;
+const ROWS_MAX: u64 = 8192;
+
+/// Jobs that read ahead for one shard, and the bytes of entries that the reactor decodes for them.
+const FETCHES_MAX: usize = 16;
+const FETCHED_BYTES_MAX: usize = 256 << 10;
+
+/// A follower takes no more entries while so many, or so many bytes, are committed and not applied.
+const WAITING_MAX: u64 = 65_536;
+const WAITING_BYTES_MAX: usize = 128 << 20;
+
+/// Why entries are not applied on the reactor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Cold,
+    Long,
+}
+
+/// What a job knows of the replica.
+struct Origin {
+    descriptor: Descriptor,
+    applied: Applied,
+    sessions: SessionTotals,
+    spaces: FreshSpaces,
+    key_events: KeyEvents,
+    limits: Limits,
+}
+
+impl Origin {
+    fn run<'a>(&'a self, view: &'a dyn View, model: &'a mut Model) -> Run<'a> {
+        Run {
+            state: Applying::new(view, None, self.key_events),
+            model,
+            descriptor: Cow::Borrowed(&self.descriptor),
+            applied: self.applied,
+            sessions: self.sessions,
+            spaces: &self.spaces,
+            // A3: a client may begin to track, and read the old value, before the job ends.
+            is_tracked: true,
+            dropped: Vec::new(),
+            results: Vec::new(),
+        }
+    }
+
+    fn apply(&self, view: &impl View, entries: &[Entry]) -> Result<Beside, StoreError> {
+        let (view, mut model) = (
+            Budgeted::waiting(view, 0),
+            Model::of(&self.descriptor, self.applied),
+        );
+        let fetched = Fetched::default();
+        let fetching = Fetching {
+            view: &view,
+            rows: &fetched,
+        };
+        let base: &dyn View = if model.can_be_undone() { &view } else { &fetching };
+        let run = self.run(base, &mut model);
+        Ok(match run.attempt(&view, entries.iter(), self.limits, &mut 0)? {
+            Attempt::Done(executed, batch) => Beside::Ran(Box::new(Ran {
+                executed,
+                summary: Summary::of(&batch.changes),
+                rows: PreparedBatch::new(batch)?,
+            })),
+            Attempt::TooLong => Beside::TooLong,
+            Attempt::Lacking => Beside::NeedsMachine(fetched),
+        })
+    }
+
+    /// Runs each command as if it were the next, for the rows that this brings into memory.
+    fn fetch(&self, view: &impl View, commands: Vec<Command>) {
+        let mut model = Model::of(&self.descriptor, self.applied);
+        let next = (self.applied.index.next(), self.applied.term);
+        for command in commands {
+            let view = Budgeted::waiting(view, self.limits.entry_rows);
+            model.forget_cached(&self.descriptor);
+            let mut run = self.run(&view, &mut model);
+            run.is_tracked = false;
+            run.state.txn.allow(self.limits.entry_rows);
+            // If the error matters, the job that applies the command meets it too.
+            _ = run
+                .command(next, command)
+                .and_then(|()| run.state.settle(&self.descriptor));
+        }
+    }
+}
+
+impl Replica {
+    /// Hands the first entries of the backlog to a job.
+    #[cold]
+    pub(crate) fn apply_beside<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        key_events: KeyEvents,
+        cause: Cause,
+    ) {
+        // Long entries have threads of their own, so that no shard waits for them to get a row from the disk.
+        let (kind, entry_rows) = match cause {
+            Cause::Cold => (JobKind::Short, host.options.work_rows_max),
+            Cause::Long => (JobKind::Apply, u64::MAX),
+        };
+        let limits = self.limits(entry_rows, ROWS_MAX);
+        let (mut entries, mut trials, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for entry in self.backlog.entries.iter().take(ENTRIES_MAX) {
+            let Some(data) = data_of(entry).filter(|data| limits.admit(data) && bytes < FETCHED_BYTES_MAX)
+            else {
+                break;
+            };
+            if cause == Cause::Cold
+                && let Ok(command) = Command::decode(data)
+            {
+                bytes += data.len();
+                model::add_trials(command, &mut trials);
+            }
+            entries.push(entry.clone());
+        }
+        let origin = Arc::new(Origin {
+            descriptor: self.descriptor.clone(),
+            applied: self.applied,
+            sessions: self.sessions,
+            spaces: host.spaces.fresh().clone(),
+            key_events,
+            limits,
+        });
+        let (own, view) = (Arc::clone(&origin), host.engine.snapshot());
+        let wake = Wake::Replica(self.descriptor.shard);
+        let result = host.begin_job(kind, wake, move || own.apply(&view, &entries));
+        let mut shares = [const { Vec::new() }; FETCHES_MAX];
+        // That job begins with the first one itself.
+        for (number, trial) in trials.into_iter().skip(1).enumerate() {
+            shares[number % FETCHES_MAX].push(trial);
+        }
+        let fetches = shares.into_iter().filter(|share| !share.is_empty()).map(|share| {
+            let (own, view) = (Arc::clone(&origin), host.engine.snapshot());
+            host.begin_job(JobKind::Short, Wake::Nobody, move || own.fetch(&view, share))
+        });
+        self.backlog.wait_for(Running {
+            result,
+            _fetches: fetches.collect(),
+            since_tick: host.ticks(),
+            is_long: cause == Cause::Long,
+        });
+    }
+
+    /// Has a job make the lookups without which a run cannot take effect.
+    #[cold]
+    pub(crate) fn look_up_beside<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        mut ran: Box<Ran>,
+        lookups: Lookups,
+    ) {
+        let (view, wake) = (host.engine.snapshot(), Wake::Replica(self.descriptor.shard));
+        let result = host.begin_job(JobKind::Short, wake, move || {
+            ran.executed.notes.push(lookups.run(&view)?);
+            Ok(Beside::Ran(ran))
+        });
+        self.backlog.wait_for(Running {
+            result,
+            _fetches: Vec::new(),
+            since_tick: host.ticks(),
+            is_long: false,
+        });
+    }
+
+    /// Gives requests time for a long job, and finds out whether too much waits (A5).
+    pub(crate) fn backlog_tick<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
+        if self.backlog.is_empty() {
+            return;
+        }
+        if let Some(since) = self.backlog.waits_since() {
+            let taken_us = (host.ticks() - since) * host.options.tick_us;
+            host.deadlines.applying(taken_us, times.mono_us);
+            if taken_us > LONG_JOB_US && self.backlog.has_long_job() {
+                self.prolong_committed(host, times);
+            }
+            // A flush gives writes a new memtable. In the one that the job reads they would wait for its locks, which it
+            // keeps while it has no core.
+            if host.ticks() == since + 2 {
+                host.durability.request();
+            }
+        }
+        let (applied, commit) = (self.applied.index, self.raft.commit());
+        let unapplied = self
+            .raft
+            .log()
+            .iter()
+            .rev()
+            .take_while(|entry| entry.index > applied);
+        let sizes = unapplied
+            .filter(|entry| entry.index <= commit)
+            .map(|entry| entry.payload.len());
+        self.backlog.is_full = commit.0 - applied.0 > WAITING_MAX || sizes.sum::<usize>() > WAITING_BYTES_MAX;
+    }
+}

@@ -1,0 +1,64 @@
+//! Makes the rows of a split. That takes the whole session table, so a job does it.
+
+use quorate_model_common::{Txn, sessions};
+use quorate_proto::{CommandError, OnDemand, SessionTotals};
+use quorate_storage::engine::{EngineError, PreparedBatch, View};
+
+use crate::model::Model;
+use crate::records::descriptor::{Applied, Descriptor};
+
+/// What the entry of a split comes to.
+pub(crate) struct Division {
+    pub(crate) stamp_ms: u64,
+    pub(crate) halves: Result<Halves, CommandError>,
+}
+
+/// Both shards of a split.
+pub(crate) struct Halves {
+    pub(crate) child: Descriptor,
+    /// The totals of the parent's sessions, and of the child's.
+    pub(crate) kept: SessionTotals,
+    pub(crate) given: SessionTotals,
+    /// All but the store's own records.
+    pub(crate) rows: PreparedBatch,
+}
+
+/// Takes from a shard what its child gets.
+pub(super) fn narrow(parent: &mut Descriptor, child: &Descriptor) {
+    if let Some(whole) = child.span.as_whole() {
+        parent.given_away = parent.given_away.with(whole);
+    } else {
+        parent.span = parent.span.ending_at(child.span.start());
+        parent.is_shared = true;
+    }
+    parent.epoch.version = child.epoch.version;
+}
+
+/// Gives a new shard the sessions of its slots, and what its model needs.
+pub(crate) fn halves(
+    view: &dyn View,
+    mut parent: Descriptor,
+    mut kept: SessionTotals,
+    child: Descriptor,
+) -> Result<Halves, EngineError> {
+    let mut txn = Txn::new(view);
+    narrow(&mut parent, &child);
+    let tables = (parent.sessions, child.sessions);
+    let given = match OnDemand::of(&child.span) {
+        None => sessions::divide(&mut txn, view, tables, &mut kept, child.span.first_slot())?,
+        Some(_) => {
+            sessions::copy(&mut txn, view, tables)?;
+            kept
+        }
+    };
+    sessions::put_totals(&mut txn, tables.0, &kept);
+    sessions::put_totals(&mut txn, tables.1, &given);
+    Model::of(&parent, Applied::default()).split_off(&mut txn, &parent, &child)?;
+    let rows = PreparedBatch::new(txn.into_batch())?;
+    Ok(Halves {
+        child,
+        kept,
+        given,
+        rows,
+    })
+}

@@ -1,0 +1,329 @@
+//! Runs the commands of committed entries, on the reactor or in a job.
+//!
+//! The result depends only on the shard's state and the entries, so it is the same on every replica, except for `Space`s, which
+//! never leave the store. The replica is not changed here. So a run is undone by dropping it (A1).
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use quorate_model_common::sessions::{self, Standing};
+use quorate_model_common::{Budgeted, Space, Spaces};
+use quorate_proto::{Answer, Command, Finish, Op, Outcome, SessionTotals};
+use quorate_raft::{Entry, Index, Payload, Term};
+use quorate_request::Address;
+use quorate_storage::engine::{EngineError, View, WriteBatch};
+
+use crate::error::StoreError;
+use crate::host::spaces::FreshSpaces;
+use crate::model::{self, Applying, Model, Note, prepared};
+use crate::records::descriptor::{Applied, Descriptor};
+
+/// So many bytes of an entry count as a row. They may be a dozen arguments, each of which is decoded and perhaps written.
+pub(crate) const ENTRY_BYTES_PER_ROW: usize = 64;
+
+/// How much work a run may do, in rows.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    /// The run is postponed if an entry reads more, writes more, or is larger.
+    pub(crate) entry_rows: u64,
+    /// It begins no further entry after so many.
+    pub(crate) run_rows: u64,
+}
+
+/// Consecutive entries of one shard that are being applied, and the shard's state behind them.
+pub(crate) struct Run<'a> {
+    pub(super) state: Applying<'a>,
+    pub(super) model: &'a mut Model,
+    pub(super) descriptor: Cow<'a, Descriptor>,
+    pub(super) applied: Applied,
+    pub(super) sessions: SessionTotals,
+    pub(super) spaces: &'a FreshSpaces,
+    /// Whether to find out which keys each command changes (E6).
+    pub(super) is_tracked: bool,
+    pub(super) dropped: Vec<Spaces>,
+    pub(super) results: Vec<CommandResult>,
+}
+
+/// What a run has done besides its rows.
+pub(crate) struct Executed {
+    pub(super) applied: Applied,
+    pub(super) sessions: SessionTotals,
+    pub(super) space: Space,
+    /// The old spaces of flushed data.
+    pub(super) dropped: Vec<Spaces>,
+    pub(super) results: Vec<CommandResult>,
+    pub(crate) notes: Vec<Note>,
+}
+
+/// How a command has ended.
+pub(crate) struct CommandResult {
+    pub(super) entry: (Index, Term),
+    pub(super) outcome: Outcome,
+    /// Set if it did not run, because its address belongs to another shard by now.
+    pub(super) moved: Option<Box<(Address, Op)>>,
+    /// The keys that it has changed, if the run is tracked. `None` stands for all.
+    pub(super) changed: Option<Vec<Bytes>>,
+}
+
+/// How a run has ended.
+pub(crate) enum Attempt {
+    Done(Executed, WriteBatch),
+    /// An entry has passed the budget.
+    TooLong,
+    /// An entry needs what this thread does not have: rows from the disk, or the controller's machine.
+    Lacking,
+}
+
+/// The data of an entry, unless it is a split or a membership change, which are applied by themselves.
+#[inline]
+pub(crate) fn data_of(entry: &Entry) -> Option<&Bytes> {
+    match &entry.payload {
+        Payload::Normal(data) if !quorate_proto::is_split(data) => Some(data),
+        Payload::Normal(_) | Payload::ConfChange(_) => None,
+    }
+}
+
+impl Executed {
+    pub(crate) fn command_count(&self) -> usize {
+        self.results.len()
+    }
+}
+
+impl Limits {
+    #[inline]
+    pub(super) fn admit(&self, data: &[u8]) -> bool {
+        (data.len() / ENTRY_BYTES_PER_ROW) as u64 <= self.entry_rows
+    }
+}
+
+impl Run<'_> {
+    /// Runs the first entry, and further ones within the limits. `view` is that of the transaction. Adds the work to `rows`.
+    #[inline]
+    pub(crate) fn attempt<'e, V: View>(
+        mut self,
+        view: &Budgeted<'_, V>,
+        entries: impl Iterator<Item = &'e Entry>,
+        limits: Limits,
+        rows: &mut u64,
+    ) -> Result<Attempt, StoreError> {
+        let before = self.applied.index;
+        match self.entries(view, entries, limits, rows) {
+            Ok(()) if self.applied.index == before => Ok(Attempt::TooLong),
+            Ok(()) => {
+                let executed = Executed {
+                    applied: self.applied,
+                    sessions: self.sessions,
+                    space: self.descriptor.space,
+                    dropped: self.dropped,
+                    results: self.results,
+                    notes: self.state.notes,
+                };
+                Ok(Attempt::Done(executed, self.state.txn.into_batch()))
+            }
+            Err(StoreError::Engine(error)) if error.is_postponed() => {
+                self.model.forget_cached(&self.descriptor);
+                let is_long = view.is_spent() || self.state.txn.is_spent();
+                Ok(if is_long {
+                    Attempt::TooLong
+                } else {
+                    Attempt::Lacking
+                })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    #[inline]
+    fn entries<'e, V: View>(
+        &mut self,
+        view: &Budgeted<'_, V>,
+        entries: impl Iterator<Item = &'e Entry>,
+        limits: Limits,
+        rows: &mut u64,
+    ) -> Result<(), StoreError> {
+        for entry in entries {
+            let Some(data) = data_of(entry).filter(|data| limits.admit(data)) else {
+                break;
+            };
+            view.allow(limits.entry_rows);
+            self.state.txn.allow(limits.entry_rows);
+            let ended = self.entry(entry, data);
+            *rows += 1 + (limits.entry_rows - view.left()) + self.state.txn.work();
+            ended?;
+            // Handing the rows to the engine would take as long again. And a command that has swallowed a postponement may
+            // have done something else than on other replicas.
+            if self.state.txn.is_spent() || view.has_postponed() {
+                return Err(EngineError::postponed().into());
+            }
+            if *rows >= limits.run_rows {
+                break;
+            }
+        }
+        // This reads about as much as the entries have written.
+        let allowed = limits.entry_rows.saturating_add(2 * *rows);
+        view.allow(allowed);
+        self.state.txn.allow(u64::MAX);
+        let settled = self.state.settle(&self.descriptor);
+        *rows += allowed - view.left();
+        if settled.is_ok() && view.has_postponed() {
+            return Err(EngineError::postponed().into());
+        }
+        Ok(settled?)
+    }
+
+    #[inline]
+    fn entry(&mut self, entry: &Entry, data: &Bytes) -> Result<(), StoreError> {
+        let (shard, position) = (self.descriptor.shard, (entry.index, entry.term));
+        assert_eq!(
+            entry.index,
+            self.applied.index.next(),
+            "shard {shard}: entries are applied in order and without gaps"
+        );
+        if data.is_empty() {
+            // A new leader's first entry.
+            self.end_unchanged(position, Outcome::Done(Answer::Ok), None);
+        } else {
+            let command = Command::decode(data).map_err(|error| StoreError::Entry {
+                shard,
+                index: entry.index,
+                reason: error.to_string(),
+            })?;
+            self.command(position, command)?;
+        }
+        (self.applied.index, self.applied.term) = position;
+        Ok(())
+    }
+
+    #[cold]
+    fn end_unchanged(&mut self, entry: (Index, Term), outcome: Outcome, moved: Option<Box<(Address, Op)>>) {
+        self.results.push(CommandResult {
+            entry,
+            outcome,
+            moved,
+            changed: Some(Vec::new()),
+        });
+    }
+
+    #[inline]
+    pub(super) fn command(&mut self, entry: (Index, Term), command: Command) -> Result<(), EngineError> {
+        // T1: the shard's time never goes back, even if a leader did not know the newest stamp.
+        self.applied.stamp_ms = self.applied.stamp_ms.max(command.stamp_ms);
+        // If the address is gone, the leader proposed the entry before it had applied a split.
+        let gone = model::address_of_op(&command.op).filter(|address| !self.descriptor.has(address));
+        if let Some(address) =
+            gone.or_else(|| self.descriptor.gave_away(|| model::wholes::of_op(&command.op)))
+        {
+            // The outcome is replaced when the write is answered.
+            self.end_unchanged(entry, Outcome::Busy, Some(Box::new((address, command.op))));
+            return Ok(());
+        }
+        self.state.begin_command(entry, self.applied.stamp_ms, &command);
+        let flushes = self.dropped.len();
+        let journal = (self.is_tracked || self.state.has_converted).then(|| self.state.txn.begin_journal());
+        let outcome = self.once(&command)?;
+        let changed = match journal {
+            Some(begun) if matches!(command.op, Op::Convert { .. }) => {
+                // Its key holds what it held before.
+                self.state.txn.end_journal(begun);
+                Some(Vec::new())
+            }
+            Some(begun) => self
+                .state
+                .changed_keys(&self.descriptor, begun)?
+                .filter(|_| self.dropped.len() == flushes),
+            None => None,
+        };
+        self.results.push(CommandResult {
+            entry,
+            outcome,
+            moved: None,
+            changed,
+        });
+        Ok(())
+    }
+
+    /// A write under a session runs only if it has not run before (S4).
+    fn once(&mut self, command: &Command) -> Result<Outcome, EngineError> {
+        let Some(write) = command.session.filter(|_| !model::is_never_recorded(&command.op)) else {
+            return self.op(command).map(Outcome::Done);
+        };
+        let (space, stamp_ms) = (self.descriptor.sessions, self.applied.stamp_ms);
+        let get = |key: &[u8]| self.state.txn.get(key);
+        match sessions::standing(get, space, &self.sessions, stamp_ms, &write, &command.op)? {
+            Standing::Settled(outcome) => Ok(outcome),
+            Standing::New(place) => {
+                let answer = self.op(command)?;
+                let (txn, address) = (&mut self.state.txn, model::address_of_op(&command.op));
+                sessions::record(txn, space, &mut self.sessions, place, &write, address, &answer);
+                Ok(Outcome::Done(answer))
+            }
+        }
+    }
+
+    /// Applies what concerns the spaces and the sessions of a shard, and leaves the rest to its model.
+    fn op(&mut self, command: &Command) -> Result<Answer, EngineError> {
+        let txn = &mut self.state.txn;
+        match &command.op {
+            Op::Flush => self.flush(),
+            Op::Prepare(prepare) => {
+                return prepared::put(txn, &self.descriptor, &self.sessions, self.applied, prepare);
+            }
+            Op::Finish(finish) => return self.finish_batch(finish),
+            Op::ExpireSessions { clients } => {
+                self.state.notes.push(Note::ExpiredSessions);
+                let space = self.descriptor.sessions;
+                return sessions::expire(txn, space, &mut self.sessions, clients).map(Answer::Int);
+            }
+            Op::ForgetSessions { slot } => {
+                let are_left = self.forget_sessions(command)?;
+                let next = if are_left {
+                    *slot
+                } else {
+                    self.descriptor.span.slots().end
+                };
+                return Ok(Answer::Int(next.into()));
+            }
+            Op::ForgetSessionsAt(address) => {
+                let are_left = self.forget_sessions(command)?;
+                let next = if are_left {
+                    address
+                } else {
+                    self.descriptor.span.end()
+                };
+                return Ok(next.key().cloned().map_or(Answer::Nil, Answer::Bulk));
+            }
+            _ => {}
+        }
+        self.model
+            .apply(&mut self.state, &self.descriptor, self.applied.stamp_ms, command)
+    }
+
+    /// Switches the data to an empty space.
+    #[inline(never)]
+    fn flush(&mut self) {
+        self.dropped.push(self.descriptor.spaces());
+        let descriptor = self.descriptor.to_mut();
+        (descriptor.space, descriptor.is_shared) = (self.spaces.take(), false);
+    }
+
+    #[inline(never)]
+    fn finish_batch(&mut self, finish: &Finish) -> Result<Answer, EngineError> {
+        if let Some(prepare) = prepared::take(&mut self.state.txn, &self.descriptor, finish)? {
+            if prepare.flushes {
+                self.flush();
+            }
+            let (sessions, stamp_ms) = (&mut self.sessions, self.applied.stamp_ms);
+            self.model
+                .commit(&mut self.state, &self.descriptor, sessions, stamp_ms, prepare)?;
+        }
+        Ok(Answer::Ok)
+    }
+
+    /// Forgets sessions that were opened until now. Returns whether some are left.
+    fn forget_sessions(&mut self, command: &Command) -> Result<bool, EngineError> {
+        // Not the shard's time, which a wrong clock may have driven ahead of the sessions to come.
+        let now_ms = command.wall_ms().unwrap_or(self.applied.stamp_ms);
+        let space = self.descriptor.sessions;
+        sessions::forget_through(&mut self.state.txn, space, &mut self.sessions, now_ms)
+    }
+}

@@ -1,0 +1,95 @@
+//! Forgets old sessions (S3), on the leader, through the log and in bounded batches.
+
+use quorate_model_common::sessions;
+use quorate_proto::Op;
+use quorate_request::{HELD_MAX, opened_ms};
+use quorate_storage::engine::Engine;
+
+use super::Replica;
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::time::{NothingDue, Times};
+
+/// Sessions, and roughly the answers, that one entry removes (S3).
+const EXPIRED_SESSIONS_MAX: usize = 1024;
+const EXPIRED_ANSWERS_MAX: usize = 2 * HELD_MAX;
+/// Milliseconds after which old sessions are searched again in any case. A client chooses the opening time of its
+/// session, so a new one may be older than all others.
+const SEARCH_AFTER_MS: u64 = 10_000;
+
+impl Replica {
+    /// When the oldest session ends. If that is not known, the next tick looks it up.
+    pub(super) fn next_forgetting_ms(&mut self) -> Option<u64> {
+        match self.forgetting.first_end {
+            _ if self.sessions.sessions == 0 => Some(u64::MAX),
+            Some((index, end_ms)) if index == self.applied.index => Some(end_ms),
+            _ => {
+                self.forgetting.none_due = None;
+                None
+            }
+        }
+    }
+
+    /// S3: proposes to forget sessions that are too old, or the oldest ones if there are too many.
+    pub(crate) fn expire_sessions<E: Engine>(
+        &mut self,
+        host: &mut Host<E>,
+        times: Times,
+        now_ms: u64,
+    ) -> Result<(), StoreError> {
+        let totals = &self.sessions;
+        if totals.sessions == 0
+            || !self.serves()
+            || self.forgetting.is_under_way
+            || self.raft.transferring_to().is_some()
+        {
+            return Ok(());
+        }
+        let space = self.descriptor.sessions;
+        let young_since_ms = now_ms.saturating_sub(host.options.session_ttl_ms);
+        let too_many = totals.sessions.saturating_sub(host.options.sessions_max) as usize;
+        let too_large = totals.bytes.saturating_sub(host.options.session_bytes_max);
+        let is_old = move |client: u128| opened_ms(client) < young_since_ms;
+        let has_room = too_many == 0 && too_large == 0;
+        let now = NothingDue {
+            term: self.raft.term(),
+            space,
+            until_ms: now_ms,
+        };
+        if has_room && now.is_covered_by(self.forgetting.none_due) && !self.forgetting.search.is_under_way() {
+            return Ok(());
+        }
+        let (index, ttl_ms) = (self.applied.index, host.options.session_ttl_ms);
+        let found = self.forgetting.search.run(host, move |rows| {
+            // Usually it is enough to look at the oldest session.
+            let first = sessions::oldest(rows, space, 1, 1)?
+                .first()
+                .map(|oldest| oldest.client);
+            let last_ms = first.map_or(now_ms, opened_ms).saturating_add(ttl_ms);
+            let (mut clients, mut freed) = (Vec::new(), 0);
+            if !has_room || first.is_some_and(is_old) {
+                for oldest in sessions::oldest(rows, space, EXPIRED_SESSIONS_MAX, EXPIRED_ANSWERS_MAX)? {
+                    if clients.len() >= too_many && freed >= too_large && !is_old(oldest.client) {
+                        break;
+                    }
+                    freed += oldest.bytes;
+                    clients.push(oldest.client);
+                }
+            }
+            Ok((index, last_ms.saturating_add(1), clients))
+        })?;
+        match found {
+            None => {}
+            Some((index, end_ms, clients)) if clients.is_empty() => {
+                let until_ms = end_ms.min(now_ms.saturating_add(SEARCH_AFTER_MS));
+                self.forgetting.none_due = Some(NothingDue { until_ms, ..now });
+                self.forgetting.first_end = Some((index, end_ms));
+            }
+            Some((.., clients)) => {
+                self.forgetting.is_under_way = true;
+                self.take_sweep(host, times, Op::ExpireSessions { clients });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,477 @@
+//! One shard's replica: its consensus core, its applied state, and the requests that wait for either.
+//!
+//! | file | duty |
+//! | --- | --- |
+//! | `writes` | takes and proposes writes, until their outcome is known |
+//! | `bundle` | gathers plain SETs into one entry |
+//! | `reads` | lets reads wait for a quorum's confirmation, or for an index to be applied (rules R) |
+//! | `persist` | hands the core's work to the log, and tracks what log GC may remove |
+//! | `backlog` | committed entries that wait |
+//! | `execute`, `dividing` | make the rows of entries and of splits, on any thread |
+//! | `beside`, `fetched` | have jobs do that (rules A) |
+//! | `apply` | lets the result take effect |
+//! | `held` | lends the model what it needs, and sends back the requests that it has held |
+//! | `stage` | whether the replica takes part, and what it waits for if not |
+//! | `transitions` | the steps from one stage to the next, and splits |
+//! | `steps` | the next step from the present members to the wanted ones (rules M) |
+//! | `lease` | when a leader may answer alone, when a vote must be refused (rules L) |
+//! | `forgetting` | forgets old sessions (S3) |
+//! | `lag` | whether it and its followers keep up with the log |
+//! | `rest` | whether it has anything to do, or may sleep (rules Z) |
+//! | `changing` | splits and changes of members that are under way |
+//! | `consensus` | sets up the consensus core |
+//! | `size`, `load`, `members` | what is reported about the shard |
+
+pub(crate) mod apply;
+pub(crate) mod backlog;
+pub(crate) mod beside;
+mod bundle;
+pub(crate) mod changing;
+pub(crate) mod consensus;
+pub(crate) mod dividing;
+pub(crate) mod execute;
+pub(crate) mod fetched;
+mod forgetting;
+mod held;
+mod lag;
+pub(crate) mod lease;
+pub(crate) mod load;
+pub(crate) mod members;
+mod persist;
+mod reads;
+mod rest;
+pub(crate) mod size;
+pub(crate) mod stage;
+pub(crate) mod steps;
+mod transitions;
+mod writes;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_member::Member;
+use quorate_model_common::Space;
+use quorate_proto::{Membership, SessionTotals, ShardInfo, SnapshotHeader, Wholes};
+use quorate_raft::{Index, ReplicaId, Role, Term};
+use quorate_storage::StoreId;
+use quorate_storage::engine::{BatchSeq, Engine};
+
+use crate::host::Host;
+use crate::model::Model;
+use crate::model::wholes::GivenUp;
+use crate::outage::Outage;
+use crate::pending::search::Search;
+use crate::pending::waiters::{Bundle, NewWrite, PendingRead, PendingWrite, Waiter};
+use crate::records::descriptor::{Applied, Descriptor};
+use crate::records::forced::Forced;
+use crate::replica::backlog::Backlog;
+use crate::replica::changing::Changing;
+use crate::replica::lag::Lag;
+use crate::replica::lease::Lease;
+use crate::replica::load::ShardLoad;
+use crate::replica::size::Size;
+use crate::replica::stage::{Stage, Untrusted};
+use crate::time::NothingDue;
+
+/// Writes that are being proposed or applied.
+#[derive(Default)]
+struct Writes {
+    /// The commands of this turn, which the core does not have yet.
+    payloads: Vec<Bytes>,
+    new: Vec<NewWrite>,
+    bundle: Bundle,
+    /// Proposed writes by index and term. An index alone is not enough: a replica that lost the end of its log and
+    /// leads again may propose at an index at which an older write still waits.
+    pending: BTreeMap<(Index, Term), PendingWrite>,
+    /// The highest stamp of a proposal (T1).
+    stamp_ms: u64,
+}
+
+/// What a leader knows about the end of sessions (S3).
+#[derive(Default)]
+struct Forgetting {
+    /// Whether it has proposed to forget some.
+    is_under_way: bool,
+    none_due: Option<NothingDue>,
+    /// Finds, at an applied index, when the oldest session ends and which are to be forgotten.
+    search: Search<(Index, u64, Vec<u128>)>,
+    /// The applied index at the last search that found none to forget, and when the oldest one ends.
+    first_end: Option<(Index, u64)>,
+}
+
+/// How much of the log the engine no longer needs.
+struct Stored {
+    /// The applied index that is durable in the engine. Log GC may remove entries up to it.
+    durable: Index,
+    /// The next value of `durable`, once this batch is durable.
+    requested: Option<(BatchSeq, Index)>,
+    bytes_since_durable: u64,
+    /// Ticks since it last applied an entry or lacked a connection to a member.
+    idle_ticks: u64,
+}
+
+/// For how long it has had nothing to do (Z1).
+#[derive(Default)]
+struct Rest {
+    /// How the replica stood at its last tick.
+    mark: Mark,
+    /// Ticks for which it has stood so, and was idle.
+    ticks: u64,
+    is_asleep: bool,
+}
+
+/// Each request and each election changes it.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+struct Mark {
+    position: (Term, Index),
+    leader: Option<ReplicaId>,
+    served: u64,
+}
+
+/// What a replica must know if the shard loses its majority.
+#[derive(Default)]
+pub(crate) struct RecoveryState {
+    /// Set if this replica once became the only member.
+    pub(crate) forced: Option<Forced>,
+    /// The highest log index that a leader has named.
+    pub(crate) heard_index: Option<Index>,
+    /// The newest membership that other stores have reported, and its version.
+    pub(crate) newer: Option<(u64, Membership)>,
+}
+
+/// Other parts change it through methods only: its own, or those of the parts that it shows them.
+pub(crate) struct Replica {
+    /// Its place in `Shards`.
+    at: usize,
+    pub(crate) raft: Member<PendingRead>,
+    descriptor: Descriptor,
+    applied: Applied,
+    /// The totals of its session table (S3).
+    sessions: SessionTotals,
+    pub(crate) model: Model,
+    pub(crate) backlog: Backlog,
+    forgetting: Forgetting,
+    stage: Stage,
+    /// Set while it catches up after its log was damaged: it does not vote (P3).
+    untrusted: Option<Untrusted>,
+    /// Reads the mark of an earlier attempt to rebuild it (P3).
+    pub(crate) earlier_mark: Search<Option<Term>>,
+    /// Reads which databases a forced recovery makes it give up, for an applied index and the databases that were named.
+    pub(crate) giving_up: Search<((Index, Wholes), GivenUp)>,
+    pub(crate) lease: Lease,
+    /// The last term in which it has given a read index to a follower (R5).
+    shares_reads_in: Term,
+    /// The stores of replicas that this one does not know as members. A configuration takes effect when it is applied,
+    /// and messages of new members may come earlier.
+    addresses: BTreeMap<ReplicaId, StoreId>,
+    writes: Writes,
+    log: Stored,
+    pub(crate) changing: Changing,
+    pub(crate) size: Size,
+    pub(crate) load: ShardLoad,
+    recovery: RecoveryState,
+    rest: Rest,
+    pub(crate) lag: Lag,
+    /// Set while no leader of the shard can be reached.
+    outage: Option<Outage>,
+    /// The leader and role at the end of the last turn.
+    seen: (Option<ReplicaId>, Role),
+    /// Whether it is listed for the next turn.
+    dirty: bool,
+}
+
+impl Replica {
+    pub(crate) fn new(
+        raft: Member<PendingRead>,
+        descriptor: Descriptor,
+        applied: Applied,
+        sessions: SessionTotals,
+    ) -> Self {
+        Self {
+            at: 0,
+            log: Stored {
+                durable: applied.index,
+                requested: None,
+                bytes_since_durable: 0,
+                idle_ticks: 0,
+            },
+            writes: Writes {
+                stamp_ms: applied.stamp_ms,
+                ..Writes::default()
+            },
+            model: Model::of(&descriptor, applied),
+            backlog: Backlog::default(),
+            forgetting: Forgetting::default(),
+            raft,
+            descriptor,
+            applied,
+            sessions,
+            stage: Stage::Serving,
+            untrusted: None,
+            earlier_mark: Search::default(),
+            giving_up: Search::default(),
+            lease: Lease::default(),
+            shares_reads_in: Term(0),
+            addresses: BTreeMap::new(),
+
+            changing: Changing::default(),
+            size: Size::default(),
+            load: ShardLoad::default(),
+            recovery: RecoveryState::default(),
+            rest: Rest::default(),
+            lag: Lag::default(),
+            outage: None,
+            seen: (None, Role::Follower),
+            dirty: false,
+        }
+    }
+
+    pub(crate) fn at(&self) -> usize {
+        self.at
+    }
+
+    pub(crate) fn descriptor(&self) -> &Descriptor {
+        &self.descriptor
+    }
+
+    pub(crate) fn applied(&self) -> Applied {
+        self.applied
+    }
+
+    pub(crate) fn sessions(&self) -> SessionTotals {
+        self.sessions
+    }
+
+    /// Replaces its state by a snapshot. Returns the waiters of the writes that the snapshot skips: their outcome can
+    /// no longer be known here.
+    pub(crate) fn take_over(
+        &mut self,
+        space: Space,
+        header: SnapshotHeader,
+        sessions: SessionTotals,
+        given_away: Wholes,
+    ) -> Vec<Waiter> {
+        assert!(
+            self.backlog.is_empty(),
+            "the core takes no snapshot while entries are being applied"
+        );
+        let SnapshotHeader { meta, .. } = header;
+        self.descriptor = Descriptor {
+            shard: self.descriptor.shard,
+            replica: self.descriptor.replica,
+            span: header.span,
+            epoch: header.epoch,
+            conf_state: meta.conf_state,
+            membership: header.membership,
+            space,
+            sessions: space,
+            is_shared: false,
+            is_new: false,
+            given_away,
+        };
+        self.sessions = sessions;
+        assert!(
+            self.applied.index < meta.index,
+            "shard {}: snapshot at {} would undo what is applied up to {}",
+            self.descriptor.shard,
+            meta.index,
+            self.applied.index
+        );
+        self.applied.index = meta.index;
+        self.applied.term = meta.term;
+        self.applied.stamp_ms = self.applied.stamp_ms.max(header.stamp_ms);
+        self.model.snapshot_installed(&self.descriptor, self.applied);
+        self.lag.snapshot_installed();
+        self.skip_writes(meta.index)
+    }
+
+    /// An opening time that the shard accepts for a session (S1, S3).
+    pub(crate) fn session_ms(&self) -> u64 {
+        let forgotten_ms = self.sessions.expired_through_ms;
+        self.applied.stamp_ms.max(forgotten_ms.saturating_add(1))
+    }
+
+    /// The shard as this replica has applied it; `None` before its first snapshot.
+    pub(crate) fn info(&self) -> Option<ShardInfo> {
+        let descriptor = &self.descriptor;
+        self.is_initialized().then(|| ShardInfo {
+            shard: descriptor.shard,
+            span: descriptor.span.clone(),
+            epoch: descriptor.epoch,
+            membership: steps::reported(&descriptor.conf_state, &descriptor.membership),
+            leader: self.leader_store(),
+            term: self.raft.term(),
+            session_ms: self.session_ms(),
+        })
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.raft.role() == Role::Leader
+    }
+
+    /// Whether it may take requests as the leader.
+    pub(crate) fn serves(&self) -> bool {
+        self.is_leader() && !self.is_being_rebuilt()
+    }
+
+    /// Whether it takes part in consensus (P3, P4).
+    pub(crate) fn takes_part(&self) -> bool {
+        self.stage.takes_part()
+    }
+
+    /// Whether its data was damaged and it does not vote yet (P3).
+    pub(crate) fn is_being_rebuilt(&self) -> bool {
+        self.untrusted.is_some() || matches!(self.stage, Stage::Asking(_) | Stage::StartingOver)
+    }
+
+    /// Whether the engine has a snapshot to which the log is not yet reset (P5).
+    pub(crate) fn is_installing(&self) -> bool {
+        self.stage.is_installing()
+    }
+
+    /// Whether it has had the shard's state, from the beginning or by a snapshot.
+    pub(crate) fn is_initialized(&self) -> bool {
+        self.applied.index > Index(0)
+    }
+
+    /// The store of a replica, if known.
+    pub(crate) fn address_of(&self, replica: ReplicaId) -> Option<StoreId> {
+        self.descriptor
+            .store_of(replica)
+            .or_else(|| self.addresses.get(&replica).copied())
+    }
+
+    /// The other voters and their stores; in a joint configuration those of the incoming half. They could lead.
+    pub(crate) fn other_voters(&self) -> impl Iterator<Item = (ReplicaId, StoreId)> + '_ {
+        let descriptor = &self.descriptor;
+        let members = descriptor.membership.members.iter().copied();
+        members.filter(|(id, _)| *id != descriptor.replica && descriptor.conf_state.voters.contains(id))
+    }
+
+    /// The stores that may know more about the shard.
+    pub(crate) fn stores_to_ask(&self) -> Vec<StoreId> {
+        let members = self.descriptor.membership.members.iter().copied();
+        let known = members.chain(self.addresses.iter().map(|(id, store)| (*id, *store)));
+        let own = self.descriptor.replica;
+        let mut stores: Vec<StoreId> = known.filter(|(id, _)| *id != own).map(|(_, on)| on).collect();
+        stores.sort_unstable();
+        stores.dedup();
+        stores
+    }
+
+    /// Whether it has proposed a split in this term that it has not applied yet. Splits of earlier terms come before
+    /// the term's first entry.
+    pub(crate) fn is_splitting(&self) -> bool {
+        self.changing
+            .proposed_split()
+            .is_some_and(|(term, index)| term == self.raft.term() && index > self.applied.index)
+    }
+
+    /// Whether it may answer reads without a round now (L1). L3: not before it has applied an entry of its term, and
+    /// not between proposing and applying a split.
+    pub(crate) fn holds_lease(&self, lease_us: u64, now_us: u64) -> bool {
+        let term = self.raft.term();
+        !self.is_splitting() && self.applied.term == term && self.lease.holds(term, lease_us, now_us)
+    }
+
+    pub(crate) fn leader_store(&self) -> Option<StoreId> {
+        self.raft.leader().and_then(|leader| self.address_of(leader))
+    }
+
+    pub(crate) fn stage(&self) -> &Stage {
+        &self.stage
+    }
+
+    pub(crate) fn untrusted(&self) -> Option<Untrusted> {
+        self.untrusted
+    }
+
+    pub(crate) fn recovery(&self) -> &RecoveryState {
+        &self.recovery
+    }
+
+    /// The newest membership that other stores have reported and its version, if this replica has not applied it.
+    pub(crate) fn newer_membership(&self) -> Option<&(u64, Membership)> {
+        let newer = self.recovery.newer.as_ref();
+        newer.filter(|(conf_ver, _)| *conf_ver > self.descriptor.epoch.conf_ver)
+    }
+
+    pub(crate) fn outage(&self) -> Option<Outage> {
+        self.outage
+    }
+
+    pub(crate) fn note_outage(&mut self, outage: Option<Outage>) {
+        self.outage = outage;
+    }
+
+    /// Keeps the stores of replicas that may not be members yet.
+    pub(crate) fn note_addresses(&mut self, addresses: impl IntoIterator<Item = (ReplicaId, StoreId)>) {
+        self.addresses.extend(addresses);
+    }
+
+    /// A message has named this index of the log.
+    pub(crate) fn note_index(&mut self, named: Option<Index>) {
+        self.recovery.heard_index = self.recovery.heard_index.max(named);
+    }
+
+    /// Takes another store's report on the shard's members, which may be newer than what this replica has applied.
+    pub(crate) fn note_membership(&mut self, conf_ver: u64, membership: Membership) {
+        let newer = &mut self.recovery.newer;
+        if newer.as_ref().is_none_or(|(known, _)| *known < conf_ver) {
+            *newer = Some((conf_ver, membership));
+        }
+    }
+
+    /// The sweeps that it has proposed may never be applied.
+    pub(crate) fn forget_sweeps(&mut self) {
+        self.forgetting.is_under_way = false;
+        self.forgetting.search = Search::default();
+        self.model.proposals_failed();
+    }
+
+    /// Whether the core has work, or its leader or role has changed since the last turn.
+    pub(crate) fn needs_turn(&self) -> bool {
+        self.raft.has_ready() || self.seen != (self.raft.leader(), self.raft.role())
+    }
+
+    /// Returns the leader and role at the end of the turn before.
+    pub(crate) fn end_turn(&mut self) -> (Option<ReplicaId>, Role) {
+        std::mem::replace(&mut self.seen, (self.raft.leader(), self.raft.role()))
+    }
+
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.dirty
+    }
+
+    /// Lists it for the next turn.
+    pub(crate) fn mark_dirty<E: Engine>(&mut self, host: &mut Host<E>) {
+        if !self.dirty {
+            self.dirty = true;
+            host.turn.list(self.at);
+        }
+    }
+
+    pub(crate) fn set_dirty(&mut self, dirty: bool) {
+        self.dirty = dirty;
+    }
+
+    pub(crate) fn place_at(&mut self, at: usize) {
+        self.at = at;
+    }
+
+    /// Asserts the order of its log positions.
+    pub(crate) fn validate(&self) {
+        let log = self.raft.log();
+        assert!(
+            log.base().0 <= self.log.durable
+                && self.applied.index <= self.raft.commit()
+                && self.raft.commit() <= self.raft.last_index(),
+            "shard {}: base {} <= applied {} <= commit {} <= last {} does not hold",
+            self.descriptor.shard,
+            log.base().0,
+            self.applied.index,
+            self.raft.commit(),
+            self.raft.last_index()
+        );
+    }
+}

@@ -1,0 +1,38 @@
+//! The size of a shard, as far as its leader has counted it.
+
+use quorate_model_common::Space;
+
+/// The size of a shard.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Size {
+    /// The bytes of the last count, with the shard's version and data space at that time.
+    counted: Option<(u64, (u64, Space))>,
+    /// Bytes of entries that were applied since then.
+    written: u64,
+}
+
+impl Size {
+    pub(crate) fn counted(&self) -> Option<(u64, (u64, Space))> {
+        self.counted
+    }
+
+    pub(crate) fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// Adds the bytes of an applied entry.
+    pub(crate) fn grow(&mut self, bytes: u64) {
+        self.written = self.written.saturating_add(bytes);
+    }
+
+    /// A count has ended, which began when `written` bytes had been applied.
+    pub(crate) fn note_count(&mut self, bytes: u64, of: (u64, Space), written: u64) {
+        self.counted = Some((bytes, of));
+        self.written -= written;
+    }
+
+    /// Bytes of keys and values, roughly.
+    pub(crate) fn bytes(&self) -> Option<u64> {
+        self.counted.map(|(bytes, _)| bytes.saturating_add(self.written))
+    }
+}

@@ -1,0 +1,46 @@
+//! Cuts a view of a shard into chunks.
+
+use bytes::Bytes;
+use quorate_model_common::{Exported, Spaces};
+use quorate_proto::encode_pair;
+use quorate_request::Span;
+use quorate_storage::engine::{EngineError, View};
+
+use crate::model;
+
+/// The content of a chunk.
+pub(super) struct Cut {
+    /// The key behind which it begins.
+    pub(super) after: Option<Bytes>,
+    pub(super) pairs: Bytes,
+    pub(super) crc: u32,
+    /// The same of the next one, if there is one.
+    pub(super) more: Option<Bytes>,
+}
+
+/// Chunks of about `bytes` each, until they have as much as `count` such ones.
+pub(super) fn cut(
+    view: &impl View,
+    (spaces, span): (Spaces, &Span),
+    mut after: Option<Bytes>,
+    (count, bytes): (usize, usize),
+) -> Result<Vec<Cut>, EngineError> {
+    let (mut cuts, mut total) = (Vec::new(), 0);
+    loop {
+        let Exported { pairs, more } = model::export(view, spaces, span, after.as_deref(), bytes)?;
+        let mut encoded = Vec::new();
+        for (key, value) in &pairs {
+            encode_pair(&mut encoded, key, value);
+        }
+        total += encoded.len().max(bytes);
+        cuts.push(Cut {
+            after: std::mem::replace(&mut after, more.clone()),
+            crc: crc32c::crc32c(&encoded),
+            pairs: encoded.into(),
+            more,
+        });
+        if after.is_none() || total >= count.saturating_mul(bytes) {
+            return Ok(cuts);
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! Receives snapshots: stages the chunks in a space of their own, and installs the whole by one batch (P5).
+//!
+//! Nothing refers to the staging space. After the last chunk, the core steps the snapshot message. If it accepts the
+//! snapshot, one batch switches the shard to the new space. When that is durable the log is reset, and only then is the
+//! snapshot acknowledged. If the connection breaks, the staged chunks stay, and the sender continues behind them.
+
+use bytes::Bytes;
+use quorate_model_common::{Space, sessions};
+use quorate_proto::{
+    CLUSTER_VERSION_MIN, Feature, OnDemand, Outcome, PeerMessage, SnapshotAck, SnapshotChunk, UnknownReason,
+    decode_pairs,
+};
+use quorate_raft::{AppendWork, Message, MessageBody, Snapshot};
+use quorate_request::Span;
+use quorate_storage::engine::{Engine, Pair};
+use quorate_storage::{ShardId, StoreId};
+
+use super::excerpt::Excerpt;
+use super::state::{Receiving, Snapshots};
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::host::durability::Next;
+use crate::model;
+use crate::replica::Replica;
+use crate::shards::Shards;
+use crate::time::Times;
+
+/// Ticks without progress after which sender and receiver give a snapshot up. The core then starts another one.
+pub(super) const STALL_TICKS: u64 = 200;
+
+impl<E: Engine> Snapshots<E> {
+    /// Gives up all snapshots of a shard whose replica was removed.
+    pub(crate) fn forget(&mut self, host: &mut Host<E>, shard: ShardId) {
+        self.sending.retain(|(of, _), _| *of != shard);
+        self.delegated.retain(|(of, _), _| *of != shard);
+        self.waiting.retain(|(of, _), _| *of != shard);
+        self.discard(host, shard);
+    }
+
+    fn discard(&mut self, host: &mut Host<E>, shard: ShardId) {
+        if let Some(receiving) = self.receiving.remove(&shard) {
+            host.roster().lock().release(shard);
+            let last = host.engine.last_batch();
+            host.drop_spaces(last, shard, receiving.space.into(), &receiving.header.span);
+        }
+    }
+
+    /// Discards snapshots that the sender has given up, or the core has refused.
+    pub(super) fn receiving_tick(&mut self, host: &mut Host<E>, shards: &mut Shards) {
+        let abandoned: Vec<_> = self
+            .receiving
+            .iter()
+            .filter(|(_, r)| !r.complete && host.ticks() >= r.last_chunk_tick + STALL_TICKS)
+            .map(|(shard, _)| *shard)
+            .collect();
+        for shard in abandoned {
+            self.discard(host, shard);
+        }
+        // The core has stepped a complete snapshot and did not accept it: it was too old.
+        let refused: Vec<_> = self
+            .receiving
+            .iter()
+            .filter(|(shard, r)| {
+                r.complete
+                    && shards.find(**shard).is_none_or(|at| {
+                        let replica = &shards[at];
+                        !replica.is_installing() && !replica.raft.has_ready()
+                    })
+            })
+            .map(|(shard, _)| *shard)
+            .collect();
+        for shard in refused {
+            self.discard(host, shard);
+        }
+    }
+
+    /// Takes a chunk of a snapshot for a replica here. Steps the snapshot into the core after the last one.
+    pub(crate) fn chunk(
+        &mut self,
+        host: &mut Host<E>,
+        shards: &mut Shards,
+        times: Times,
+        from: StoreId,
+        chunk: SnapshotChunk,
+    ) -> Result<(), StoreError> {
+        let Some(at) = shards.find(chunk.shard) else {
+            return Ok(());
+        };
+        let replica = &shards[at];
+        if chunk.to != replica.descriptor().replica
+            || replica.address_of(chunk.from).is_some_and(|store| store != from)
+            || !replica.takes_part()
+        {
+            return Ok(());
+        }
+        // P4: after a crash, a replica with data and without records in the log would count as damaged.
+        let is_early = chunk.last && host.awaits_first_records(chunk.shard);
+        // A2: the core would refuse the snapshot, and all of it would be sent again.
+        let is_early = is_early || chunk.last && !replica.backlog.is_empty();
+        // The engine's memory is bounded. A chunk that is dropped gets no acknowledgement, so it is sent again.
+        if is_early || host.engine.is_behind() {
+            host.counters.snapshot_chunks_put_off += 1;
+            return Ok(());
+        }
+        let (shard, header) = (chunk.shard, &chunk.header);
+        let is_old = header.meta.index <= replica.raft.commit() || header.term < replica.raft.term();
+        let fits = range_fits(host, replica, &header.span);
+        // The core may have accepted a complete snapshot and not said so yet, so no other one replaces it.
+        let is_taken = self
+            .receiving
+            .get(&shard)
+            .is_some_and(|r| r.complete && !r.is_of(&chunk));
+        if is_old || !fits || is_taken || replica.is_installing() {
+            if is_old && chunk.seq == 0 {
+                // The core's response tells the leader how far this replica is.
+                step_snapshot(host, shards, times, at, &chunk)?;
+            }
+            acknowledge(host, from, &chunk, None);
+            return Ok(());
+        }
+        if chunk.seq == 0 && self.receiving.get(&shard).is_none_or(|r| !r.is_of(&chunk)) {
+            self.begin_staging(host, &chunk);
+        }
+        let was_complete = self.is_complete(shard);
+        let mut next = self.stage(host, &chunk)?;
+        if !was_complete && self.is_complete(shard) {
+            // K2: until it is installed, no other replica may get the slots.
+            if replica.is_initialized() || host.roster().lock().claim(shard, &header.span) {
+                step_snapshot(host, shards, times, at, &chunk)?;
+            } else {
+                self.discard(host, shard);
+                next = None;
+            }
+        }
+        acknowledge(host, from, &chunk, next);
+        Ok(())
+    }
+
+    fn is_complete(&self, shard: ShardId) -> bool {
+        self.receiving.get(&shard).is_some_and(|r| r.complete)
+    }
+
+    fn begin_staging(&mut self, host: &mut Host<E>, chunk: &SnapshotChunk) {
+        self.discard(host, chunk.shard);
+        let receiving = Receiving {
+            id: chunk.id,
+            from: chunk.from,
+            space: host.spaces.take(),
+            header: chunk.header.clone(),
+            next_seq: 0,
+            complete: false,
+            excerpt: Excerpt::default(),
+            last_chunk_tick: host.ticks(),
+        };
+        self.receiving.insert(chunk.shard, receiving);
+    }
+
+    /// Stages a chunk if it is the next one. Returns the number of the next chunk, or `None` if the sender must start over.
+    fn stage(&mut self, host: &mut Host<E>, chunk: &SnapshotChunk) -> Result<Option<u32>, StoreError> {
+        let receiving = self.receiving.get_mut(&chunk.shard);
+        let Some(receiving) = receiving.filter(|r| r.is_of(chunk) && r.header == chunk.header) else {
+            return Ok(None);
+        };
+        // Any chunk shows that the sender is alive. It may have to wait before it continues.
+        receiving.last_chunk_tick = host.ticks();
+        if chunk.seq != receiving.next_seq || receiving.complete {
+            return Ok(Some(receiving.next_seq));
+        }
+        let Some(pairs) = pairs_in(receiving.space, chunk) else {
+            self.discard(host, chunk.shard);
+            return Ok(None);
+        };
+        receiving.excerpt.add(chunk.shard, receiving.space, &pairs);
+        receiving.next_seq += 1;
+        receiving.complete = chunk.last;
+        let next = receiving.next_seq;
+        let features = pairs
+            .iter()
+            .filter_map(|(key, value)| model::feature_of_pair(key, value));
+        let of_span = OnDemand::of(&chunk.header.span).map(Feature::of_key_space);
+        let newest = features.chain(of_span).map(|feature| feature.since()).max();
+        host.note_version(newest.unwrap_or(CLUSTER_VERSION_MIN))?;
+        host.engine.bulk_load(pairs)?;
+        Ok(Some(next))
+    }
+
+    /// Installs a snapshot that the core has accepted: the engine switches to the staged space in one batch. The log is
+    /// reset once that is durable (P5).
+    pub(crate) fn install(
+        &mut self,
+        host: &mut Host<E>,
+        shards: &mut Shards,
+        at: usize,
+        work: AppendWork,
+    ) -> Result<Excerpt, StoreError> {
+        let shard = shards[at].descriptor().shard;
+        let Some(snapshot) = &work.snapshot else {
+            unreachable!("shard {shard}: the work has no snapshot")
+        };
+        let staged = self
+            .receiving
+            .remove(&shard)
+            .filter(|r| r.complete && r.header.meta == snapshot.meta);
+        let Some(staged) = staged else {
+            unreachable!("shard {shard}: the core only sees snapshots whose data is staged")
+        };
+        let replica = &mut shards[at];
+        let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
+        let sessions = sessions::totals(&staged.excerpt, staged.space)?;
+        let given_away = model::wholes::given_away(&staged.excerpt, staged.space)?;
+        let skipped = replica.take_over(staged.space, staged.header, sessions, given_away);
+        let records = [replica.descriptor().record(), replica.applied().record(shard)];
+        let records = records.into_iter().map(|(key, value)| (key, Some(value)));
+        let batch = host.write(records.collect())?;
+        host.roster().lock().written(replica.descriptor());
+        let own = replica.descriptor().replica;
+        replica.begin_install(work);
+        host.durability.after_batch(batch, shard, Next::ResetLog(own));
+        host.drop_spaces(batch, shard, old, &span);
+        shards.refresh();
+        host.routes_changed();
+        for waiter in skipped {
+            host.answer(waiter, Outcome::Unknown(UnknownReason::Snapshot));
+        }
+        Ok(staged.excerpt)
+    }
+}
+
+/// Whether a replica may take a snapshot with this span. A replica that has state takes its own range, or what splits
+/// have left of it. One that has none takes any range that no other replica of the store has.
+fn range_fits<E: Engine>(host: &Host<E>, replica: &Replica, span: &Span) -> bool {
+    let descriptor = replica.descriptor();
+    if replica.is_initialized() {
+        return descriptor.span.covers(span);
+    }
+    host.roster().lock().is_free(descriptor.shard, span)
+}
+
+fn acknowledge<E: Engine>(host: &mut Host<E>, to: StoreId, chunk: &SnapshotChunk, next: Option<u32>) {
+    let ack = SnapshotAck {
+        shard: chunk.shard,
+        from: chunk.to,
+        to: chunk.from,
+        id: chunk.id,
+        next,
+        done: false,
+    };
+    host.send((to, PeerMessage::SnapshotAck(ack)));
+}
+
+/// The pairs of a chunk, with their keys in `space`; `None` if the chunk is damaged.
+fn pairs_in(space: Space, chunk: &SnapshotChunk) -> Option<Vec<Pair>> {
+    if crc32c::crc32c(&chunk.pairs) != chunk.crc {
+        return None;
+    }
+    let pairs = decode_pairs(chunk.pairs.clone());
+    let staged = pairs.map(|pair| {
+        let (key, value) = pair.ok()?;
+        Some((model::import_key(space, &key)?.into(), value))
+    });
+    staged.collect()
+}
+
+/// Steps the snapshot's message into the core. Its data is staged.
+fn step_snapshot<E: Engine>(
+    host: &mut Host<E>,
+    shards: &mut Shards,
+    times: Times,
+    at: usize,
+    chunk: &SnapshotChunk,
+) -> Result<(), StoreError> {
+    let replica = &mut shards[at];
+    let shard = replica.descriptor().shard;
+    let snapshot = Snapshot {
+        meta: chunk.header.meta.clone(),
+        data: Bytes::new(),
+    };
+    let leader = chunk.header.leader;
+    let message = Message {
+        from: leader,
+        to: chunk.to,
+        term: chunk.header.term,
+        body: MessageBody::Snapshot(Box::new(snapshot)),
+    };
+    replica.raft.step(message).map_err(StoreError::raft(shard))?;
+    if replica.raft.term() == chunk.header.term && replica.raft.leader() == Some(leader) {
+        // This counts as a message of the leader, but without a send time for its lease.
+        replica.lease.hear(chunk.header.term, 0, times.mono_us);
+    }
+    replica.mark_dirty(host);
+    Ok(())
+}

@@ -1,0 +1,331 @@
+//! Sends a snapshot, a consistent view of the shard, in checksummed chunks.
+//!
+//! `source` chooses the sender, which takes the view when it begins. A few chunks are in flight at a time, no faster
+//! than the store's rate limit. After a lost chunk or a broken connection the sender continues where it was: since the
+//! view does not change, the chunks come out the same. It starts over if the receiver has restarted and lost what it
+//! had staged, or if another replica leads.
+
+use bytes::Bytes;
+use quorate_member::Chunks;
+use quorate_model_common::Budgeted;
+use quorate_proto::{PeerMessage, SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotState};
+use quorate_raft::{ReplicaId, Term};
+use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::{ShardId, StoreId};
+
+use super::cutting::{Cut, cut};
+use super::receive::STALL_TICKS;
+use super::source::{REPORT_TICKS, follows, report};
+use super::state::{Requester, Sending, Snapshots};
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::pending::jobs::{JobKind, Wake};
+use crate::pending::search::Search;
+use crate::shards::Shards;
+
+/// Chunks sent and not yet acknowledged.
+const WINDOW: usize = 16;
+/// Chunks that are sent at once. Sending them takes the thread that drives Raft, so the rest follows with each
+/// acknowledgement and each tick.
+const BURST: usize = 2;
+/// Ticks without an acknowledgement after which the chunks in flight are sent again.
+const RESEND_TICKS: u64 = 20;
+/// A chunk with a large value takes longer. It gets one tick more for so many bytes.
+const SLOW_LINK_BYTES_PER_TICK: u64 = 16 << 10;
+/// Ticks without a chunk after which the receiver is told that more will come.
+const ALIVE_TICKS: u64 = 40;
+/// The number of the empty chunk that says so. No receiver waits for a chunk with this number.
+const ALIVE: u32 = u32::MAX;
+
+/// The chunk behind a key; `None` while a job reads it, with some that follow.
+fn next_cut<E: Engine>(
+    host: &mut Host<E>,
+    sending: &mut Sending<E::Snapshot>,
+    after: Option<Bytes>,
+    wake: Wake,
+) -> Result<Option<Cut>, EngineError> {
+    sending
+        .ahead
+        .extend(sending.cutting.take()?.into_iter().flatten());
+    // Otherwise earlier chunks are to be sent again.
+    if sending.ahead.front().is_some_and(|cut| cut.after == after) {
+        return Ok(sending.ahead.pop_front());
+    }
+    sending.ahead.clear();
+    if sending.cutting.is_under_way() {
+        return Ok(None);
+    }
+    let (spaces, span) = (sending.spaces, sending.header.span.clone());
+    let (rows, bytes) = (host.allowance.rows(), host.options.snapshot_chunk_bytes);
+    let view = Budgeted::new(&sending.view, rows);
+    let cuts = cut(&view, (spaces, &span), after.clone(), (1, bytes));
+    host.allowance.spend(rows - view.left());
+    if !cuts.as_ref().is_err_and(EngineError::is_postponed) {
+        return Ok(cuts?.pop());
+    }
+    let view = sending.view.clone();
+    let work = move || cut(&view, (spaces, &span), after, (WINDOW, bytes));
+    sending.cutting = Search::of(host.begin_job(JobKind::Background, wake, work));
+    Ok(None)
+}
+
+impl<E: Engine> Snapshots<E> {
+    /// Begins to send a snapshot to `peer`, as the leader of `term` or for a leader that has requested it.
+    pub(super) fn begin_sending(
+        &mut self,
+        host: &mut Host<E>,
+        shards: &mut Shards,
+        at: usize,
+        (peer, to): (ReplicaId, StoreId),
+        term: Term,
+        requester: Option<Requester>,
+    ) -> Result<(), StoreError> {
+        let replica = &shards[at];
+        let shard = replica.descriptor().shard;
+        self.last_id = self.last_id.wrapping_add(1);
+        host.counters.snapshots_begun += 1;
+        let meta = replica.raft.log().snapshot_meta().clone();
+        if let Some(Requester { request, .. }) = requester {
+            assert!(
+                meta.index >= request.index,
+                "shard {shard}: a snapshot at {} is fed where one at {} or later was asked for",
+                meta.index,
+                request.index
+            );
+        }
+        let header = SnapshotHeader {
+            meta,
+            term,
+            leader: requester.map_or(replica.descriptor().replica, |requester| requester.request.from),
+            epoch: replica.descriptor().epoch,
+            span: replica.descriptor().span.clone(),
+            stamp_ms: replica.applied().stamp_ms,
+            membership: replica.descriptor().membership.clone(),
+        };
+        let sending = Sending {
+            id: self.last_id,
+            to,
+            from: replica.descriptor().replica,
+            requester,
+            view: host.engine.snapshot(),
+            spaces: replica.descriptor().spaces(),
+            header,
+            chunks: Chunks::new(None, host.ticks()),
+            ahead: Default::default(),
+            cutting: Search::default(),
+            heard_at: host.ticks(),
+            travel_ticks: 0,
+        };
+        self.sending.insert((shard, peer), sending);
+        self.pump(host, shard, peer)
+    }
+
+    /// Sends chunks as far as the window and the rate allow.
+    pub(crate) fn pump(
+        &mut self,
+        host: &mut Host<E>,
+        shard: ShardId,
+        peer: ReplicaId,
+    ) -> Result<(), StoreError> {
+        let Some(sending) = self.sending.get_mut(&(shard, peer)) else {
+            return Ok(());
+        };
+        let window = WINDOW.min(sending.chunks.in_flight() + BURST);
+        while sending.chunks.in_flight() < window
+            && self.allowance > 0
+            && let Some((seq, after)) = sending.chunks.next()
+        {
+            let (after, wake) = (after.clone(), Wake::Snapshot(shard, peer));
+            let Some(Cut { pairs, crc, more, .. }) = next_cut(host, sending, after, wake)? else {
+                break;
+            };
+            let chunk = SnapshotChunk {
+                shard,
+                from: sending.from,
+                to: peer,
+                id: sending.id,
+                seq,
+                header: sending.header.clone(),
+                crc,
+                pairs,
+                last: more.is_none(),
+            };
+            if sending.chunks.in_flight() == 0 {
+                sending.travel_ticks = 0;
+            }
+            let travel_ticks = chunk.pairs.len() as u64 / SLOW_LINK_BYTES_PER_TICK;
+            sending.travel_ticks = sending.travel_ticks.max(travel_ticks);
+            host.counters.snapshot_bytes_sent += chunk.pairs.len() as u64;
+            if host.options.snapshot_bytes_per_second > 0 && !self.ignores_rate {
+                self.allowance -= chunk.pairs.len() as i64;
+            }
+            sending.chunks.sent(more.map(Some), host.ticks());
+            sending.heard_at = host.ticks();
+            host.send((sending.to, PeerMessage::SnapshotChunk(chunk)));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn ack(
+        &mut self,
+        host: &mut Host<E>,
+        shards: &mut Shards,
+        from: StoreId,
+        ack: SnapshotAck,
+    ) -> Result<(), StoreError> {
+        let key = (ack.shard, ack.from);
+        let Some(sending) = self
+            .sending
+            .get_mut(&key)
+            .filter(|s| s.id == ack.id && s.to == from)
+        else {
+            return Ok(());
+        };
+        match ack.next {
+            Some(next) if !ack.done => {
+                sending.chunks.arrived_before(next, host.ticks());
+                if sending.requester.is_some() && sending.chunks.is_done() {
+                    // The receiver reports the installation to the leader.
+                    self.end_sending(host, shards, key, true);
+                    return Ok(());
+                }
+                self.pump(host, ack.shard, ack.from)
+            }
+            _ => {
+                self.end_sending(host, shards, key, ack.done);
+                Ok(())
+            }
+        }
+    }
+
+    fn end_sending(&mut self, host: &mut Host<E>, shards: &mut Shards, key: (ShardId, ReplicaId), ok: bool) {
+        let requester = self.sending.remove(&key).and_then(|sending| sending.requester);
+        if let Some(requester) = requester {
+            host.counters.snapshots_fed += u64::from(ok);
+            let state = if ok {
+                SnapshotState::Delivered
+            } else {
+                SnapshotState::Refused
+            };
+            report(host, requester, state);
+            return;
+        }
+        host.counters.snapshots_sent += u64::from(ok);
+        if ok {
+            self.hold_log(key.0, key.1);
+        }
+        if let Some(at) = shards.find(key.0) {
+            shards[at].raft.report_snapshot(key.1, ok);
+            shards[at].mark_dirty(host);
+        }
+    }
+
+    /// Sends chunks again that may have been lost with the last connection to a store.
+    pub(crate) fn resume(&mut self, host: &mut Host<E>, store: StoreId) -> Result<(), StoreError> {
+        self.send_again(host, |sending, _| sending.to == store)
+    }
+
+    fn send_again(
+        &mut self,
+        host: &mut Host<E>,
+        which: impl Fn(&Sending<E::Snapshot>, u64) -> bool,
+    ) -> Result<(), StoreError> {
+        let mut again = Vec::new();
+        for (key, sending) in &mut self.sending {
+            let may_arrive = sending.chunks.in_flight() > 0 && host.peers.is_up(sending.to);
+            if may_arrive && which(sending, host.ticks()) {
+                host.counters.snapshot_chunks_resent += sending.chunks.rewind() as u64;
+                again.push(*key);
+            }
+        }
+        for (shard, peer) in again {
+            self.pump(host, shard, peer)?;
+        }
+        Ok(())
+    }
+
+    /// Tells receivers that more will come. After a large chunk, the rate limit may delay the next one for longer than
+    /// a receiver waits.
+    fn keep_receivers_waiting(&mut self, host: &mut Host<E>) {
+        for ((shard, peer), sending) in &mut self.sending {
+            let is_new = sending.chunks.next().is_some_and(|(seq, _)| seq == 0);
+            if host.ticks() < sending.heard_at + ALIVE_TICKS || is_new || sending.chunks.is_done() {
+                continue;
+            }
+            sending.heard_at = host.ticks();
+            let chunk = SnapshotChunk {
+                shard: *shard,
+                from: sending.from,
+                to: *peer,
+                id: sending.id,
+                seq: ALIVE,
+                header: sending.header.clone(),
+                crc: 0,
+                pairs: Bytes::new(),
+                last: false,
+            };
+            host.send((sending.to, PeerMessage::SnapshotChunk(chunk)));
+        }
+    }
+
+    /// Renews the allowance, ends snapshots that are done or stalled, and sends lost chunks again.
+    pub(super) fn sending_tick(&mut self, host: &mut Host<E>, shards: &mut Shards) -> Result<(), StoreError> {
+        let senders = 1 + host
+            .team
+            .others()
+            .iter()
+            .filter(|other| other.sends_snapshots)
+            .count() as u64;
+        let rate = host.options.snapshot_bytes_per_second / senders;
+        let each_tick = (u128::from(rate) * u128::from(host.options.tick_us)).div_ceil(1_000_000);
+        let each_tick = i64::try_from(each_tick).unwrap_or(i64::MAX).max(1);
+        self.allowance = self.allowance.saturating_add(each_tick).min(each_tick);
+        self.log_hold_tick(host, shards);
+        let ticks = host.ticks();
+        let over: Vec<_> = self
+            .sending
+            .iter()
+            .filter_map(|((shard, peer), sending)| {
+                let patience = STALL_TICKS + sending.travel_ticks;
+                let stalls = sending.chunks.is_stalled(patience, ticks);
+                if let Some(requester) = sending.requester {
+                    let given_up = stalls || !follows(shards, requester);
+                    return given_up.then_some(((*shard, *peer), false));
+                }
+                let leader = shards
+                    .find(*shard)
+                    .map(|at| &shards[at])
+                    .filter(|r| r.is_leader());
+                let progress = leader.and_then(|leader| leader.raft.progress(*peer));
+                let installed =
+                    progress.is_some_and(|progress| progress.matched >= sending.header.meta.index);
+                let given_up = leader.is_none() || stalls;
+                (installed || given_up).then_some(((*shard, *peer), installed))
+            })
+            .collect();
+        for (key, installed) in over {
+            self.end_sending(host, shards, key, installed);
+        }
+        if host.ticks().is_multiple_of(REPORT_TICKS) {
+            let requesters: Vec<Requester> = self
+                .sending
+                .values()
+                .filter_map(|sending| sending.requester)
+                .collect();
+            for requester in requesters {
+                report(host, requester, SnapshotState::Feeding);
+            }
+        }
+        self.send_again(host, |sending, ticks| {
+            let patience = RESEND_TICKS + sending.travel_ticks;
+            sending.chunks.may_be_lost(patience, ticks)
+        })?;
+        self.keep_receivers_waiting(host);
+        // Continues snapshots that the rate limit has delayed.
+        let waiting: Vec<_> = self.sending.keys().copied().collect();
+        for (shard, peer) in waiting {
+            self.pump(host, shard, peer)?;
+        }
+        Ok(())
+    }
+}

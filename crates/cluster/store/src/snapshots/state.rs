@@ -1,0 +1,135 @@
+//! The snapshots under way.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quorate_member::Chunks;
+use quorate_model_common::{Space, Spaces};
+use quorate_proto::{SnapshotChunk, SnapshotHeader, SnapshotRequest};
+use quorate_raft::{Index, ReplicaId};
+use quorate_storage::engine::Engine;
+use quorate_storage::{ShardId, StoreId};
+
+use super::cutting::Cut;
+use super::excerpt::Excerpt;
+use crate::pending::search::Search;
+
+/// A shard, and the replica that is to get a snapshot of it.
+type Receiver = (ShardId, ReplicaId);
+
+/// Snapshots that this store sends, receives, or has others send.
+pub(crate) struct Snapshots<E: Engine> {
+    pub(super) sending: BTreeMap<Receiver, Sending<E::Snapshot>>,
+    pub(super) receiving: BTreeMap<ShardId, Receiving>,
+    /// Snapshots that followers send for a leader here.
+    pub(super) delegated: BTreeMap<Receiver, Delegated>,
+    /// Requests of leaders elsewhere that wait until this store has applied enough.
+    pub(super) waiting: BTreeMap<Receiver, Waiting>,
+    pub(super) last_id: u64,
+    /// Bytes that may be sent before the next tick. Negative after a chunk that was larger.
+    pub(super) allowance: i64,
+    /// Followers that have installed a snapshot and not caught up with the leader here.
+    pub(super) catching_up: BTreeSet<Receiver>,
+    /// Whether snapshots ignore the rate limit, because writes fill the log that is held for them.
+    pub(super) ignores_rate: bool,
+}
+
+impl<E: Engine> Snapshots<E> {
+    /// `first_id` must differ from that of earlier processes, because a receiver may have staged chunks of theirs.
+    pub(crate) fn new(first_id: u64) -> Self {
+        Self {
+            sending: BTreeMap::new(),
+            receiving: BTreeMap::new(),
+            delegated: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            last_id: first_id,
+            allowance: 1,
+            catching_up: BTreeSet::new(),
+            ignores_rate: false,
+        }
+    }
+
+    pub(crate) fn is_receiving(&self, shard: ShardId) -> bool {
+        self.receiving.contains_key(&shard)
+    }
+
+    pub(crate) fn is_sending(&self) -> bool {
+        !self.sending.is_empty()
+    }
+}
+
+/// A snapshot being staged.
+pub(super) struct Receiving {
+    pub(super) id: u64,
+    pub(super) from: ReplicaId,
+    pub(super) space: Space,
+    pub(super) header: SnapshotHeader,
+    pub(super) next_seq: u32,
+    pub(super) complete: bool,
+    pub(super) excerpt: Excerpt,
+    pub(super) last_chunk_tick: u64,
+}
+
+impl Receiving {
+    /// Whether a chunk belongs to this snapshot.
+    pub(super) fn is_of(&self, chunk: &SnapshotChunk) -> bool {
+        (self.id, self.from) == (chunk.id, chunk.from)
+    }
+}
+
+/// A snapshot on its way to a follower.
+pub(super) struct Sending<V> {
+    pub(super) id: u64,
+    pub(super) to: StoreId,
+    pub(super) from: ReplicaId,
+    /// The leader that has requested it; `None` if this store leads.
+    pub(super) requester: Option<Requester>,
+    pub(super) view: V,
+    pub(super) spaces: Spaces,
+    pub(super) header: SnapshotHeader,
+    /// The chunks. Each begins behind a key, relative to the space.
+    pub(super) chunks: Chunks<Option<Bytes>>,
+    /// Those that were read and not yet sent, and the job that reads further ones.
+    pub(super) ahead: VecDeque<Cut>,
+    pub(super) cutting: Search<Vec<Cut>>,
+    /// The tick when the receiver last heard of the sender.
+    pub(super) heard_at: u64,
+    /// Ticks that the longest chunk in flight may take on its way.
+    pub(super) travel_ticks: u64,
+}
+
+impl<V> Sending<V> {
+    /// The index of the snapshot.
+    pub(super) fn index(&self) -> Index {
+        self.header.meta.index
+    }
+}
+
+/// A snapshot that a follower sends for this leader.
+pub(super) struct Delegated {
+    pub(super) store: StoreId,
+    pub(super) request: SnapshotRequest,
+    pub(super) heard_at: u64,
+    /// Whether the receiver has all chunks. It still has to install them.
+    pub(super) is_delivered: bool,
+}
+
+impl Delegated {
+    /// The least index that the snapshot may have.
+    pub(super) fn index(&self) -> Index {
+        self.request.index
+    }
+}
+
+/// The leader that has requested a snapshot from this follower, with its request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Requester {
+    pub(super) store: StoreId,
+    pub(super) request: SnapshotRequest,
+}
+
+/// A request that waits until this follower has applied enough.
+pub(super) struct Waiting {
+    pub(super) requester: Requester,
+    pub(super) since: u64,
+}

@@ -1,0 +1,180 @@
+//! Writes the first state of a cluster whose stores are listed. Every store writes its part of the same shards, so
+//! their logs agree from the first entry on.
+//!
+//! All shards start as if a snapshot at [`FIRST`] had been installed. So a replica that is added later always gets a
+//! snapshot, and never only the entries behind the first state.
+
+use quorate_model_common::{Space, Txn};
+use quorate_proto::{Answer, ControlCommand, Epoch, FirstState, Wholes};
+use quorate_raft::{ConfState, HardState, ReplicaId};
+use quorate_request::{SLOTS, Span};
+use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::log::{LogBatch, LogOp, Recovered};
+use quorate_storage::{ClusterId, ShardId, StoreId};
+
+use crate::model::rsm::{CONTROLLER, StateMachine, apply};
+use crate::records::atomic;
+use crate::records::descriptor::{Applied, Descriptor, FIRST, formatted_record, members_only};
+use crate::records::marks::mark_record;
+use crate::repair::losses::mark_in_new_engine;
+use crate::start::first_placement::first_placement;
+
+/// The first span of a shard, in a cluster that began with `shards` data shards. These are numbered from 1. The
+/// controller's shard has no slots.
+#[must_use]
+pub fn first_span(shard: ShardId, shards: u16) -> Span {
+    let bound = |shard: u64| (shard * u64::from(SLOTS) / u64::from(shards)) as u16;
+    match shard.0 {
+        0 => Span::NONE,
+        shard => Span::from_slots(bound(shard - 1)..bound(shard)),
+    }
+}
+
+/// What a cluster begins with.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Bootstrap {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// Its stores, in ascending order.
+    pub stores: Vec<StoreId>,
+    /// The number of data shards, 1 to 16384. Shard 0, the controller's, is not counted.
+    pub shards: u16,
+    /// Replicas of each data shard, 1 to 9; fewer if there are fewer stores. Shard 0 has up to three, on the first
+    /// stores.
+    pub replicas: u8,
+}
+
+impl Bootstrap {
+    /// The members of each shard: the controller's first, then the others in the order of their slots. Replica ids
+    /// count up from 1, shard by shard.
+    #[must_use]
+    pub fn members(&self) -> Vec<Vec<(ReplicaId, StoreId)>> {
+        let placed = first_placement(self.stores.len(), self.shards, usize::from(self.replicas));
+        let mut last = 0;
+        let mut member = |place: usize| {
+            last += 1;
+            (ReplicaId(last), self.stores[place])
+        };
+        let placed = placed.into_iter();
+        placed
+            .map(|places| places.into_iter().map(&mut member).collect())
+            .collect()
+    }
+
+    /// The descriptors of the shards that `store` holds.
+    #[must_use]
+    pub fn descriptors(&self, store: StoreId) -> Vec<Descriptor> {
+        (0..)
+            .zip(self.members())
+            .filter_map(|(shard, members)| {
+                let replica = members.iter().find(|(_, on)| *on == store)?.0;
+                Some(Descriptor {
+                    shard: ShardId(shard),
+                    replica,
+                    span: first_span(ShardId(shard), self.shards),
+                    epoch: Epoch {
+                        conf_ver: 1,
+                        version: 1,
+                    },
+                    conf_state: ConfState {
+                        voters: members.iter().map(|(id, _)| *id).collect(),
+                        ..ConfState::default()
+                    },
+                    membership: members_only(members),
+                    space: Space(shard as u32 + 1),
+                    sessions: Space(shard as u32 + 1),
+                    is_shared: false,
+                    is_new: false,
+                    given_away: Wholes::NONE,
+                })
+            })
+            .collect()
+    }
+
+    /// The first state of the controller.
+    #[must_use]
+    pub fn first_state(&self) -> FirstState {
+        let members = self.members();
+        let replicas = members.iter().flatten().map(|(id, _)| id.0);
+        let stores = self.stores.iter().map(|store| store.0);
+        let greatest = replicas.chain(stores).fold(u64::from(self.shards), u64::max);
+        FirstState {
+            cluster: self.cluster,
+            stores: self.stores.clone(),
+            shards: self.shards,
+            replicas: self.replicas,
+            next_id: greatest + 1,
+        }
+    }
+
+    /// Writes the first state into an empty engine. The caller makes it durable, then writes and syncs
+    /// [`Bootstrap::log_batch`], and only then lets the store send messages (P4). `machine` is the controller's state
+    /// machine before its first command.
+    pub fn write<E: Engine>(
+        &self,
+        engine: &mut E,
+        store: StoreId,
+        machine: &mut dyn StateMachine,
+    ) -> Result<(), EngineError> {
+        self.restore(engine, store, machine, &[])
+    }
+
+    /// [`Bootstrap::write`] for a store that has lost its engine and still has these logs. Replicas that cannot be restored
+    /// from them are quarantined (P3). The caller makes the engine durable, and leaves the logs as they are.
+    pub fn restore<E: Engine>(
+        &self,
+        engine: &mut E,
+        store: StoreId,
+        machine: &mut dyn StateMachine,
+        logs: &[&Recovered],
+    ) -> Result<(), EngineError> {
+        let mut txn = Txn::new(engine);
+        for (key, value) in [formatted_record(), atomic::record(true)] {
+            txn.put(key, value);
+        }
+        for descriptor in self.descriptors(store) {
+            let applied = Applied {
+                index: FIRST.0,
+                term: FIRST.1,
+                stamp_ms: 0,
+            };
+            for (key, value) in [descriptor.record(), applied.record(descriptor.shard)] {
+                txn.put(key, value);
+            }
+            if let (key, Some(value)) = mark_record(descriptor.shard, mark_in_new_engine(&descriptor, logs)) {
+                txn.put(key, value);
+            }
+            if descriptor.shard == CONTROLLER {
+                let begin = ControlCommand::Bootstrap(self.first_state());
+                let answer = apply(&mut txn, machine, descriptor.sessions, 0, &begin);
+                assert_eq!(answer, Answer::Ok, "the machine's state is empty");
+            }
+        }
+        let batch = txn.into_batch();
+        engine.write(batch).map(|_| ())
+    }
+
+    /// The first records of the Raft log.
+    #[must_use]
+    pub fn log_batch(&self, store: StoreId) -> LogBatch {
+        let mut ops = Vec::new();
+        for descriptor in self.descriptors(store) {
+            let shard = descriptor.shard;
+            ops.push(LogOp::Reset {
+                shard,
+                index: FIRST.0,
+                term: FIRST.1,
+            });
+            ops.push(LogOp::HardState {
+                shard,
+                replica: descriptor.replica,
+                state: HardState {
+                    term: FIRST.1,
+                    vote: None,
+                    commit: FIRST.0,
+                },
+            });
+        }
+        LogBatch { ops, sync: true }
+    }
+}

@@ -1,0 +1,296 @@
+//! Applies committed entries, as far as the turn's budget goes (rules A).
+//!
+//! Each shard in line takes one step: a run of entries, a membership change, or what its job has done. The steps on the reactor
+//! share one batch of the engine. Then come the answers.
+
+use quorate_model_common::Budgeted;
+use quorate_proto::ForwardBody;
+use quorate_raft::{Entry, Payload};
+use quorate_storage::ShardId;
+use quorate_storage::engine::{Engine, PreparedBatch, View};
+
+use super::Store;
+use crate::error::StoreError;
+use crate::membership::split::{apply_split, begin_split};
+use crate::model::{self, Applying, Changes, Lookups, garbage};
+use crate::pending::routed::Routed;
+use crate::pending::search::Searcher;
+use crate::pending::waiters::Waiter;
+use crate::replica::apply::{Batch, DecidedWrite, Retry};
+use crate::replica::backlog::{Beside, Ran};
+use crate::replica::beside::Cause;
+use crate::replica::dividing::Division;
+use crate::replica::execute::{Attempt, Executed, data_of};
+use crate::replica::fetched::Fetching;
+use crate::time::Times;
+
+impl<E: Engine> Store<E> {
+    /// Ends a turn: applies committed entries, and answers the requests that waited for them.
+    pub fn apply(&mut self, times: Times) -> Result<(), StoreError> {
+        self.apply_observed(times, |_, _| {})
+    }
+
+    /// As [`Store::apply`], and shows each entry that takes effect, for the simulator's checks.
+    pub fn apply_observed(
+        &mut self,
+        times: Times,
+        mut observe: impl FnMut(ShardId, &Entry),
+    ) -> Result<(), StoreError> {
+        if self.to_apply.has_work(&self.host.options) {
+            let mut stepped = std::mem::take(&mut self.to_apply.stepped);
+            let mut batch = Batch::new(self.host.options.answers_bytes_max);
+            while let Some((shard, share)) = self.to_apply.next(&self.host.options) {
+                // It may have been removed.
+                if let Some(at) = self.shards.find(shard)
+                    && std::mem::take(&mut self.shards[at].backlog.is_in_line)
+                {
+                    let rows = self.apply_step(times, at, share, &mut batch)?;
+                    self.to_apply.spend(rows);
+                    stepped.push(at);
+                }
+            }
+            self.write_batch(times, None, &mut batch)?;
+            for at in stepped.drain(..) {
+                self.end_step(times, at, &mut observe)?;
+            }
+            self.to_apply.stepped = stepped;
+            self.follow_pubsub(times);
+        }
+        if self.follower_reads.has_waiting() {
+            self.end_follower_reads(times)?;
+        }
+        self.run_queues(times)
+    }
+
+    /// The committed entries that were not shown yet, for the simulator's checks. After a failed write the engine may have them.
+    pub fn entries_to_apply(&self) -> impl Iterator<Item = (ShardId, &Entry)> {
+        self.shards.iter().flat_map(|replica| {
+            let entries = replica.backlog.entries.iter();
+            entries.map(|entry| (replica.descriptor().shard, entry))
+        })
+    }
+
+    /// Takes a replica's next step. Returns its work in rows.
+    fn apply_step(
+        &mut self,
+        times: Times,
+        at: usize,
+        share: u64,
+        batch: &mut Batch,
+    ) -> Result<u64, StoreError> {
+        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let key_events = self.services.pubsub.key_events();
+        let fetched = match (replica.backlog.take_result()?, replica.backlog.first()) {
+            (Some(Beside::Ran(ran)), _) => return self.take_run(times, at, ran, batch),
+            (Some(Beside::Split(division)), _) => return self.take_split(at, *division).map(|()| 0),
+            (Some(Beside::TooLong), _) => {
+                replica.apply_beside(host, key_events, Cause::Long);
+                return Ok(0);
+            }
+            (Some(Beside::NeedsMachine(rows)), _) => Some(rows),
+            (None, None) => unreachable!("a replica without entries is not in line"),
+            (None, Some(entry)) => match data_of(entry) {
+                // A5: the replica is put in line again with its next turn, at the latest by a tick.
+                Some(data)
+                    if (host.engine.is_congested() || host.spaces.pauses(replica.descriptor().shard))
+                        && !data.is_empty()
+                        && replica.model.can_be_undone() =>
+                {
+                    return Ok(0);
+                }
+                Some(_) => None,
+                None if matches!(entry.payload, Payload::ConfChange(_)) => {
+                    return replica.apply_membership_change(batch).map(|()| 0);
+                }
+                None => return begin_split(host, replica).map(|()| 0),
+            },
+        };
+        let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
+        let limits = replica.limits(host.options.work_rows_max, share);
+        let view = Budgeted::new(&host.engine, 0);
+        let fetching = fetched.as_ref().map(|rows| Fetching { view: &view, rows });
+        let base = fetching.as_ref().map_or(&view as &dyn View, |fetching| fetching);
+        let state = Applying::new(base, Some(self.control.machine()), key_events);
+        let (run, entries) = replica.begin_run(state, host.spaces.fresh(), is_tracked, batch);
+        let mut rows = 0;
+        match run.attempt(&view, entries.iter(), limits, &mut rows)? {
+            Attempt::Done(mut executed, written) => {
+                if let Some(lookups) = replica.model.lookups(replica.descriptor(), &executed.notes)
+                    && !look_up(host, &lookups, &mut executed)?
+                {
+                    let (model, shard) = replica.lend();
+                    model.forget_cached(shard.descriptor);
+                    replica.apply_beside(host, key_events, Cause::Cold);
+                    return Ok(rows);
+                }
+                let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
+                if has_flushed {
+                    host.spaces.flushed(replica.descriptor().shard);
+                }
+                let (model, shard) = replica.lend();
+                let changes = Changes::new(&written.changes, has_flushed);
+                model.note_changes(shard.descriptor, &changes)?;
+                batch.add(written, executed);
+            }
+            Attempt::TooLong => replica.apply_beside(host, key_events, Cause::Long),
+            Attempt::Lacking => replica.apply_beside(host, key_events, Cause::Cold),
+        }
+        Ok(rows)
+    }
+
+    /// Lets the entries that a job has run take effect. Returns the work in rows.
+    #[cold]
+    fn take_run(
+        &mut self,
+        times: Times,
+        at: usize,
+        mut ran: Box<Ran>,
+        batch: &mut Batch,
+    ) -> Result<u64, StoreError> {
+        let replica = &mut self.shards[at];
+        if let Some(lookups) = replica.model.lookups(replica.descriptor(), &ran.executed.notes)
+            && !look_up(&mut self.host, &lookups, &mut ran.executed)?
+        {
+            replica.look_up_beside(&mut self.host, ran, lookups);
+            return Ok(0);
+        }
+        let Ran {
+            mut executed,
+            rows,
+            mut summary,
+        } = *ran;
+        let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
+        let commands = executed.command_count() as u64;
+        let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
+        if has_flushed {
+            self.host.spaces.flushed(replica.descriptor().shard);
+        }
+        let (model, shard) = replica.lend();
+        model.forget_cached(shard.descriptor);
+        model.note_summary(shard.descriptor, &mut summary, has_flushed)?;
+        self.write_batch(times, Some(rows), batch)?;
+        if summary.key_count() as u64 > self.host.options.turn_rows_max() {
+            self.host.discard((summary, executed));
+        }
+        Ok(commands)
+    }
+
+    #[cold]
+    fn take_split(&mut self, at: usize, division: Division) -> Result<(), StoreError> {
+        for ended in apply_split(&mut self.host, &mut self.shards, at, division)? {
+            self.end(ended);
+        }
+        // Their keys may belong to the new shard. Those that do not, come back.
+        for read in self.shards[at].model.take_adopted() {
+            self.shards[at].retry_read(&mut self.host, read);
+        }
+        Ok(())
+    }
+
+    /// Writes the steps so far, with the rows that a job has made for the last one, and answers their writes.
+    fn write_batch(
+        &mut self,
+        times: Times,
+        of_job: Option<PreparedBatch>,
+        batch: &mut Batch,
+    ) -> Result<(), StoreError> {
+        // Each step that applies something writes how far it has come.
+        if batch.rows.changes.is_empty() {
+            return Ok(());
+        }
+        let host = &mut self.host;
+        // Before the entries themselves: if a power loss keeps any of them, the store still knows the version.
+        host.note_version(batch.version)?;
+        let rows = std::mem::take(&mut batch.rows);
+        let seq = match of_job {
+            None => host.engine.write(rows)?,
+            // A1: one batch, or a restart could run the entries again.
+            Some(prepared) => host.engine.write_prepared(prepared, rows)?,
+        };
+        for spaces in std::mem::take(&mut batch.dropped) {
+            host.drop_data(seq, ShardId(0), garbage::data_of(spaces));
+        }
+        self.services
+            .written(host, times.mono_us, std::mem::take(&mut batch.outbox));
+        for decide in std::mem::take(&mut batch.decided) {
+            self.coordinator.decided(&decide);
+        }
+        for ended in std::mem::take(&mut batch.ended) {
+            self.end(ended);
+        }
+        for at in std::mem::take(&mut batch.new_members) {
+            self.host.counters.memberships_changed += 1;
+            self.shards.membership_changed(&mut self.host, at);
+        }
+        Ok(())
+    }
+
+    /// The engine has a replica's step. Lets all go on that waited for its entries.
+    fn end_step(
+        &mut self,
+        times: Times,
+        at: usize,
+        observe: &mut impl FnMut(ShardId, &Entry),
+    ) -> Result<(), StoreError> {
+        let replica = &mut self.shards[at];
+        let (shard, applied) = (replica.descriptor().shard, replica.applied().index);
+        if !replica
+            .backlog
+            .drop_through(applied, &mut self.buffers, |entry| observe(shard, entry))
+        {
+            return Ok(());
+        }
+        self.to_apply.offer(replica);
+        self.coordinator.applied(shard);
+        replica
+            .raft
+            .apply_done(applied)
+            .map_err(StoreError::raft(shard))?;
+        self.collect_log(at);
+        // Mostly nothing follows, and another round for the replica would be in vain.
+        let replica = &mut self.shards[at];
+        if replica.needs_turn()
+            || replica.model.holds_any()
+            || replica.model.has_adopted()
+            || replica.is_guarded()
+        {
+            replica.mark_dirty(&mut self.host);
+        }
+        self.serve_applied(times, at)
+    }
+
+    /// Answers a write whose outcome is known. One that certainly did not run (O1) is tried again: in the shard that
+    /// has its slot now, or behind the entry that took its place.
+    fn end(&mut self, ended: DecidedWrite) {
+        let DecidedWrite {
+            at,
+            waiter,
+            deadline_us,
+            outcome,
+            retry,
+        } = ended;
+        let (outcome, mut op) = match retry {
+            None => return self.answer_behind_messages(at, waiter, outcome, deadline_us),
+            Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(at, Some(address)), op),
+            Some(Retry::Superseded(op)) => (outcome, op),
+        };
+        match waiter {
+            Waiter::Client(ticket) => {
+                model::prepare_retry(&mut op);
+                let routed = Routed::again(ticket, ForwardBody::Write(op), deadline_us);
+                self.requests.attempt_ended_here(&mut self.host, routed, outcome);
+            }
+            waiter => self.host.answer(waiter, outcome),
+        }
+    }
+}
+
+/// Adds to a run what the lookups find. Returns false if they need a job.
+#[cold]
+fn look_up(searcher: &mut impl Searcher, lookups: &Lookups, run: &mut Executed) -> Result<bool, StoreError> {
+    let Some(before) = searcher.try_here(|rows| lookups.run(rows))? else {
+        return Ok(false);
+    };
+    run.notes.push(before);
+    Ok(true)
+}

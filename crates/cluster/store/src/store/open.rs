@@ -1,0 +1,316 @@
+//! Opening a store: creates its replicas from what the engine and the log hold.
+
+use quorate_member::{LogToken, first_records};
+use quorate_model_common::{Txn, sessions};
+use quorate_raft::{Buffers, HardState, Index, Term};
+use quorate_storage::Identity;
+use quorate_storage::engine::Engine;
+use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
+
+use super::Store;
+use super::follower_reads::FollowerReads;
+use super::inquiries::Inquiries;
+use super::naps::Naps;
+use super::telling::Telling;
+use crate::control::Control;
+use crate::control::survey::Survey;
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::host::durability::Next;
+use crate::host::process::Process;
+use crate::io::StoreOptions;
+use crate::membership::lifecycle::UnknownShards;
+use crate::model::Services;
+use crate::model::garbage::{self, Garbage};
+use crate::model::rsm::{CONTROLLER, StateMachine};
+use crate::records::atomic;
+use crate::records::descriptor::{self, Applied, Descriptor};
+use crate::records::forced::Forced;
+use crate::records::marks::load_mark;
+use crate::records::tombstone::Tombstone;
+use crate::repair::{losses, rebuild};
+use crate::replica::Replica;
+use crate::replica::consensus::new_core;
+use crate::requests::{Requests, spread};
+use crate::shards::Shards;
+use crate::shared::Shared;
+use crate::snapshots::Snapshots;
+use crate::time::{SteadyClock, Times};
+use crate::users::UserCopy;
+use crate::workers::division::{WORKERS_MAX, Worker};
+use crate::workers::roster::Roster;
+use crate::workers::team::{Common, Team};
+
+impl<E: Engine> Store<E> {
+    /// Whether an engine is empty: it was never formatted, or it was lost.
+    pub fn is_unformatted(engine: &E) -> Result<bool, StoreError> {
+        Ok(!descriptor::is_formatted(engine)?)
+    }
+
+    /// Formats an empty engine for a store without shards, which is to join a cluster. The caller makes it durable.
+    pub fn format(engine: &mut E) -> Result<(), StoreError> {
+        let mut txn = Txn::new(engine);
+        let (key, value) = descriptor::formatted_record();
+        txn.put(key, value);
+        let batch = txn.into_batch();
+        engine.write(batch)?;
+        Ok(())
+    }
+
+    /// Opens a store from what its engine and its log hold. `process` must differ from that of every earlier process.
+    ///
+    /// The caller has made the engine durable since it opened it. Otherwise the store could promise something that only the
+    /// page cache holds (P1), or reset the log to it (P5). `machine` is the controller's state machine; its state is
+    /// replaced.
+    pub fn open(
+        identity: Identity,
+        process: u64,
+        options: StoreOptions,
+        engine: E,
+        recovered: Recovered,
+        machine: Box<dyn StateMachine>,
+        times: Times,
+    ) -> Result<Self, StoreError> {
+        let parts = vec![(engine, recovered, machine)];
+        Ok(Self::open_workers(identity, process, options, parts, times)?.remove(0))
+    }
+
+    /// [`Store::open`] for a store with several workers. Each gets a handle of the same engine, what its own log held of the
+    /// shards that [`worker_of`](crate::worker_of) gives it, and a machine.
+    ///
+    /// # Panics
+    ///
+    /// Unless they are 1 to [`WORKERS_MAX`].
+    pub fn open_workers(
+        identity: Identity,
+        process: u64,
+        mut options: StoreOptions,
+        parts: Vec<(E, Recovered, Box<dyn StateMachine>)>,
+        times: Times,
+    ) -> Result<Vec<Self>, StoreError> {
+        let count = parts.len();
+        assert!((1..=WORKERS_MAX).contains(&count), "{count} workers");
+        let descriptors = Descriptor::load_all(&parts[0].0)?;
+        let mut garbage = garbage::unreferenced(&parts[0].0, &descriptors)?;
+        let used = descriptors.iter().flat_map(|of| [of.space, of.sessions]);
+        let left = garbage.iter().map(Garbage::space);
+        let (mut engines, rest): (Vec<E>, Vec<_>) = parts
+            .into_iter()
+            .map(|(engine, recovered, machine)| (engine, (recovered, machine)))
+            .unzip();
+        let logs: Vec<&Recovered> = rest.iter().map(|(recovered, _)| recovered).collect();
+        let mut roster = Roster::default();
+        losses::fill_roster(&mut roster, &engines[0], &descriptors, &logs)?;
+        losses::mark_lost_logs(&mut engines[0], &roster, &descriptors, &logs)?;
+        let common = Common {
+            roster: Shared::new(roster),
+            next_space: Shared::new(used.chain(left).max().map_or(1, |space| space.0 + 1)),
+            version: Shared::default(),
+        };
+        options.log_retention_store_bytes /= count as u64;
+        let first_id = spread(process);
+        let mut workers: Vec<Self> = Vec::new();
+        for (number, (engine, (recovered, machine))) in engines.into_iter().zip(rest).enumerate() {
+            let worker = Worker { number, count };
+            let first = workers.first().map(|first| &first.services);
+            let mut store = Self {
+                requests: Requests::new(process, options.seed, identity.store, worker),
+                users: UserCopy::load(&engine)?,
+                control: Control::new(machine, atomic::load(&engine)?),
+                services: Services::load(&engine, identity, number, first_id, first)?,
+                host: Host::new(
+                    Process::new(identity, process, times.mono_us),
+                    Team::new(worker, common.clone()),
+                    options.clone(),
+                    engine,
+                )?,
+                shards: Shards::default(),
+                snapshots: Snapshots::new(first_id),
+                unknown_shards: UnknownShards::default(),
+                steady_clock: SteadyClock::default(),
+                survey: Survey::default(),
+                telling: Telling::default(),
+                naps: Naps::default(),
+                coordinator: Default::default(),
+                follower_reads: FollowerReads::default(),
+                read_lines: Default::default(),
+                inquiries: Inquiries::default(),
+                to_apply: Default::default(),
+                buffers: Buffers::new(),
+            };
+            if worker.is_first() {
+                let last_batch = store.host.engine.last_batch();
+                store
+                    .host
+                    .drop_data(last_batch, CONTROLLER, std::mem::take(&mut garbage));
+            }
+            let own = descriptors.iter().filter(|of| worker.has(of.shard));
+            store.open_replicas(own.cloned(), recovered)?;
+            store.run_queues(times)?;
+            workers.push(store);
+        }
+        // So each one knows all shards of the store from the start.
+        for from in 0..count {
+            for (to, message) in std::mem::take(workers[from].mail()) {
+                workers[to].receive(times, message)?;
+            }
+        }
+        Ok(workers)
+    }
+
+    fn open_replicas(
+        &mut self,
+        descriptors: impl Iterator<Item = Descriptor>,
+        recovered: Recovered,
+    ) -> Result<(), StoreError> {
+        let roster = self.host.roster().clone();
+        let mut roster = roster.lock();
+        let mut recovered = recovered.shards;
+        for descriptor in descriptors {
+            let (shard, own) = (descriptor.shard, descriptor.replica);
+            // If the engine was lost and written again, it may hold replicas that were removed long ago. The shard's records
+            // may then be a later replica's, and must stay untouched.
+            let is_dead = roster.is_removed(shard, own);
+            let mut log = recovered.remove(&shard).filter(|_| !is_dead).unwrap_or_default();
+            log.quarantined |= is_dead;
+            let replica = self.open_replica(descriptor, log)?;
+            let is_removed = is_dead || replica.descriptor().membership.has_removed(own);
+            if let Some(info) = replica.info().filter(|_| is_removed) {
+                self.host.errands.remove_replica(shard, info);
+            }
+            if replica.is_being_rebuilt() && !replica.is_initialized() {
+                roster.add_orphan(shard, own, replica.raft.term());
+            }
+            self.shards.push(replica);
+        }
+        for (shard, tombstone) in Tombstone::load_all(&self.host.engine)? {
+            self.shards.take_report(tombstone.info.clone());
+            if !self.host.worker().has(shard) {
+                continue;
+            }
+            // The log needs the tombstone too, in case the engine is lost. It lacks it after a crash or after its own loss.
+            // Records of a later replica stay untouched (P4).
+            let log = recovered.get(&shard);
+            let replica = log.and_then(|log| log.replica).unwrap_or(tombstone.replica);
+            if roster.replica_of(shard).is_none()
+                && replica <= tombstone.replica
+                && log.is_none_or(|log| log.replica.is_some() || log.tombstone < Some(replica))
+            {
+                self.host.turn.log([LogOp::Tombstone { shard, replica }]);
+            }
+            self.shards.add_tombstone(tombstone);
+        }
+        self.shards.refresh();
+        Ok(())
+    }
+
+    /// Says that no earlier process of this store has run since `mono_us`, for example because this one has locked the
+    /// directory then. So the election timeout without votes (L2) passes while log and engine are opened, and not after
+    /// that. To be called before the first input.
+    pub fn set_alone_since(&mut self, mono_us: u64) {
+        self.host.process.set_alone_since(mono_us);
+    }
+
+    fn open_replica(&mut self, descriptor: Descriptor, log: RecoveredShard) -> Result<Replica, StoreError> {
+        let shard = descriptor.shard;
+        let applied = Applied::load(&self.host.engine, shard)?;
+        let sessions = sessions::totals(&self.host.engine, descriptor.sessions)?;
+        self.control.load(&self.host.engine, &descriptor)?;
+        let is_removed = descriptor.membership.has_removed(descriptor.replica);
+        if !is_removed && descriptor.store_of(descriptor.replica) != Some(self.host.id()) {
+            return Err(StoreError::WrongEngine {
+                shard,
+                replica: descriptor.replica,
+                store: self.host.id(),
+            });
+        }
+        let mark = load_mark(&self.host.engine, shard)?;
+        let mut log = self.write_missing_first_records(&descriptor, applied, mark, log);
+        let at_applied = term_at(&log, applied.index);
+        // If the log begins behind what the engine has applied, the engine has lost what it had made durable.
+        let is_damaged = log.quarantined || log.base.0 > applied.index;
+        let (stage, untrusted) = rebuild::at_open(is_damaged, mark, log.hard_state.term);
+        if !stage.takes_part() {
+            // P3: the entries cannot be trusted, or are of no use. The records stay as they are until the log is started
+            // over, so that the next start finds the damage too.
+            log.entries.clear();
+            log.base = (applied.index, applied.term);
+        } else if at_applied != Some(applied.term) {
+            // P5: a snapshot was installed in the engine, and the log was not reset to it.
+            log.entries.clear();
+            log.base = (applied.index, applied.term);
+            self.host.turn.log([LogOp::Reset {
+                shard,
+                index: applied.index,
+                term: applied.term,
+            }]);
+        }
+        let mut hard_state = log.hard_state;
+        hard_state.commit = hard_state.commit.max(applied.index);
+        let last = log.entries.last().map_or(log.base.0, |entry| entry.index);
+        // A new commit index alone is not written to the log, so the stored one may be old. It is never ahead of the entries.
+        hard_state.commit = hard_state.commit.min(last);
+        hard_state.term = hard_state.term.max(applied.term);
+        // The term of a forced configuration may not be in the log yet.
+        let forced = Forced::load(&self.host.engine, shard)?;
+        hard_state = forced.map_or(hard_state, |forced| forced.raise(hard_state));
+        let raft = new_core(
+            &self.host.options,
+            &descriptor,
+            applied,
+            hard_state,
+            log.base,
+            log.entries,
+        )?;
+        if descriptor.is_new || applied.index == Index(0) {
+            let next = Next::FinishCreation(descriptor.replica);
+            self.host.durability.after_log(LogToken(1), shard, next);
+        }
+        Ok(Replica::new(raft, descriptor, applied, sessions).beginning(stage, untrusted, forced))
+    }
+
+    /// Finishes the creation of a replica (P4) if the engine has it and the log has no records of it. Returns the log with
+    /// these records. If the records were lost instead, the replica has a mark, and nothing is written (P3).
+    fn write_missing_first_records(
+        &mut self,
+        descriptor: &Descriptor,
+        applied: Applied,
+        mark: Option<Term>,
+        log: RecoveredShard,
+    ) -> RecoveredShard {
+        let (shard, own) = (descriptor.shard, descriptor.replica);
+        if log.replica == Some(own) {
+            return log;
+        }
+        if log.quarantined || mark.is_some() {
+            return RecoveredShard {
+                quarantined: true,
+                ..RecoveredShard::default()
+            };
+        }
+        if let Some(replica) = log.replica {
+            self.host.turn.log([LogOp::Tombstone { shard, replica }]);
+        }
+        let base = (applied.index, applied.term);
+        let hard_state = HardState {
+            term: applied.term,
+            vote: None,
+            commit: applied.index,
+        };
+        self.host.turn.log(first_records(shard, own, base, hard_state));
+        RecoveredShard {
+            hard_state,
+            base,
+            ..RecoveredShard::default()
+        }
+    }
+}
+
+/// The term of the entry at `index`, if the log has it or begins right behind it.
+fn term_at(log: &RecoveredShard, index: Index) -> Option<Term> {
+    if log.base.0 == index {
+        return Some(log.base.1);
+    }
+    let entry = log.entries.iter().find(|entry| entry.index == index);
+    entry.map(|entry| entry.term)
+}

@@ -1,0 +1,69 @@
+//! The short way for the most common requests: reads of one key under a lease, and plain SETs.
+//!
+//! It is open only if this worker leads the shard and nothing is unusual. Otherwise it changes nothing, and the caller makes
+//! an ordinary request.
+
+use quorate_model_common::Budgeted;
+use quorate_proto::{Answer, Op, PlainSet, Query};
+use quorate_storage::engine::Engine;
+
+use super::Store;
+use crate::api::{RequestId, Shortcut, Target};
+use crate::pending::routed::LaneKey;
+use crate::shards::router::Place;
+use crate::time::Times;
+
+/// A read by the shortcut counts towards no turn's budget, so it must be small.
+const READ_ROWS_MAX: u64 = 64;
+
+impl<E: Engine> Store<E> {
+    /// The place of the replica that leads a slot's shard, and takes requests now.
+    #[inline]
+    fn leader_of_slot(&self, slot: u16) -> Option<usize> {
+        let Place::Here(at) = self.shards.place_of_slot(slot)? else {
+            return None;
+        };
+        let replica = &self.shards[at];
+        (replica.serves() && replica.raft.transferring_to().is_none() && replica.descriptor().has_slot(slot))
+            .then_some(at)
+    }
+}
+
+impl<E: Engine> Shortcut for Store<E> {
+    fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
+        let at = self.leader_of_slot(slot)?;
+        let (host, replica, target) = (&mut self.host, &mut self.shards[at], Target::Slot(slot));
+        let is_next = !self.requests.has_lane(LaneKey { stream, target });
+        if !is_next || !replica.reads_at_once(host, times) || replica.stops_read(query) {
+            return None;
+        }
+        let view = Budgeted::new(&host.engine, READ_ROWS_MAX);
+        let (_, shard) = replica.lend();
+        let answer = self.services.read_key(&view, &shard, times, query)?;
+        replica.count_leased_read(host);
+        Some(answer)
+    }
+
+    fn write(
+        &mut self,
+        times: Times,
+        id: RequestId,
+        stream: u64,
+        slot: u16,
+        op: &Op,
+        timeout_ms: u32,
+    ) -> bool {
+        let target = Target::Slot(slot);
+        if let Some(set) = PlainSet::of(op)
+            && let Some(at) = self.leader_of_slot(slot)
+            && self.shards[at].bundles(&self.host, op)
+            && let Some(ticket) = self
+                .requests
+                .write_here(&self.host, id, LaneKey { stream, target })
+        {
+            self.shards[at].take_set(&mut self.host, times, (ticket, timeout_ms), (slot, set));
+            return true;
+        }
+        false
+    }
+}

@@ -1,0 +1,173 @@
+//! The commands that rules can name.
+//!
+//! These are all of Redis 7.0, also those that Quorate lacks, so that rules written for Redis are accepted and listed as
+//! there. Commands on keys have their categories from their declarations, and the others from `categories.txt`.
+//!
+//! Stored rules are a summary over this catalog, which all versions must read alike. So it never grows: a [`Later`] command
+//! stands beside it.
+
+use std::sync::LazyLock;
+
+use quorate_model_redis::commands::{self, Spec};
+use quorate_proto::Feature;
+
+/// The categories, in Redis's order.
+pub const CATEGORIES: [&str; 21] = [
+    "keyspace",
+    "read",
+    "write",
+    "set",
+    "sortedset",
+    "list",
+    "hash",
+    "string",
+    "bitmap",
+    "hyperloglog",
+    "geo",
+    "stream",
+    "pubsub",
+    "admin",
+    "fast",
+    "slow",
+    "blocking",
+    "dangerous",
+    "connection",
+    "transaction",
+    "scripting",
+];
+
+/// Commands that Redis 7.0 lacks. Unless a rule names one of them, it is allowed if its counterpart is.
+pub(crate) const OWN: [(&str, &str); 25] = [
+    ("cas", "getset"),
+    ("client|no-touch", "client|setname"),
+    ("client|setinfo", "client|setname"),
+    ("once", "set"),
+    ("quorate|backup", "sync"),
+    ("quorate|config", "info"),
+    ("quorate|digest", "debug"),
+    ("quorate|join", "failover"),
+    ("quorate|map", "info"),
+    ("quorate|moves", "info"),
+    ("quorate|place", "failover"),
+    ("quorate|plan", "info"),
+    ("quorate|recover", "failover"),
+    ("quorate|registry", "info"),
+    ("quorate|replica", "failover"),
+    ("quorate|restore", "replicaof"),
+    ("quorate|shards", "cluster|slots"),
+    ("quorate|split", "failover"),
+    ("quorate|status", "info"),
+    ("quorate|store", "failover"),
+    ("quorate|stores", "info"),
+    ("quorate|token", "acl|setuser"),
+    ("quorate|transfer", "failover"),
+    ("quorate|tso", "time"),
+    ("quorate|warnings", "info"),
+];
+
+pub(crate) struct Command {
+    /// A subcommand is named `container|subcommand`.
+    pub(crate) name: &'static str,
+    /// A bit for each of [`CATEGORIES`].
+    categories: u32,
+}
+
+impl Command {
+    fn of(spec: &Spec) -> Self {
+        let places = (0..CATEGORIES.len()).filter(|at| spec.is_in(CATEGORIES[*at]));
+        Self {
+            name: spec.name,
+            categories: places.map(|at| 1 << at).sum(),
+        }
+    }
+
+    pub(crate) fn is_in(&self, category: usize) -> bool {
+        self.categories >> category & 1 == 1
+    }
+}
+
+/// Sorted by name, so a container comes before its subcommands.
+pub(crate) static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
+    let declared =
+        commands::all().filter(|spec| !is_later(spec) && OWN.iter().all(|(own, _)| *own != spec.name));
+    let mut all: Vec<Command> = declared.map(Command::of).collect();
+    for (categories, names) in include_str!("categories.txt")
+        .lines()
+        .filter_map(|line| line.split_once(": "))
+    {
+        let categories = categories.split(' ').filter_map(category).map(|at| 1 << at).sum();
+        all.extend(names.split(' ').map(|name| Command { name, categories }));
+    }
+    all.sort_by_key(|command| command.name);
+    all
+});
+
+/// A command on keys that is newer than the catalog. Unless a rule names it, it is allowed if all its peers are. So rules
+/// of categories treat it as in Redis, and it never gets round a rule that forbids a similar command.
+pub(crate) struct Later {
+    pub(crate) command: Command,
+    /// Nodes without it cannot read a rule that names the command.
+    pub(crate) feature: Feature,
+    /// The places in [`COMMANDS`] of those that are in just the same categories.
+    pub(crate) peers: Vec<usize>,
+}
+
+fn is_later(spec: &Spec) -> bool {
+    spec.feature.since() > Feature::Queues.since()
+}
+
+/// The one of this name, in any case.
+pub(crate) fn later(name: &[u8]) -> Option<&'static Later> {
+    static LATER: LazyLock<Vec<Later>> = LazyLock::new(|| {
+        let later = |spec: &Spec| {
+            let command = Command::of(spec);
+            let peers = Vec::from_iter(
+                (0..COMMANDS.len()).filter(|at| COMMANDS[*at].categories == command.categories),
+            );
+            assert!(!peers.is_empty(), "no rule would forbid {}", spec.name);
+            Later {
+                command,
+                feature: spec.feature,
+                peers,
+            }
+        };
+        commands::all()
+            .filter(|spec| is_later(spec) && find(spec.name).is_none())
+            .map(later)
+            .collect()
+    });
+    LATER
+        .iter()
+        .find(|later| name.eq_ignore_ascii_case(later.command.name.as_bytes()))
+}
+
+pub(crate) fn category(name: &str) -> Option<usize> {
+    CATEGORIES
+        .iter()
+        .position(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// The place in [`COMMANDS`] of a name in lower case.
+pub(crate) fn find(name: &str) -> Option<usize> {
+    COMMANDS.binary_search_by_key(&name, |command| command.name).ok()
+}
+
+/// The places of a command's subcommands.
+pub(crate) fn subcommands(at: usize) -> impl Iterator<Item = usize> {
+    let container = COMMANDS[at].name;
+    let alike = (at + 1..COMMANDS.len()).take_while(move |at| COMMANDS[*at].name.starts_with(container));
+    alike.filter(move |at| is_subcommand(COMMANDS[*at].name, container))
+}
+
+pub(crate) fn is_subcommand(name: &str, container: &str) -> bool {
+    name.strip_prefix(container)
+        .is_some_and(|rest| rest.starts_with('|'))
+}
+
+/// Redis's commands in a category; `None` if there is no such category.
+#[must_use]
+pub fn commands_in(name: &str) -> Option<Vec<&'static str>> {
+    let category = category(name)?;
+    let commands = COMMANDS.iter().filter(|command| command.is_in(category));
+    Some(commands.map(|command| command.name).collect())
+}

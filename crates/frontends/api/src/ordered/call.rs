@@ -1,0 +1,82 @@
+//! What the clients of ordered key spaces ask.
+
+use quorate_acl::User;
+use quorate_proto::ordered::{OrderedRead, OrderedWrite};
+use quorate_proto::{ControlCommand, ControlQuery, ForwardBody, KeySpace, Op, Query, SafePointCommand};
+use quorate_store::rsm::CONTROLLER;
+use quorate_store::{ReadFrom, Target};
+
+use super::rights::{judge_read, judge_write, may, may_change_safe_point, may_look_up};
+use crate::gate::Forbidden;
+use crate::outcome::{Failed, Fault};
+
+/// A typed request about ordered keys. It gets the store's answer as it is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Call {
+    /// Whether the caller may see where regions are. A key space that is named is made, unless it exists.
+    Locate(Option<KeySpace>),
+    /// Reads keys.
+    Read {
+        /// What.
+        read: OrderedRead,
+        /// Which replica may answer.
+        from: ReadFrom,
+        /// In place of a longer answer it gets [`Done::TooLong`](crate::Done::TooLong).
+        bytes_max: Option<u32>,
+    },
+    /// Writes keys.
+    Write(OrderedWrite),
+    /// So many timestamps for transactions. Answers the first.
+    Timestamps(u32),
+    /// The controller's list of stores.
+    Stores,
+    /// An id that is never given again.
+    AllocateId,
+    /// The safe point.
+    SafePoint,
+    /// Raises the safe point, or holds it back.
+    ChangeSafePoint(SafePointCommand),
+}
+
+impl Call {
+    pub(crate) fn judge(&self, user: &User) -> Result<(), Forbidden> {
+        match self {
+            Self::Read { read, .. } => judge_read(user, read),
+            Self::Write(write) => judge_write(user, write),
+            Self::Locate(_) | Self::Timestamps(_) | Self::Stores | Self::SafePoint => may_look_up(user),
+            Self::AllocateId => may(user, "set", [], None),
+            Self::ChangeSafePoint(_) => may_change_safe_point(user),
+        }
+    }
+
+    /// Refuses what is too large before it takes room in a log.
+    ///
+    /// # Errors
+    /// The limit that it exceeds.
+    pub fn check(&self) -> Result<(), Failed> {
+        let checked = match self {
+            Self::Read { read, .. } => read.check(),
+            Self::Write(write) => write.check(),
+            _ => Ok(()),
+        };
+        checked.map_err(|error| Fault::Refused.because(error.to_string()))
+    }
+
+    /// What it asks of which shard.
+    pub(crate) fn into_body(self) -> Option<(Target, ForwardBody)> {
+        let by_key = |body: ForwardBody| Some((Target::of_ordered(&body), body));
+        let body = match self {
+            Self::Locate(_) => return None,
+            Self::Read { read, .. } => return by_key(read.into()),
+            Self::Write(write) => return by_key(write.into()),
+            Self::Timestamps(count) => ForwardBody::Read(Query::TxnTimestamps { count }),
+            Self::Stores => ForwardBody::Read(Query::Control(ControlQuery::Stores)),
+            Self::AllocateId => {
+                ForwardBody::Write(Op::Control(Box::new(ControlCommand::AllocateIds { count: 1 })))
+            }
+            Self::SafePoint => ForwardBody::Read(Query::Control(ControlQuery::SafePoint)),
+            Self::ChangeSafePoint(command) => command.into_body(),
+        };
+        Some((Target::Shard(CONTROLLER), body))
+    }
+}

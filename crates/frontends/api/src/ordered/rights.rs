@@ -1,0 +1,99 @@
+//! Rules name Redis's commands, so a call on ordered keys is judged as `get`, `set` or `del` on its keys and its range.
+
+use bytes::Bytes;
+use quorate_acl::{Denial, Request, Rights, User};
+use quorate_proto::ordered::{Change, KeyRange, OrderedRead, OrderedWrite};
+use quorate_proto::{ForwardBody, Op, Query};
+
+use crate::gate::{self, Forbidden};
+
+/// [`judge_read`] or [`judge_write`]. Any other read counts as one of timestamps, and any other write as a change of the
+/// safe point.
+///
+/// # Errors
+/// What the user's rules forbid.
+pub fn judge(user: &User, body: &ForwardBody) -> Result<(), Forbidden> {
+    match body {
+        ForwardBody::Read(Query::Ordered(read)) => judge_read(user, read),
+        ForwardBody::Write(Op::Ordered(write)) => judge_write(user, write),
+        ForwardBody::Read(_) => may_look_up(user),
+        _ => may_change_safe_point(user),
+    }
+}
+
+/// Whether a user may make a read.
+///
+/// # Errors
+/// What its rules forbid.
+pub fn judge_read(user: &User, read: &OrderedRead) -> Result<(), Forbidden> {
+    may(user, "get", read.keys(), read.range())
+}
+
+/// Whether a user may make a write. Finishing another's transaction is a write too: the caller says how it has ended.
+///
+/// # Errors
+/// What its rules forbid.
+pub fn judge_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidden> {
+    use OrderedWrite as Write;
+    let on_key = |is_delete, key: &Bytes| may(user, if is_delete { "del" } else { "set" }, [key], None);
+    let on_all = |command| may(user, command, write.keys(), write.range());
+    match write {
+        Write::RawWrite { changes, .. } if !changes.is_empty() => changes
+            .iter()
+            .try_for_each(|(key, value)| on_key(value.is_none(), key)),
+        Write::RawCompareAndSwap { key, value, .. } => on_all("get").and(on_key(value.is_none(), key)),
+        Write::RawDeleteRange { .. } | Write::DestroyRange { .. } => on_all("del"),
+        // Whoever meets a lock may write a rollback at its primary key.
+        Write::Prewrite(prewrite) => {
+            on_key(false, &prewrite.primary)?;
+            let mut mutations = prewrite.mutations.iter();
+            mutations.try_for_each(|mutation| on_key(mutation.change == Change::Delete, &mutation.key))
+        }
+        Write::PessimisticLock(lock) => on_key(false, &lock.primary).and(on_all("get")).and(on_all("set")),
+        Write::RawWrite { .. }
+        | Write::Commit { .. }
+        | Write::Rollback { .. }
+        | Write::CheckStatus(_)
+        | Write::Resolve { .. }
+        | Write::ResolveKeys { .. }
+        | Write::PessimisticRollback { .. }
+        | Write::Heartbeat { .. } => on_all("set"),
+        Write::RaiseSafePoint { .. } | Write::Collect { .. } => may_change_safe_point(user),
+    }
+}
+
+/// Readers and writers alike need regions, timestamps and the safe point.
+pub(super) fn may_look_up(user: &User) -> Result<(), Forbidden> {
+    may(user, "set", [], None).or_else(|_| may(user, "get", [], None))
+}
+
+/// That removes versions of all keys.
+pub(super) fn may_change_safe_point(user: &User) -> Result<(), Forbidden> {
+    may(user, "del", [], Some(&KeyRange::default()))
+}
+
+pub(super) fn may<'a>(
+    user: &User,
+    command: &str,
+    keys: impl IntoIterator<Item = &'a Bytes>,
+    range: Option<&KeyRange>,
+) -> Result<(), Forbidden> {
+    let rights = Rights {
+        read: command == "get",
+        write: command != "get",
+    };
+    let keys = keys.into_iter().map(|key| (&key[..], rights)).collect();
+    let request = Request {
+        command,
+        keys,
+        ..Request::default()
+    };
+    gate::judge(user, &request)?;
+    match range {
+        Some(range) if !user.may_use_range(&request, &range.start, &range.end, rights) => Err(Forbidden {
+            denial: Denial::Key(0),
+            object: range.start.to_vec(),
+        }),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,241 @@
+//! Typed requests. Each has the rights and the audit line of the `QUORATE` command that does the same.
+
+use std::collections::BTreeSet;
+
+use quorate_acl::User;
+use quorate_proto::{
+    ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query, Service,
+    ShardLookup, Subject,
+};
+use quorate_storage::{ShardId, StoreId};
+use quorate_store::rsm::CONTROLLER;
+use quorate_store::{ShardRoute, Target};
+
+use crate::arguments::{self, Invalid};
+use crate::gate::{Forbidden, judge};
+use crate::listing::Listing;
+use crate::ordered::Call;
+use crate::outcome::Expected;
+use crate::survey::survey_right;
+
+/// What a front end without sessions can ask of a worker.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Request {
+    /// Whether the caller may see the node's state and figures.
+    Observe,
+    /// What all nodes have seen of their clients, or whether this one may stop. The nodes are asked, not the store.
+    Survey(Subject),
+    /// The stores, or one of them.
+    Stores(Option<StoreId>),
+    /// The shards, or some of them.
+    Shards(Option<ShardLookup>),
+    /// The config with this number; -1 for the newest.
+    Config(i64),
+    /// The shards that are moving.
+    Moves,
+    /// What a change of the placement would do.
+    Plan(PlacementCommand),
+    /// Changes the placement.
+    Place(PlacementCommand),
+    /// Changes what a store is used for.
+    SetStore(StoreId, Service),
+    /// Hands a shard's leadership to a store.
+    Transfer(ShardId, StoreId),
+    /// Splits a shard at a slot, or at half of its data.
+    Split(ShardId, Option<u16>),
+    /// Splits the shard that has a key of an ordered key space, at that key.
+    SplitAt(KeySpace, Vec<u8>),
+    /// The shards that have no majority without these stores.
+    Losses(BTreeSet<StoreId>),
+    /// Removes these stores, and lets the shards go on whose tokens are given.
+    Recover(BTreeSet<StoreId>, Vec<String>),
+    /// Concerns ordered keys, and has rights of its own.
+    Ordered(Call),
+    /// A request like this one whose argument could not be read. As with a command, only who has the right to it is told so.
+    Malformed(Box<Request>, Invalid),
+}
+
+/// What a request asks of the store.
+#[derive(Debug)]
+pub struct Prepared {
+    /// The shard.
+    pub target: Target,
+    /// The read or change.
+    pub body: ForwardBody,
+    /// How its outcome is read.
+    pub expected: Expected,
+}
+
+impl Request {
+    /// Whether a user may make it.
+    ///
+    /// # Errors
+    /// What its rules forbid.
+    pub fn judge(&self, user: &User) -> Result<(), Forbidden> {
+        let (command, first_argument) = match self {
+            Self::Observe => ("info", "server"),
+            Self::Survey(subject) => survey_right(*subject),
+            Self::Stores(_) => ("quorate|registry", ""),
+            Self::Shards(_) => ("quorate|map", ""),
+            Self::Config(_) => ("quorate|config", ""),
+            Self::Moves => ("quorate|moves", ""),
+            Self::Plan(_) => ("quorate|plan", ""),
+            Self::Place(_) => ("quorate|place", ""),
+            Self::SetStore(..) => ("quorate|store", ""),
+            Self::Transfer(..) => ("quorate|transfer", ""),
+            Self::Split(..) | Self::SplitAt(..) => ("quorate|split", ""),
+            Self::Losses(_) | Self::Recover(..) => ("quorate|recover", ""),
+            Self::Ordered(call) => return call.judge(user),
+            Self::Malformed(like, _) => return like.judge(user),
+        };
+        let request = quorate_acl::Request {
+            command,
+            first_argument: first_argument.as_bytes(),
+            ..Default::default()
+        };
+        judge(user, &request)
+    }
+
+    /// The command that the audit shows for it, if it is audited.
+    #[must_use]
+    pub fn audited(&self) -> Option<String> {
+        let words = match self {
+            Self::Observe
+            | Self::Survey(_)
+            | Self::Stores(_)
+            | Self::Shards(_)
+            | Self::Config(_)
+            | Self::Moves
+            | Self::Ordered(_)
+            | Self::Plan(_) => return None,
+            Self::Place(command) => format!("PLACE {}", placement_words(command).join(" ")),
+            Self::SetStore(store, Service::Draining) => format!("STORE DRAIN {store}"),
+            Self::SetStore(store, Service::Active) => format!("STORE UNDRAIN {store}"),
+            Self::SetStore(store, Service::Removed) => format!("STORE REMOVE {store}"),
+            Self::Transfer(shard, to) => format!("TRANSFER {shard} {to}"),
+            Self::SplitAt(space, key) => format!("SPLIT {space} {}", key.escape_ascii()),
+            Self::Split(shard, None) => format!("SPLIT {shard}"),
+            Self::Split(shard, Some(slot)) => format!("SPLIT {shard} {slot}"),
+            Self::Losses(lost) => format!("RECOVER PLAN {}", listed(lost)),
+            Self::Recover(lost, tokens) => format!("RECOVER RUN {} {}", listed(lost), tokens.join(" ")),
+            Self::Malformed(like, _) => return like.audited(),
+        };
+        Some(format!("QUORATE {}", words.trim_end()))
+    }
+
+    /// What it asks of the store, if anything. `replicas` is the number that each shard should have.
+    ///
+    /// # Errors
+    /// If an argument cannot be right.
+    pub fn prepare(self, routes: &[ShardRoute], replicas: Option<u8>) -> Result<Option<Prepared>, Invalid> {
+        let list = |query| Prepared {
+            target: Target::Shard(CONTROLLER),
+            expected: Expected::Listing(Listing::of(&query, replicas)),
+            body: ForwardBody::Read(Query::Control(query)),
+        };
+        let change = |shard, body| Prepared {
+            target: Target::Shard(shard),
+            body,
+            expected: Expected::Change,
+        };
+        let control = |command| change(CONTROLLER, ForwardBody::Write(Op::Control(Box::new(command))));
+        let manage = |shard, manage| {
+            arguments::route(shard, routes).map(|_| change(shard, ForwardBody::Manage(manage)))
+        };
+        Ok(Some(match self {
+            Self::Observe | Self::Survey(_) => return Ok(None),
+            Self::Stores(store) => list(store.map_or(ControlQuery::Stores, ControlQuery::FindStore)),
+            Self::Shards(lookup) => list(lookup.map_or(ControlQuery::Shards, ControlQuery::FindShards)),
+            Self::Config(num) => list(ControlQuery::Config { num }),
+            Self::Moves => list(ControlQuery::Moves),
+            Self::Plan(command) | Self::Place(command) if names_nothing(&command) => {
+                return Err(arguments::PLACE_USAGE);
+            }
+            Self::Plan(command) => list(ControlQuery::Plan(command)),
+            Self::Place(command) => control(ControlCommand::Place(command)),
+            Self::SetStore(store, service) => control(ControlCommand::SetStore { store, service }),
+            Self::Transfer(shard, to) => manage(shard, Manage::Transfer { to })?,
+            Self::Split(shard, slot) => {
+                let slot = slot.map(|slot| arguments::split_slot(Some(slot))).transpose()?;
+                manage(shard, Manage::Split { slot, ids: None })?
+            }
+            Self::SplitAt(space, key) => {
+                let body = ForwardBody::Manage(Manage::SplitAt(arguments::split_key(space, &key)?));
+                Prepared {
+                    target: Target::of_ordered(&body),
+                    body,
+                    expected: Expected::Change,
+                }
+            }
+            Self::Losses(lost) => list(ControlQuery::Losses { lost }),
+            Self::Recover(lost, tokens) => {
+                let shards = tokens.iter().map(|token| arguments::recovery(token.as_bytes()));
+                control(ControlCommand::Recover {
+                    lost,
+                    shards: shards.collect::<Result<_, _>>()?,
+                })
+            }
+            Self::Ordered(call) => {
+                let Some((target, body)) = call.into_body() else {
+                    return Ok(None);
+                };
+                let expected = match body {
+                    ForwardBody::Read(_) => Expected::Read,
+                    _ => Expected::Write,
+                };
+                Prepared {
+                    target,
+                    body,
+                    expected,
+                }
+            }
+            Self::Malformed(_, invalid) => return Err(invalid),
+        }))
+    }
+}
+
+/// A change of the placement as the words behind `QUORATE PLACE`.
+#[must_use]
+pub fn placement_words(command: &PlacementCommand) -> Vec<String> {
+    let mut words = Vec::new();
+    match command {
+        PlacementCommand::Join(groups) => {
+            words.push("JOIN".into());
+            words.extend(
+                groups
+                    .iter()
+                    .map(|(group, stores)| format!("{}={}", group.0, listed(stores))),
+            );
+        }
+        PlacementCommand::Leave(groups) => {
+            words.push("LEAVE".into());
+            words.extend(groups.iter().map(|group| group.0.to_string()));
+        }
+        PlacementCommand::Move { shard, group } => {
+            words.extend(["MOVE".into(), shard.to_string(), group.0.to_string()])
+        }
+        PlacementCommand::Regroup { group, add, remove } => {
+            words.extend(["GROUP".into(), group.0.to_string()]);
+            for (verb, stores) in [("ADD", add), ("REMOVE", remove)] {
+                words.extend(stores.first().map(|_| verb.to_owned()));
+                words.extend(stores.iter().map(StoreId::to_string));
+            }
+        }
+        PlacementCommand::Rebalance => words.push("REBALANCE".into()),
+        // Only stores send it.
+        PlacementCommand::Split { .. } => words.push("SPLIT".into()),
+    }
+    words
+}
+
+fn names_nothing(command: &PlacementCommand) -> bool {
+    match command {
+        PlacementCommand::Leave(groups) => groups.is_empty(),
+        PlacementCommand::Regroup { add, remove, .. } => add.is_empty() && remove.is_empty(),
+        _ => false,
+    }
+}
+
+fn listed(stores: &BTreeSet<StoreId>) -> String {
+    Vec::from_iter(stores.iter().map(StoreId::to_string)).join(",")
+}

@@ -1,0 +1,154 @@
+//! Regions and stores as clients are told of them.
+//!
+//! Any node can serve any region, by forwarding. So where a leader is unknown, down or has no gRPC address, the node that is
+//! asked stands in for it. Clients then wait there for an election, instead of using up their retries.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_proto::ordered::KeyRange;
+use quorate_proto::{KeySpace, Region};
+use quorate_storage::StoreId;
+
+use crate::messages::metapb;
+
+/// Added to a store's id, it gives the peer id of a stand-in. No replica has such an id.
+const STAND_IN: u64 = 1 << 62;
+
+/// What a node knows of its cluster at one moment. It may be out of date: shards check the keys of each call themselves.
+#[derive(Debug)]
+pub struct Map {
+    pub(crate) cluster: u64,
+    pub(crate) own: StoreId,
+    pub(crate) stores: BTreeMap<StoreId, Reach>,
+    /// By key space, then by key.
+    regions: Vec<Located>,
+    by_id: BTreeMap<u64, usize>,
+}
+
+/// How clients reach a store.
+#[derive(Clone, Debug)]
+pub struct Reach {
+    /// `host:port` for each key space that it has an address for.
+    pub addresses: BTreeMap<KeySpace, String>,
+    /// Whether it is this store, or connected to it.
+    pub is_up: bool,
+}
+
+/// A region, with its span in the forms that calls need.
+#[derive(Debug)]
+pub(crate) struct Located {
+    pub(crate) region: Region,
+    pub(crate) space: KeySpace,
+    pub(crate) keys: KeyRange,
+    /// As the scheduler's calls have them: transactional clients encode keys.
+    pub(crate) borders: KeyRange,
+}
+
+impl Map {
+    /// The regions come by key space, then by key.
+    #[must_use]
+    pub fn new(cluster: u128, own: StoreId, stores: BTreeMap<StoreId, Reach>, regions: Vec<Region>) -> Self {
+        let regions = Vec::from_iter(regions.into_iter().filter_map(Located::new));
+        let by_id = regions
+            .iter()
+            .map(|located| located.region.shard.0)
+            .zip(0..)
+            .collect();
+        Self {
+            cluster: (cluster as u64).max(1),
+            own,
+            stores,
+            regions,
+            by_id,
+        }
+    }
+
+    pub(crate) fn by_id(&self, id: u64) -> Option<&Located> {
+        self.by_id.get(&id).map(|at| &self.regions[*at])
+    }
+
+    pub(crate) fn regions(&self, space: KeySpace) -> &[Located] {
+        let rest = &self.regions[self.regions.partition_point(|located| located.space < space)..];
+        &rest[..rest.partition_point(|located| located.space == space)]
+    }
+
+    /// The regions that end behind a key, which is in the form of [`Located::borders`].
+    pub(crate) fn regions_from(&self, space: KeySpace, key: &[u8]) -> &[Located] {
+        let regions = self.regions(space);
+        &regions[regions
+            .partition_point(|Located { borders, .. }| !borders.end.is_empty() && *borders.end <= *key)..]
+    }
+
+    pub(crate) fn region_at(&self, space: KeySpace, key: &[u8]) -> Option<&Located> {
+        self.regions_from(space, key)
+            .first()
+            .filter(|located| located.borders.contains(key))
+    }
+
+    pub(crate) fn address(&self, store: StoreId, space: KeySpace) -> Option<&String> {
+        self.stores.get(&store)?.addresses.get(&space)
+    }
+
+    /// Where a region's calls are to go.
+    pub(crate) fn leader(&self, located: &Located) -> metapb::Peer {
+        let serves =
+            |store: &StoreId| self.address(*store, located.space).is_some() && self.stores[store].is_up;
+        located.peer(located.region.leader.filter(serves).unwrap_or(self.own))
+    }
+
+    pub(crate) fn describe(&self, located: &Located) -> metapb::Region {
+        let (region, leader) = (&located.region, self.leader(located));
+        let members = region
+            .members
+            .iter()
+            .filter(|(_, store)| self.address(*store, located.space).is_some());
+        let mut peers = Vec::from_iter(members.map(|(_, store)| located.peer(*store)));
+        if peers.iter().all(|peer| peer.id != leader.id) {
+            peers.push(leader);
+        }
+        metapb::Region {
+            id: region.shard.0,
+            start_key: located.borders.start.clone(),
+            end_key: located.borders.end.clone(),
+            region_epoch: Some(metapb::RegionEpoch {
+                conf_ver: region.epoch.conf_ver,
+                version: region.epoch.version,
+            }),
+            peers,
+        }
+    }
+}
+
+impl Located {
+    fn new(region: Region) -> Option<Self> {
+        let space = region.span.key_space()?;
+        let keys = KeyRange::new(region.span.start_key().to_vec(), region.span.end_key().to_vec());
+        Some(Self {
+            borders: borders(space, &keys),
+            region,
+            space,
+            keys,
+        })
+    }
+
+    fn peer(&self, store: StoreId) -> metapb::Peer {
+        let member = self.region.members.iter().find(|(_, at)| *at == store);
+        metapb::Peer {
+            id: member.map_or(STAND_IN | store.0, |(replica, _)| replica.0),
+            store_id: store.0,
+        }
+    }
+}
+
+/// See [`Located::borders`].
+pub(crate) fn borders(space: KeySpace, keys: &KeyRange) -> KeyRange {
+    let border = |key: &Bytes| match space {
+        KeySpace::Txn if !key.is_empty() => quorate_model_ordered::encode_key(key).into(),
+        _ => key.clone(),
+    };
+    KeyRange {
+        start: border(&keys.start),
+        end: border(&keys.end),
+    }
+}

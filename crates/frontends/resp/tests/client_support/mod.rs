@@ -1,0 +1,399 @@
+//! Sessions on the real key-value state machine, without sockets and consensus.
+#![allow(unreachable_pub, reason = "part of a test program")]
+
+pub mod redis;
+#[path = "../../../../models/redis/tests/redis/reply.rs"]
+pub mod reply;
+
+use std::collections::VecDeque;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+use bytes::Bytes;
+use quorate_acl::{Digest, SlowHash};
+use quorate_proto::{Answer, ForwardBody, LookMark, Looked, Op, Query, Work};
+use quorate_raft::{Index, Term};
+use quorate_request::Span;
+use quorate_resp::client::{
+    ClientContext, ClientLimits, ClientSession, Errand, NodeCommand, NodeStats, NodeView, Numbering,
+    StoreInfo, TrackingErrand,
+};
+use quorate_resp::system::{CpuTimes, System};
+use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, View, WriteBatch};
+use quorate_storage::{ClusterId, ShardId, StoreId};
+use quorate_store::kv::watches::{self, Origin, Watches};
+use quorate_store::kv::{self, Read, ReadTime, Space, Txn};
+use quorate_store::{ClientOutcome, ClientRequest, RouteMode, ShardRoute, Target};
+
+const SPACE: Space = Space(1);
+
+/// The state of all shards, in one engine.
+pub struct FakeStore {
+    engine: ModelEngine,
+    routes: Vec<ShardRoute>,
+    watches: Watches,
+    /// The databases that the next batch may swap.
+    swapped: u16,
+    writes: u64,
+}
+
+impl FakeStore {
+    pub fn new(routes: Vec<ShardRoute>) -> Self {
+        FakeStore {
+            engine: ModelEngine::open(&ModelDisk::new()).unwrap(),
+            routes,
+            watches: Watches::default(),
+            swapped: 0,
+            writes: 0,
+        }
+    }
+
+    fn write(&mut self, batch: WriteBatch) {
+        self.writes += 1;
+        if self.watches.needs_lookups() {
+            let lookups = self.watches.lookups(SPACE, self.swapped);
+            self.watches.note_before(lookups.run(&self.engine).unwrap());
+        }
+        self.swapped = 0;
+        self.watches.applied(SPACE, &batch.changes).unwrap();
+        self.engine.write(batch).unwrap();
+    }
+
+    pub fn answer(&mut self, request: &ClientRequest, wall_ms: u64) -> Answer {
+        let with = |body| ClientRequest {
+            body,
+            ..request.clone()
+        };
+        match &request.body {
+            ForwardBody::Manage(_) => Answer::Ok,
+            // One engine needs no coordinator.
+            ForwardBody::Read(Query::Across(across)) | ForwardBody::Write(Op::Across(across)) => {
+                let Work::Run { database, run, .. } = across.work.clone() else {
+                    panic!("{across:?} needs a real store")
+                };
+                self.answer(&with(run.into_body(database, true)), wall_ms)
+            }
+            ForwardBody::Read(Query::Look(look)) => {
+                let key = look.keys[0].clone();
+                let route = self
+                    .routes
+                    .iter()
+                    .find(|route| route.span.slots().contains(&kv::slot_of(&key)));
+                let mark = LookMark {
+                    shard: route.unwrap().shard,
+                    term: Term(1),
+                    index: Index(self.writes),
+                };
+                let query = if look.wants_values {
+                    Query::Get { key }
+                } else {
+                    Query::Exists { key }
+                };
+                let answers = vec![Some(self.answer(&with(ForwardBody::Read(query)), wall_ms))];
+                Looked { mark, answers }.to_answer()
+            }
+            ForwardBody::Read(Query::SecondLook(look)) if look.mark.index.0 == self.writes => Answer::Ok,
+            ForwardBody::Read(Query::SecondLook(_)) => Answer::Nil,
+            ForwardBody::Read(query) => {
+                let time = ReadTime {
+                    shard_ms: wall_ms,
+                    wall_ms,
+                };
+                let origin = Origin {
+                    state: [self.writes; 4],
+                    proposed: 0,
+                    now_us: 0,
+                };
+                match kv::query(&self.engine, SPACE, time, query).unwrap() {
+                    Read::Answer(answer) => match watches::asked(query) {
+                        Some(asked) => self.watches.watch(asked, &answer, origin),
+                        None => answer,
+                    },
+                    Read::ExpiredByWall { .. } => unreachable!("both times are the same"),
+                }
+            }
+            ForwardBody::Write(Op::Flush) => {
+                let Target::Shard(shard) = request.target else {
+                    panic!("flushes go to shards")
+                };
+                let route = self.routes.iter().find(|route| route.shard == shard).unwrap();
+                let (start, end) = kv::data_range(SPACE);
+                let keys: Vec<Bytes> = self
+                    .engine
+                    .scan(&start, &end)
+                    .map(|pair| pair.unwrap().0)
+                    .collect();
+                let slot_of = |key: &Bytes| u16::from_be_bytes([key[5], key[6]]);
+                let held = keys
+                    .into_iter()
+                    .filter(|key| route.span.slots().contains(&slot_of(key)));
+                let changes = held.map(|key| (key, None)).collect();
+                self.write(WriteBatch { changes });
+                Answer::Ok
+            }
+            ForwardBody::Write(op) => {
+                let mut txn = Txn::new(&self.engine);
+                let mut op = kv::resolve(op.clone(), wall_ms);
+                self.watches.judge(&mut op);
+                if let Some(hidden) = watches::Hidden::of(&op) {
+                    if let watches::Hidden::Swapped(databases) = hidden {
+                        self.swapped = databases;
+                    }
+                    self.watches.note_hidden(hidden);
+                }
+                let answer =
+                    kv::apply(&mut txn, SPACE, wall_ms, &mut kv::Generations::new(SPACE), &op).unwrap();
+                let batch = txn.into_batch();
+                self.write(batch);
+                answer
+            }
+        }
+    }
+}
+
+/// Three stores; shard 1 + i begins at `starts[i]` and is led by store 1 + i % 3.
+pub fn view(starts: &[u16]) -> NodeView {
+    let end = |at: usize| starts.get(at + 1).copied().unwrap_or(16384);
+    let route = |(at, start): (usize, &u16)| ShardRoute {
+        shard: ShardId(1 + at as u64),
+        span: Span::from_slots(*start..end(at)),
+        leader: Some(StoreId(1 + at as u64 % 3)),
+        stores: vec![StoreId(1), StoreId(2), StoreId(3)],
+    };
+    let store = |id: u64| StoreInfo {
+        id: StoreId(id),
+        client_host: format!("10.0.0.{id}"),
+        client_port: 7000 + id as u16,
+        peer_port: 8000 + id as u16,
+        http_port: 9000 + id as u16,
+        up: true,
+        is_relayed: false,
+    };
+    NodeView {
+        store: StoreId(1),
+        cluster: ClusterId(0x1234_5678_9abc_def0_0fed_cba9_8765_4321),
+        mode_default: RouteMode::Proxy,
+        numbering: Numbering::CLUSTER,
+        settings: Default::default(),
+        routes: starts.iter().enumerate().map(route).collect(),
+        stores: (1..=3).map(store).collect(),
+        regions: Vec::new(),
+        leaders: Default::default(),
+        stats: NodeStats::default(),
+        config: ClientLimits::default(),
+        key_events: Default::default(),
+        is_atomic: false,
+        scripts: Default::default(),
+        sentinel: quorate_resp::client::Sentinel::new("mymaster").into(),
+        diagnosis: Default::default(),
+        secret: 1,
+        access: Default::default(),
+        version: "0.1.0",
+        cluster_version: quorate_proto::CLUSTER_VERSION_MIN,
+        system: &FixedSystem,
+        pid: 1,
+        tcp_port: 7001,
+    }
+}
+
+/// A session with all that it needs.
+pub struct Harness {
+    pub view: NodeView,
+    pub session: ClientSession,
+    pub requests: Vec<ClientRequest>,
+    pub node_commands: Vec<NodeCommand>,
+    pub wall_ms: u64,
+}
+
+impl Harness {
+    pub fn new(view: NodeView, id: u32) -> Self {
+        let session = ClientSession::new(id, "127.0.0.1:5555".into(), view.mode_default, 1_000);
+        Harness {
+            view,
+            session,
+            requests: Vec::new(),
+            node_commands: Vec::new(),
+            wall_ms: 1_700_000_000_000,
+        }
+    }
+
+    /// Calls the session with a context.
+    pub fn with(&mut self, call: impl FnOnce(&mut ClientSession, &mut ClientContext<'_>)) {
+        let mut context = ClientContext {
+            shortcut: None,
+            node: &self.view,
+            wall_ms: self.wall_ms,
+            requests: &mut self.requests,
+            node_commands: &mut self.node_commands,
+        };
+        call(&mut self.session, &mut context);
+    }
+
+    pub fn send(&mut self, bytes: &[u8]) {
+        self.session.receive(bytes);
+        self.with(ClientSession::process);
+        self.go_on();
+    }
+
+    /// Sends an inline command.
+    pub fn line(&mut self, line: &str) {
+        self.send(format!("{line}\r\n").as_bytes());
+    }
+
+    pub fn complete(&mut self, request: &ClientRequest, outcome: ClientOutcome) {
+        self.with(|session, context| session.complete(request.id, outcome, context));
+        self.go_on();
+    }
+
+    /// Lets the session go on until it needs something from outside.
+    pub fn go_on(&mut self) {
+        loop {
+            if let Some(errand) = self.session.errands().pop() {
+                self.run_errand(errand);
+            } else if self.session.paused() || self.session.release_ahead(usize::MAX) {
+                self.with(ClientSession::process);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn run_errand(&mut self, errand: Errand) {
+        match errand {
+            Errand::Login {
+                id, user, password, ..
+            } => {
+                self.with(|session, context| {
+                    session.complete_login(id, Some(quick_hash(&user, password)), context)
+                });
+            }
+            Errand::Change { id, mut change, .. } => {
+                change
+                    .rules_mut()
+                    .into_iter()
+                    .for_each(|rules| rules.hash(quick_hash));
+                let before = self.view.access.users.clone();
+                let changed = before.changed(&change, id.0, self.wall_ms).map(|mut table| {
+                    table.date_rules(&before, self.wall_ms);
+                    self.view.access.users = before.decode_next(&table.encode()).unwrap().into();
+                    before.users().len().saturating_sub(table.users().len())
+                });
+                self.session.users_changed(&self.view.access);
+                self.with(|session, context| {
+                    session.complete_change(id, changed.map_err(|error| error.to_string()), context)
+                });
+            }
+            Errand::Log { id, .. } => {
+                self.session.complete_errand(id, |writer| writer.array(0));
+                self.with(ClientSession::process);
+            }
+            Errand::Clients { id, query, .. } => self.with(|session, context| {
+                let line = session.answer(&query, context);
+                session.complete_errand(id, |writer| {
+                    quorate_resp::client::reply_about_clients(&query, &line.unwrap_or_default(), writer)
+                });
+                session.process(context);
+            }),
+            Errand::Totals { id } => {
+                self.with(|session, context| session.complete_totals(id, Default::default(), context))
+            }
+            Errand::Audience { id, args } => {
+                self.session.complete_errand(id, |writer| {
+                    quorate_resp::client::describe_audience(&Default::default(), &args, writer)
+                });
+                self.with(ClientSession::process);
+            }
+            Errand::KeyEvents { id, events } => {
+                self.view.key_events = events;
+                self.run_errand(Errand::Confirm { id });
+            }
+            Errand::Confirm { id } | Errand::Tracking(TrackingErrand::Begin { id, .. }) => {
+                self.with(|session, context| session.complete(id, ClientOutcome::Done(Answer::Ok), context));
+            }
+            Errand::Tracking(_) => {}
+            Errand::Refused { .. } | Errand::ResetLog | Errand::Subscription { .. } => {}
+        }
+    }
+
+    /// Takes over the users that another session has changed.
+    pub fn follow(&mut self, other: &Harness) {
+        self.view.access = other.view.access.clone();
+        self.session.users_changed(&self.view.access);
+        self.send(b"");
+    }
+
+    /// Takes the requests that the session has made.
+    pub fn take(&mut self) -> Vec<ClientRequest> {
+        std::mem::take(&mut self.requests)
+    }
+
+    /// Takes the replies that are ready to be sent.
+    pub fn output(&mut self) -> String {
+        String::from_utf8_lossy(&self.session.output().split()).into_owned()
+    }
+
+    /// Answers requests in order until none is left.
+    pub fn settle(&mut self, store: &mut FakeStore) {
+        let mut queue = VecDeque::from(self.take());
+        while let Some(request) = queue.pop_front() {
+            let answer = store.answer(&request, self.wall_ms);
+            self.complete(&request, ClientOutcome::Done(answer));
+            queue.extend(self.take());
+        }
+    }
+
+    /// The reply to one inline command.
+    pub fn ask(&mut self, store: &mut FakeStore, line: &str) -> String {
+        self.line(line);
+        self.settle(store);
+        self.output()
+    }
+}
+
+fn quick_hash(user: &[u8], password: Digest) -> SlowHash {
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((user, password));
+    SlowHash(hash.to_le_bytes().repeat(4).try_into().unwrap())
+}
+
+/// A request as an array of bulk strings.
+pub fn encode(args: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        bytes.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        bytes.extend_from_slice(arg);
+        bytes.extend_from_slice(b"\r\n");
+    }
+    bytes
+}
+
+/// Xorshift: the same numbers for the same seed.
+pub struct Random(pub u64);
+
+impl Random {
+    pub fn below(&mut self, bound: usize) -> usize {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        (self.0 % bound as u64) as usize
+    }
+}
+
+#[derive(Debug)]
+struct FixedSystem;
+
+impl System for FixedSystem {
+    fn cpu_times(&self) -> (CpuTimes, CpuTimes) {
+        Default::default()
+    }
+
+    fn peak_memory_bytes(&self) -> u64 {
+        1 << 20
+    }
+
+    fn total_memory_bytes(&self) -> u64 {
+        1 << 30
+    }
+
+    fn random_digits(&self, count: usize) -> Option<String> {
+        Some("7".repeat(count))
+    }
+}

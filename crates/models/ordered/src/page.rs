@@ -1,0 +1,100 @@
+//! Answers of bounded size, for both key spaces.
+
+use bytes::Bytes;
+use quorate_model_common::txn::Order;
+use quorate_proto::ordered::{
+    ANSWER_BYTES_MAX, Found, KeyRange, Limit, OrderedAnswer, OrderedError, Scan, ScanPage, Stop,
+};
+use quorate_storage::engine::{EngineError, Pair, View};
+
+use crate::Shard;
+use crate::budget::Budget;
+use crate::failure::Outcome;
+use crate::rows::layout::Family;
+
+/// All values, or a refusal as soon as they are too large.
+pub(crate) fn values(bytes_max: u32, found: impl Iterator<Item = Result<Found, EngineError>>) -> Outcome {
+    let (mut values, mut bytes) = (Vec::new(), 0);
+    for found in found {
+        let found = found?;
+        bytes += found.bytes();
+        check_room(bytes, bytes_max)?;
+        values.push(found);
+    }
+    Ok(OrderedAnswer::Values(values))
+}
+
+/// Refuses an answer that is longer than its caller, or any, has room for.
+pub(crate) fn check_room(bytes: usize, bytes_max: u32) -> Result<(), OrderedError> {
+    if bytes > bytes_max as usize {
+        return Err(OrderedError::TooLarge(Limit::Answer));
+    }
+    Limit::Answer.check(bytes)
+}
+
+/// A page of what `find` makes of the keys and rows of a family.
+pub(crate) fn scan(
+    view: &dyn View,
+    shard: Shard<'_>,
+    family: Family,
+    scan: &Scan,
+    mut budget: Budget,
+    find: impl Fn(&Bytes, Bytes) -> Result<Found, EngineError>,
+) -> Outcome {
+    let order = if scan.is_reverse {
+        Order::Descending
+    } else {
+        Order::Ascending
+    };
+    let bytes_max = (scan.bytes_max as usize).min(ANSWER_BYTES_MAX);
+    let mut rows = family.pairs(view, shard.within(&scan.range), order);
+    let (mut pairs, mut bytes, mut passed) = (Vec::new(), 0, None);
+    let stop = loop {
+        if pairs.len() == scan.limit as usize {
+            break Stop::Limit;
+        }
+        let Some((key, row)) = rows.next().transpose()? else {
+            break Stop::End;
+        };
+        if budget.is_spent() {
+            break Stop::Budget;
+        }
+        budget.spend(key.len() + row.len());
+        let found = find(&key, row)?;
+        if !matches!(found, Found::Nothing) {
+            bytes += key.len() + found.bytes();
+            if bytes > bytes_max && !pairs.is_empty() {
+                break Stop::Budget;
+            }
+            pairs.push((key.clone(), found));
+        }
+        passed = Some(key);
+    };
+    let rest = match (stop, passed, order) {
+        (Stop::End, _, Order::Ascending) => shard.rest_of(&scan.range),
+        (Stop::End, _, Order::Descending) => scan.range.below(shard.start),
+        (_, Some(key), Order::Ascending) => scan.range.above(&key),
+        (_, Some(key), Order::Descending) => scan.range.below(&key),
+        (_, None, _) => Some(scan.range.clone()),
+    };
+    Ok(OrderedAnswer::Page(ScanPage { pairs, rest, stop }))
+}
+
+/// The keys and rows of a family for one step through a range, and what is left of the range behind them.
+pub(crate) fn step(
+    view: &dyn View,
+    shard: Shard<'_>,
+    family: Family,
+    range: &KeyRange,
+) -> Result<(Vec<Pair>, Option<KeyRange>), EngineError> {
+    let (mut pairs, mut budget) = (Vec::new(), Budget::STEP);
+    for pair in family.pairs(view, shard.within(range), Order::Ascending) {
+        let (key, row) = pair?;
+        if budget.is_spent() {
+            return Ok((pairs, range.starting_at(&key)));
+        }
+        budget.spend(key.len() + row.len());
+        pairs.push((key, row));
+    }
+    Ok((pairs, shard.rest_of(range)))
+}

@@ -1,0 +1,45 @@
+//! The second phase of a commit.
+
+use bytes::Bytes;
+use quorate_model_common::Txn;
+use quorate_proto::ordered::{OrderedAnswer, OrderedError};
+
+use super::history::History;
+use super::safe_point;
+use crate::Shard;
+use crate::failure::Outcome;
+
+/// The age of a lock does not matter: what nobody has rolled back can be committed.
+pub(crate) fn commit(
+    txn: &mut Txn<'_>,
+    shard: Shard<'_>,
+    start_ts: u64,
+    commit_ts: u64,
+    keys: &[Bytes],
+) -> Outcome {
+    if commit_ts <= start_ts && !keys.is_empty() {
+        return Err(OrderedError::BadTimestamp.into());
+    }
+    let mut locked = Vec::new();
+    for history in History::load_all(txn, shard.space, keys)? {
+        if history.is_prewritten_by(start_ts) {
+            history.check_commit(commit_ts)?;
+            locked.push(history);
+            continue;
+        }
+        match history.ending_of(txn, start_ts)? {
+            Some(ending) if ending.commit_ts().is_some() => continue,
+            Some(_) => {}
+            // It may have committed, and its version be collected.
+            None => safe_point::check(txn, shard, start_ts)?,
+        }
+        return Err(OrderedError::LockNotFound {
+            key: history.key.clone(),
+        }
+        .into());
+    }
+    for history in locked {
+        history.commit(txn, commit_ts);
+    }
+    Ok(OrderedAnswer::Done)
+}

@@ -1,0 +1,80 @@
+//! Locks that are taken before the prewrite, so that it cannot conflict. They stop writers only.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_model_common::Txn;
+use quorate_proto::ordered::{Found, LockKind, OrderedAnswer, PessimisticLock};
+
+use super::history::{History, Wanted};
+use super::{check_timestamp, safe_point};
+use crate::failure::{Outcome, all_pass};
+use crate::rows::record::{Lock, Value};
+use crate::{Shard, page};
+
+pub(crate) fn lock(txn: &mut Txn<'_>, shard: Shard<'_>, call: &PessimisticLock) -> Outcome {
+    let for_update_ts = call.for_update_ts.max(call.start_ts);
+    check_timestamp(for_update_ts)?;
+    safe_point::check(txn, shard, call.start_ts)?;
+    let mut must_be_absent = BTreeMap::<&Bytes, bool>::new();
+    for (key, must) in &call.keys {
+        *must_be_absent.entry(key).or_default() |= must;
+    }
+    let histories = History::load_all(txn, shard.space, must_be_absent.keys().copied())?;
+    all_pass(histories.iter().map(|history| {
+        history.check_lockable(txn, call.start_ts, for_update_ts + 1)?;
+        if must_be_absent[history.key] {
+            history.check_absent()
+        } else {
+            Ok(())
+        }
+    }))?;
+    let wanted = if call.returns_values {
+        Wanted::Value
+    } else {
+        Wanted::Presence
+    };
+    let values = page::values(
+        call.bytes_max,
+        call.keys.iter().map(|(key, _)| {
+            let history = &histories[histories.partition_point(|history| history.key < key)];
+            match &history.head.version {
+                Some(version) => history.found(txn, version.start_ts, version.value.clone(), wanted),
+                None => Ok(Found::Nothing),
+            }
+        }),
+    )?;
+    for history in histories {
+        let is_later = |lock: &Lock| lock.kind != LockKind::Pessimistic || lock.for_update_ts > for_update_ts;
+        if history.lock_of(call.start_ts).is_some_and(is_later) {
+            continue;
+        }
+        let lock = Lock {
+            kind: LockKind::Pessimistic,
+            start_ts: call.start_ts,
+            ttl_ms: call.ttl_ms,
+            for_update_ts,
+            primary: call.primary.clone(),
+            value: Value::None,
+        };
+        history.lock(txn, lock);
+    }
+    Ok(values)
+}
+
+pub(crate) fn unlock(
+    txn: &mut Txn<'_>,
+    shard: Shard<'_>,
+    start_ts: u64,
+    for_update_ts: u64,
+    keys: &[Bytes],
+) -> Outcome {
+    let is_meant =
+        |lock: &Lock| lock.kind == LockKind::Pessimistic && lock.for_update_ts <= for_update_ts.max(start_ts);
+    for history in History::load_all(txn, shard.space, keys)? {
+        if history.lock_of(start_ts).is_some_and(is_meant) {
+            history.unlock(txn);
+        }
+    }
+    Ok(OrderedAnswer::Done)
+}

@@ -1,0 +1,68 @@
+//! The first phase of a commit.
+
+use std::collections::BTreeMap;
+
+use quorate_model_common::Txn;
+use quorate_proto::ordered::{Change, Guard, LockKind, Mutation, OrderedAnswer, OrderedError, Prewrite};
+use quorate_storage::engine::View;
+
+use super::history::History;
+use super::{check_timestamp, safe_point};
+use crate::Shard;
+use crate::failure::{Failure, Outcome, all_pass};
+use crate::rows::record::{Lock, Value};
+
+pub(crate) fn prewrite(txn: &mut Txn<'_>, shard: Shard<'_>, call: &Prewrite) -> Outcome {
+    check_timestamp(call.start_ts)?;
+    // What it would conflict with may be gone.
+    safe_point::check(txn, shard, call.start_ts)?;
+    let mut mutations = BTreeMap::new();
+    for mutation in &call.mutations {
+        mutations.insert(&mutation.key, mutation);
+    }
+    let mut histories = History::load_all(txn, shard.space, mutations.keys().copied())?;
+    histories.retain(|history| !history.is_prewritten_by(call.start_ts));
+    all_pass(
+        histories
+            .iter()
+            .map(|history| judge(txn, history, call, mutations[history.key])),
+    )?;
+    for history in histories {
+        let (kind, value) = match &mutations[history.key].change {
+            Change::Put(value) | Change::Insert(value) => {
+                (LockKind::Put, history.put_value(txn, call.start_ts, value))
+            }
+            Change::Delete => (LockKind::Delete, Value::None),
+            Change::Lock => (LockKind::Lock, Value::None),
+            Change::CheckAbsent => continue,
+        };
+        let lock = Lock {
+            kind,
+            start_ts: call.start_ts,
+            ttl_ms: call.ttl_ms,
+            for_update_ts: call.for_update_ts,
+            primary: call.primary.clone(),
+            value,
+        };
+        history.lock(txn, lock);
+    }
+    Ok(OrderedAnswer::Done)
+}
+
+fn judge(view: &dyn View, history: &History<'_>, call: &Prewrite, mutation: &Mutation) -> Outcome<()> {
+    let since_ts = match mutation.guard {
+        // A pessimistic lock that is gone is not missed if nothing has happened to the key since the start.
+        Guard::SinceStart | Guard::Locked => call.start_ts,
+        Guard::SinceForUpdate => call.for_update_ts.saturating_add(1).max(call.start_ts),
+    };
+    match history.check_lockable(view, call.start_ts, since_ts) {
+        Err(Failure::Refused(_)) if mutation.guard == Guard::Locked => Err(OrderedError::LockNotFound {
+            key: mutation.key.clone(),
+        }
+        .into()),
+        Ok(()) if matches!(mutation.change, Change::Insert(_) | Change::CheckAbsent) => {
+            history.check_absent()
+        }
+        verdict => verdict,
+    }
+}

@@ -1,0 +1,52 @@
+//! The oldest timestamp that a shard serves.
+
+use quorate_model_common::Txn;
+use quorate_proto::ordered::{KeyRange, OrderedAnswer, OrderedError};
+use quorate_storage::engine::{EngineError, View};
+
+use crate::Shard;
+use crate::failure::Outcome;
+use crate::rows::layout::Family;
+use crate::rows::record::Record;
+
+/// The shard's safe point; 0 if it was never raised.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn safe_point(view: &dyn View, shard: Shard<'_>) -> Result<u64, EngineError> {
+    let row = view.get(&Family::SafePoint.row(shard.space, shard.start))?;
+    row.map_or(Ok(0), u64::decode)
+}
+
+/// Gives the shard that begins at `border`, in the same space, what it inherits in a split: the safe point.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn split(txn: &mut Txn<'_>, parent: Shard<'_>, border: &[u8]) -> Result<(), EngineError> {
+    let inherited = safe_point(txn, parent)?;
+    if inherited > 0 {
+        txn.put(Family::SafePoint.row(parent.space, border), inherited.encode());
+    }
+    Ok(())
+}
+
+pub(crate) fn raise(txn: &mut Txn<'_>, shard: Shard<'_>, range: &KeyRange, ts: u64) -> Outcome {
+    super::check_timestamp(ts)?;
+    if ts > safe_point(txn, shard)? {
+        txn.put(Family::SafePoint.row(shard.space, shard.start), ts.encode());
+    }
+    Ok(OrderedAnswer::Step {
+        rest: shard.rest_of(range),
+    })
+}
+
+/// Refuses a timestamp below the safe point.
+pub(super) fn check(view: &dyn View, shard: Shard<'_>, ts: u64) -> Outcome<()> {
+    let safe_point = safe_point(view, shard)?;
+    if ts < safe_point {
+        return Err(OrderedError::TooOld { safe_point }.into());
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Whether a transaction is alive. Its primary key alone says so.
+
+use bytes::Bytes;
+use quorate_model_common::Txn;
+use quorate_proto::ordered::{CheckStatus, LockInfo, LockKind, OrderedAnswer, OrderedError, TxnStatus};
+
+use super::check_timestamp;
+use super::history::History;
+use super::safe_point::safe_point;
+use crate::Shard;
+use crate::failure::Outcome;
+
+pub(crate) fn check(txn: &mut Txn<'_>, shard: Shard<'_>, call: &CheckStatus) -> Outcome {
+    check_timestamp(call.start_ts)?;
+    let history = History::load(txn, shard.space, &call.primary)?;
+    let status = match history
+        .lock_of(call.start_ts)
+        .map(|lock| lock.info(&call.primary))
+    {
+        Some(lock) => with_lock(txn, history, lock, call),
+        None => without_lock(txn, shard, history, call),
+    };
+    status.map(OrderedAnswer::Status)
+}
+
+fn with_lock(
+    txn: &mut Txn<'_>,
+    history: History<'_>,
+    lock: LockInfo,
+    call: &CheckStatus,
+) -> Outcome<TxnStatus> {
+    let is_pessimistic = lock.kind == LockKind::Pessimistic;
+    // A pessimistic transaction may have chosen another primary key, and have committed there.
+    if lock.primary != call.primary && !is_pessimistic {
+        return Err(OrderedError::PrimaryMismatch(lock).into());
+    }
+    if !lock.has_expired(call.current_ts) {
+        return Ok(TxnStatus::Locked(lock));
+    }
+    if is_pessimistic && call.met_pessimistic_lock {
+        history.unlock(txn);
+        return Ok(TxnStatus::PessimisticExpired);
+    }
+    history.roll_back(txn, call.start_ts);
+    Ok(TxnStatus::RolledBackExpired)
+}
+
+fn without_lock(
+    txn: &mut Txn<'_>,
+    shard: Shard<'_>,
+    history: History<'_>,
+    call: &CheckStatus,
+) -> Outcome<TxnStatus> {
+    if let Some(ending) = history.ending_of(txn, call.start_ts)? {
+        return Ok(ending
+            .commit_ts()
+            .map_or(TxnStatus::RolledBack, TxnStatus::Committed));
+    }
+    // It needs no mark: its prewrite would be refused for its age.
+    let is_forgotten = call.start_ts < safe_point(txn, shard)?;
+    if !is_forgotten && !call.rolls_back_missing {
+        return Err(OrderedError::TxnNotFound.into());
+    }
+    if call.met_pessimistic_lock {
+        return Ok(TxnStatus::PessimisticMissing);
+    }
+    if is_forgotten {
+        return Ok(TxnStatus::Forgotten);
+    }
+    history.roll_back(txn, call.start_ts);
+    Ok(TxnStatus::RolledBackMissing)
+}
+
+pub(crate) fn heartbeat(
+    txn: &mut Txn<'_>,
+    shard: Shard<'_>,
+    primary: &Bytes,
+    start_ts: u64,
+    ttl_ms: u64,
+) -> Outcome {
+    let mut history = History::load(txn, shard.space, primary)?;
+    let Some(lock) = history
+        .head
+        .lock
+        .as_mut()
+        .filter(|lock| lock.start_ts == start_ts)
+    else {
+        return Err(OrderedError::TxnNotFound.into());
+    };
+    lock.ttl_ms = lock.ttl_ms.max(ttl_ms);
+    let status = TxnStatus::Locked(lock.info(primary));
+    history.save(txn);
+    Ok(OrderedAnswer::Status(status))
+}

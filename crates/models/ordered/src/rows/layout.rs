@@ -1,0 +1,160 @@
+//! The keys of rows: `kind | space | family | key`. In a family with several rows for a key, the key is encoded, and an
+//! inverted timestamp follows, so that the newest comes first.
+
+use bytes::Buf;
+use quorate_model_common::Space;
+use quorate_model_common::layout::{HEADER_BYTES, malformed};
+use quorate_model_common::txn::Order;
+use quorate_proto::ordered::{Column, KEY_BYTES_MAX};
+use quorate_storage::engine::{EngineError, Pair, View};
+
+use super::key::{decode_key, encoded_len, put_encoded};
+use crate::Shard;
+
+/// The first byte of every row of this model.
+pub const KIND: u8 = b'o';
+
+const PREFIX_BYTES: usize = HEADER_BYTES + 1;
+const TS_BYTES: usize = 8;
+
+/// Rows of one meaning.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Family {
+    RawDefault = 0,
+    RawWrite = 1,
+    RawLock = 2,
+    /// A key's [`Head`](super::record::Head).
+    Head = 3,
+    /// The start of the transaction that has a lock in the key's head: finds locks without reading all heads.
+    Lock = 4,
+    /// By its commit, a [`Version`](super::record::Version) that is no longer the newest.
+    Version = 5,
+    /// By its start, the [`Ending`](super::record::Ending) of a transaction that has left no version, or not the first
+    /// since its start.
+    Mark = 6,
+    /// By its transaction's start, a value that is too long for a lock or a version.
+    Value = 7,
+    /// By its first key, the safe point of a shard.
+    SafePoint = 8,
+}
+
+/// `[start, end)` of the engine's keys that are this shard's, in ascending order.
+pub fn ranges(shard: Shard<'_>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+    Family::ALL.into_iter().map(move |family| family.range(shard))
+}
+
+/// Whether this is what follows kind and space in the key of a row.
+#[must_use]
+pub fn is_row_body(body: &[u8]) -> bool {
+    let Some((family, rest)) = body.split_first() else {
+        return false;
+    };
+    match Family::ALL.get(usize::from(*family)) {
+        Some(family) if family.has_timestamps() => decode_key(rest)
+            .is_some_and(|key| key.len() <= KEY_BYTES_MAX && rest.len() == encoded_len(&key) + TS_BYTES),
+        Some(_) => rest.len() <= KEY_BYTES_MAX,
+        None => false,
+    }
+}
+
+impl Family {
+    pub(crate) const ALL: [Self; 9] = [
+        Self::RawDefault,
+        Self::RawWrite,
+        Self::RawLock,
+        Self::Head,
+        Self::Lock,
+        Self::Version,
+        Self::Mark,
+        Self::Value,
+        Self::SafePoint,
+    ];
+
+    fn has_timestamps(self) -> bool {
+        matches!(self, Self::Version | Self::Mark | Self::Value)
+    }
+
+    /// The row of a key, or what its rows begin with.
+    pub(crate) fn row(self, space: Space, key: &[u8]) -> Vec<u8> {
+        if !self.has_timestamps() {
+            return [&prefix(space, self as u8), key].concat();
+        }
+        let mut row = Vec::with_capacity(PREFIX_BYTES + encoded_len(key) + TS_BYTES);
+        row.extend_from_slice(&prefix(space, self as u8));
+        put_encoded(&mut row, key);
+        row
+    }
+
+    /// One of the rows of a key.
+    pub(crate) fn row_at(self, space: Space, key: &[u8], ts: u64) -> Vec<u8> {
+        debug_assert!(self.has_timestamps());
+        let mut row = self.row(space, key);
+        row.extend_from_slice(&(!ts).to_be_bytes());
+        row
+    }
+
+    /// `[start, end)` of a key's rows from `newest_ts` down to `oldest_ts`, both inclusive.
+    pub(crate) fn between(
+        self,
+        space: Space,
+        key: &[u8],
+        newest_ts: u64,
+        oldest_ts: u64,
+    ) -> (Vec<u8>, Vec<u8>) {
+        let mut end = self.row_at(space, key, oldest_ts);
+        end.push(0);
+        (self.row_at(space, key, newest_ts), end)
+    }
+
+    /// `[start, end)` of a shard's rows.
+    pub(crate) fn range(self, shard: Shard<'_>) -> (Vec<u8>, Vec<u8>) {
+        let end = match shard.end {
+            [] => prefix(shard.space, self as u8 + 1).to_vec(),
+            end => self.row(shard.space, end),
+        };
+        (self.row(shard.space, shard.start), end)
+    }
+
+    /// The key that a row belongs to.
+    pub(crate) fn key_of(self, row: &[u8]) -> Result<Vec<u8>, EngineError> {
+        match &row[PREFIX_BYTES..] {
+            encoded if self.has_timestamps() => decode_key(encoded).ok_or_else(|| malformed("encoded key")),
+            key => Ok(key.to_vec()),
+        }
+    }
+
+    /// A shard's keys with their rows' values, in a family with one row for each.
+    pub(crate) fn pairs<'v>(
+        self,
+        view: &'v dyn View,
+        shard: Shard<'_>,
+        order: Order,
+    ) -> impl Iterator<Item = Result<Pair, EngineError>> + use<'v> {
+        debug_assert!(!self.has_timestamps());
+        let (start, end) = self.range(shard);
+        let rows = match order {
+            Order::Ascending => view.scan(&start, &end),
+            Order::Descending => view.scan_reverse(&start, &end),
+        };
+        rows.map(|pair| {
+            let (mut key, value) = pair?;
+            key.advance(PREFIX_BYTES);
+            Ok((key, value))
+        })
+    }
+}
+
+impl From<Column> for Family {
+    fn from(column: Column) -> Self {
+        match column {
+            Column::Default => Self::RawDefault,
+            Column::Write => Self::RawWrite,
+            Column::Lock => Self::RawLock,
+        }
+    }
+}
+
+fn prefix(space: Space, family: u8) -> [u8; PREFIX_BYTES] {
+    let [a, b, c, d] = space.0.to_be_bytes();
+    [KIND, a, b, c, d, family]
+}

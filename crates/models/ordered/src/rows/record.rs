@@ -1,0 +1,233 @@
+//! The values of the rows of transactional keys.
+
+use bytes::{Buf, BufMut, Bytes};
+use quorate_model_common::layout::malformed;
+use quorate_proto::ordered::{LockInfo, LockKind};
+use quorate_storage::engine::EngineError;
+
+/// Longer values get a row of their own, so that they are written once.
+pub(crate) const SHORT_VALUE_BYTES_MAX: usize = 255;
+
+/// All that most calls need to know of a key, however long its history is.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub(crate) struct Head {
+    pub(crate) lock: Option<Lock>,
+    /// The newest version.
+    pub(crate) version: Option<Version>,
+    /// The commit of the oldest version, if there are several. Scans end there, before the engine's traces of removed rows.
+    pub(crate) oldest_commit_ts: Option<u64>,
+    pub(crate) marks: Option<Marks>,
+}
+
+/// See [`LockInfo`].
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Lock {
+    pub(crate) kind: LockKind,
+    pub(crate) start_ts: u64,
+    pub(crate) ttl_ms: u64,
+    pub(crate) for_update_ts: u64,
+    pub(crate) primary: Bytes,
+    pub(crate) value: Value,
+}
+
+/// A put or a delete that was committed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Version {
+    pub(crate) start_ts: u64,
+    pub(crate) commit_ts: u64,
+    pub(crate) value: Value,
+}
+
+/// The value of a lock or a version.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Value {
+    None,
+    Short(Bytes),
+    /// In a row of its own.
+    Long,
+}
+
+/// How a transaction has ended at a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Ending {
+    pub(crate) start_ts: u64,
+    /// Its commit, or its start if it was rolled back.
+    pub(crate) ts: u64,
+}
+
+/// The bounds of a key's marks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Marks {
+    pub(crate) oldest_start_ts: u64,
+    pub(crate) newest: Ending,
+}
+
+impl Head {
+    pub(crate) fn has_value(&self) -> bool {
+        self.version
+            .as_ref()
+            .is_some_and(|version| version.value != Value::None)
+    }
+}
+
+impl Lock {
+    pub(crate) fn info(&self, key: &Bytes) -> LockInfo {
+        LockInfo {
+            key: key.clone(),
+            primary: self.primary.clone(),
+            start_ts: self.start_ts,
+            // Clients take 0 for a transaction that has ended.
+            ttl_ms: self.ttl_ms.max(1),
+            for_update_ts: self.for_update_ts,
+            kind: self.kind,
+        }
+    }
+
+    /// Whether its commit makes a version.
+    pub(crate) fn changes_value(&self) -> bool {
+        matches!(self.kind, LockKind::Put | LockKind::Delete)
+    }
+}
+
+impl Version {
+    /// Whether readers from `ts` on find the same without it, once the older versions are gone.
+    pub(crate) fn is_delete_before(&self, ts: u64) -> bool {
+        self.value == Value::None && self.commit_ts < ts
+    }
+
+    pub(crate) fn ending(&self) -> Ending {
+        Ending {
+            start_ts: self.start_ts,
+            ts: self.commit_ts,
+        }
+    }
+}
+
+impl Ending {
+    /// `None` if it was rolled back.
+    pub(crate) fn commit_ts(self) -> Option<u64> {
+        (self.ts > self.start_ts).then_some(self.ts)
+    }
+}
+
+/// The value of a row, or a part of one.
+pub(crate) trait Record: Sized {
+    fn put(&self, out: &mut Vec<u8>);
+
+    fn take(from: &mut Bytes) -> Option<Self>;
+
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(2 * size_of::<Self>());
+        self.put(&mut out);
+        out
+    }
+
+    fn decode(mut row: Bytes) -> Result<Self, EngineError> {
+        let record = Self::take(&mut row).filter(|_| row.is_empty());
+        record.ok_or_else(|| malformed("row of a transactional key"))
+    }
+}
+
+macro_rules! fields_in_order {
+    ($($type:ident: $($field:ident),+;)+) => {$(
+        impl Record for $type {
+            fn put(&self, out: &mut Vec<u8>) {
+                $(Record::put(&self.$field, out);)+
+            }
+
+            fn take(from: &mut Bytes) -> Option<Self> {
+                Some(Self { $($field: Record::take(from)?),+ })
+            }
+        }
+    )+};
+}
+
+fields_in_order! {
+    Head: lock, version, oldest_commit_ts, marks;
+    Lock: kind, start_ts, ttl_ms, for_update_ts, primary, value;
+    Version: start_ts, commit_ts, value;
+    Ending: start_ts, ts;
+    Marks: oldest_start_ts, newest;
+}
+
+impl Record for u64 {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(*self);
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        from.try_get_u64_le().ok()
+    }
+}
+
+const _: () = assert!(quorate_proto::ordered::KEY_BYTES_MAX <= u16::MAX as usize);
+
+/// A key, or a short value.
+impl Record for Bytes {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u16_le(self.len() as u16);
+        out.put_slice(self);
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        let length = usize::from(from.try_get_u16_le().ok()?);
+        (length <= from.len()).then(|| from.split_to(length))
+    }
+}
+
+impl<T: Record> Record for Option<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(self.is_some()));
+        if let Some(record) = self {
+            record.put(out);
+        }
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        match from.try_get_u8().ok()? {
+            0 => Some(None),
+            1 => T::take(from).map(Some),
+            _ => None,
+        }
+    }
+}
+
+impl Record for Value {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::None => out.push(0),
+            Self::Short(value) => {
+                out.push(1);
+                value.put(out);
+            }
+            Self::Long => out.push(2),
+        }
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        match from.try_get_u8().ok()? {
+            0 => Some(Self::None),
+            1 => Record::take(from).map(Self::Short),
+            2 => Some(Self::Long),
+            _ => None,
+        }
+    }
+}
+
+impl Record for LockKind {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(match self {
+            Self::Put => 0,
+            Self::Delete => 1,
+            Self::Lock => 2,
+            Self::Pessimistic => 3,
+        });
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        let tag = usize::from(from.try_get_u8().ok()?);
+        [Self::Put, Self::Delete, Self::Lock, Self::Pessimistic]
+            .get(tag)
+            .copied()
+    }
+}

@@ -1,0 +1,212 @@
+//! The two that are compared: a real Redis on a socket of its own, and the commands of this crate on a map.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use quorate_model_redis::{
+    EntryTime, Frontier, Generations, KeyEvents, Keys, ReadTime, Space, Txn, apply, commands, database_sweep,
+};
+use quorate_proto::{Publication, ReplyWriter, Resp};
+use quorate_storage::engine::{EngineError, Pairs, View};
+use quorate_testing::RedisServer;
+
+const SPACE: Space = Space(3);
+
+/// A Redis without persistence.
+pub(crate) struct Redis {
+    server: RedisServer,
+    stream: BufReader<UnixStream>,
+}
+
+impl Redis {
+    pub(crate) fn start(version: Resp) -> Self {
+        Self::of(RedisServer::start(), version)
+    }
+
+    pub(crate) fn of(server: RedisServer, version: Resp) -> Self {
+        let mut redis = Self {
+            stream: BufReader::new(server.connect()),
+            server,
+        };
+        if version == Resp::Three {
+            redis.run(&super::line("hello 3"));
+        }
+        redis
+    }
+
+    /// Another connection.
+    pub(crate) fn connect(&self) -> UnixStream {
+        self.server.connect()
+    }
+
+    /// The reply of a command that is alone between MULTI and EXEC.
+    pub(crate) fn run_in_transaction(&mut self, args: &[Bytes]) -> Vec<u8> {
+        self.run(&super::line("multi"));
+        assert_eq!(self.run(args), b"+QUEUED\r\n");
+        let replies = self.run(&super::line("exec"));
+        replies.strip_prefix(b"*1\r\n").unwrap().to_vec()
+    }
+
+    /// The reply as it came.
+    pub(crate) fn run(&mut self, args: &[Bytes]) -> Vec<u8> {
+        let mut request = format!("*{}\r\n", args.len()).into_bytes();
+        for arg in args {
+            request.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+            request.extend_from_slice(arg);
+            request.extend_from_slice(b"\r\n");
+        }
+        self.stream.get_mut().write_all(&request).unwrap();
+        let mut reply = Vec::new();
+        let mut open = 1;
+        while open > 0 {
+            open -= 1;
+            let start = reply.len();
+            self.stream.read_until(b'\n', &mut reply).unwrap();
+            let count = || {
+                let text = std::str::from_utf8(&reply[start + 1..reply.len() - 2]).unwrap();
+                text.parse::<i64>().unwrap()
+            };
+            match reply[start] {
+                b'*' | b'~' => open += count().max(0),
+                b'%' => open += 2 * count(),
+                b'$' if count() >= 0 => {
+                    let length = count() as u64 + 2;
+                    let read = (&mut self.stream).take(length).read_to_end(&mut reply).unwrap();
+                    assert_eq!(read as u64, length);
+                }
+                _ => {}
+            }
+        }
+        reply
+    }
+}
+
+/// The commands of this crate, each applied as an entry of its own.
+#[derive(Default)]
+pub(crate) struct Ours {
+    rows: Rows,
+    generations: Generations,
+    pub(crate) has_old_forms: bool,
+    commands: u64,
+    database: u8,
+    pub(crate) key_events: KeyEvents,
+    pub(crate) published: Vec<Publication>,
+}
+
+impl Ours {
+    /// What a client would be sent.
+    pub(crate) fn run(&mut self, args: &[Bytes], version: Resp) -> Vec<u8> {
+        self.commands += 1;
+        self.generations = self.generations.clone().with_new_forms(!self.has_old_forms);
+        if args[0].eq_ignore_ascii_case(b"flushall") {
+            self.rows = Rows::default();
+            return b"+OK\r\n".to_vec();
+        }
+        if args[0].eq_ignore_ascii_case(b"select") {
+            self.database = std::str::from_utf8(&args[1]).unwrap().parse().unwrap();
+            return b"+OK\r\n".to_vec();
+        }
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+        let args = &mut args.to_vec();
+        commands::dump::name_restore(args);
+        // The first forms of these, which old logs hold, are those of Redis 7.0. `corrected` tests the others.
+        if !matches!(
+            &args[0].to_ascii_lowercase()[..],
+            b"object" | b"xinfo" | b"xreadgroup"
+        ) {
+            commands::correct(args);
+        }
+        let mut reply = ReplyWriter::default();
+        let mut txn = Txn::new(&self.rows);
+        let writes = commands::find(&args[0]).is_some_and(|spec| spec.writes);
+        let mut keys = if writes {
+            let time = EntryTime {
+                shard_ms: now_ms,
+                wall_ms: Some(now_ms),
+            };
+            Keys::for_write(&mut txn, SPACE, time, &mut self.generations, self.commands)
+        } else {
+            let time = ReadTime {
+                shard_ms: now_ms,
+                wall_ms: now_ms,
+            };
+            Keys::for_read(&mut txn, SPACE, time, &mut self.generations, self.commands)
+        };
+        if self.database > 0 {
+            keys.enter(self.database).unwrap();
+        }
+        keys.key_events = self.key_events;
+        commands::run(&mut keys, args, &mut reply).unwrap();
+        self.published.append(&mut keys.publications);
+        let changes = txn.into_batch().changes;
+        assert!(writes || changes.is_empty(), "a read has changed something");
+        self.rows.change(changes);
+        let mut out = Vec::new();
+        reply.finish().write(version, &mut out);
+        out
+    }
+}
+
+impl Ours {
+    /// Removes what has expired or is gone in the databases from 1 on. Returns whether there was anything.
+    pub(crate) fn sweep_databases(&mut self) -> bool {
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+        let time = EntryTime {
+            shard_ms: now_ms,
+            wall_ms: Some(now_ms),
+        };
+        let mut txn = Txn::new(&self.rows);
+        let (deadlines, marks) = (&mut Frontier::default(), &mut Frontier::default());
+        let Some(op) = database_sweep(&self.rows, Space::default(), now_ms, deadlines, marks).unwrap() else {
+            return false;
+        };
+        apply(&mut txn, SPACE, time, &mut self.generations, &op).unwrap();
+        let changes = txn.into_batch().changes;
+        self.rows.change(changes);
+        true
+    }
+
+    /// The rows that there are, by their first byte.
+    pub(crate) fn kinds(&self) -> Vec<u8> {
+        let mut kinds: Vec<u8> = self.rows.0.keys().map(|key| key[0]).collect();
+        kinds.dedup();
+        kinds
+    }
+}
+
+#[derive(Default)]
+struct Rows(BTreeMap<Bytes, Bytes>);
+
+impl Rows {
+    fn change(&mut self, changes: Vec<(Bytes, Option<Bytes>)>) {
+        for (key, value) in changes {
+            match value {
+                Some(value) => self.0.insert(key, value),
+                None => self.0.remove(&key),
+            };
+        }
+    }
+}
+
+impl View for Rows {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        let range = self
+            .0
+            .range(Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end));
+        Box::new(range.map(|(key, value)| Ok((key.clone(), value.clone()))))
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        let range = self
+            .0
+            .range(Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end));
+        Box::new(range.rev().map(|(key, value)| Ok((key.clone(), value.clone()))))
+    }
+}

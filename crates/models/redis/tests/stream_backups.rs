@@ -1,0 +1,180 @@
+//! Streams in backups, and what keeps them from clusters that do not know them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_model_redis::backup::{self, Cursor};
+use quorate_model_redis::commands::{self, dump};
+use quorate_model_redis::{Generations, Keys, ReadTime, Space, Txn, feature_of_pair};
+use quorate_proto::{Answer, CommandError, Content, Feature, Op, Record, ReplyWriter, Token};
+use quorate_storage::engine::{EngineError, Pairs, View};
+
+const SPACE: Space = Space(0);
+const SLOTS: std::ops::Range<u16> = 0..16384;
+
+#[derive(Default)]
+struct Shard(BTreeMap<Bytes, Bytes>);
+
+impl View for Shard {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        let range = self
+            .0
+            .range(Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end));
+        Box::new(range.map(|(key, value)| Ok((key.clone(), value.clone()))))
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        Box::new(Vec::from_iter(self.scan(start, end)).into_iter().rev())
+    }
+}
+
+impl Shard {
+    fn change<T>(&mut self, change: impl FnOnce(&mut Keys<'_, '_>) -> T) -> T {
+        let (mut txn, mut generations) = (Txn::new(self), Generations::new(SPACE));
+        let result = change(&mut Keys::for_write(&mut txn, SPACE, 1000, &mut generations, 0));
+        for (key, value) in txn.into_batch().changes {
+            match value {
+                Some(value) => self.0.insert(key, value),
+                None => self.0.remove(&key),
+            };
+        }
+        result
+    }
+
+    fn ask(&mut self, args: &[Bytes]) -> Vec<Token> {
+        let mut reply = ReplyWriter::default();
+        self.change(|keys| commands::run(keys, args, &mut reply).unwrap());
+        reply.finish().tokens().collect()
+    }
+
+    fn run(&mut self, line: &str) -> Vec<Token> {
+        let reply = self.ask(&Vec::from_iter(
+            line.split(' ').map(|word| word.to_owned().into()),
+        ));
+        assert!(!matches!(reply[0], Token::Error(_)), "{line}: {reply:?}");
+        reply
+    }
+
+    fn pages(&self) -> Vec<Bytes> {
+        let time = ReadTime {
+            shard_ms: 1000,
+            wall_ms: 1000,
+        };
+        let (mut pages, mut next) = (Vec::new(), Some(Cursor::first(0)));
+        while let Some(cursor) = next {
+            let page = backup::page(self, (SPACE.into(), time), &SLOTS, &cursor).unwrap();
+            pages.push(page.records);
+            next = page.next;
+        }
+        pages
+    }
+
+    fn load(&mut self, page: &Bytes) -> Answer {
+        self.change(|keys| backup::load(keys, &SLOTS, page).unwrap())
+    }
+}
+
+#[test]
+fn a_backup_has_all_of_a_stream() {
+    let (mut from, mut to) = (Shard::default(), Shard::default());
+    for number in 1..=1500 {
+        from.run(&format!("xadd long {number} f {number}"));
+    }
+    for line in [
+        "xgroup create empty g $ mkstream",
+        "xadd short 7 f v",
+        "xgroup create long g 0",
+        "xgroup create long gg 5 entriesread 5",
+        "xgroup createconsumer long g idle",
+        "xreadgroup group g b count 700 streams long >",
+        "xreadgroup group g a count 700 streams long >",
+        "xreadgroup group gg a count 3 streams long >",
+        "xclaim long g a 0 9 idle 500",
+        "xdel long 800",
+        "xtrim long minid 20",
+        "pexpireat long 5000",
+    ] {
+        from.run(line);
+    }
+    to.run("set long replaced");
+    let pages = from.pages();
+    assert!(pages.len() > 2);
+    for page in &pages {
+        assert!(matches!(to.load(page), Answer::Int(1..)));
+        let load = Op::Load {
+            slot: 0,
+            records: page.clone(),
+        };
+        assert_eq!(load.feature(), Some(Feature::Queues));
+    }
+    for key in ["empty", "short", "long"] {
+        for line in [
+            format!("xinfo stream {key} full count 0"),
+            format!("pexpiretime {key}"),
+        ] {
+            assert!(to.run(&line) == from.run(&line), "{line}");
+        }
+    }
+    assert!(to.pages() == pages);
+    let heads =
+        to.0.iter()
+            .filter(|(key, value)| feature_of_pair(key, value) == Some(Feature::Queues));
+    assert_eq!(heads.count(), 3);
+}
+
+#[test]
+fn pieces_that_do_not_fit_are_refused() {
+    let mut shard = Shard::default();
+    for line in [
+        "xadd s 1 f v",
+        "xgroup create s g 0",
+        "xreadgroup group g c streams s >",
+    ] {
+        shard.run(line);
+    }
+    let record = backup::decode(&shard.pages()[0]).unwrap().remove(0);
+    let Content::Stream(whole) = &record.content else {
+        panic!("{record:?}")
+    };
+    let mut load = |pieces| {
+        let mut page = Vec::new();
+        Record {
+            content: Content::Stream(pieces),
+            ..record.clone()
+        }
+        .encode(&mut page);
+        shard.load(&page.into())
+    };
+    for at in 0..whole.len() {
+        let mut pieces = whole.clone();
+        pieces[at].truncate(whole[at].len() - 1);
+        assert_eq!(load(pieces), Answer::Error(CommandError::BadRecords));
+        let twice = [&whole[..], &whole[at..=at]].concat();
+        assert_eq!(load(twice), Answer::Error(CommandError::WrongType));
+    }
+    // Without the counters, the group or the consumer.
+    for at in [0, 2, 3] {
+        assert_eq!(
+            load([&whole[..at], &whole[at + 1..]].concat()),
+            Answer::Error(CommandError::WrongType)
+        );
+    }
+}
+
+#[test]
+fn restore_takes_a_stream_only_under_a_name_that_needs_the_feature() {
+    let mut shard = Shard::default();
+    shard.run("xadd s 1 f v");
+    let Token::Bulk(payload) = shard.run("dump s").remove(0) else {
+        panic!("no payload")
+    };
+    let mut args = ["RESTORE".into(), "t".into(), "0".into(), payload];
+    assert_eq!(shard.ask(&args), [Token::Error("ERR Bad data format".into())]);
+    dump::name_restore(&mut args);
+    assert_eq!(commands::find(&args[0]).unwrap().feature, Feature::Queues);
+    assert_eq!(shard.ask(&args), [Token::Status("OK".into())]);
+}

@@ -1,0 +1,66 @@
+//! Reads from followers (rules R4 to R7).
+
+use super::Mutant;
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        area: "reads",
+        name: "follower-asks-nobody",
+        breaks: "R4: a follower answers without a read index",
+        suite: "followers",
+        check: "clients see a linearizable history",
+        file: "crates/cluster/store/src/store/follow.rs",
+        original: "if `read.may_be_stale` { let outcome",
+        replacement: "true",
+    },
+    Mutant {
+        area: "reads",
+        name: "follower-answers-before-applying",
+        breaks: "R4: a follower does not wait until the read index is applied",
+        suite: "followers",
+        check: "clients see a linearizable history",
+        file: "crates/cluster/store/src/store/follow.rs",
+        original: "`applied.index >= read.index` &&",
+        replacement: "true",
+    },
+    Mutant {
+        area: "reads",
+        name: "read-index-is-one-short",
+        breaks: "R4: the read index leaves out the leader's last entry",
+        suite: "followers",
+        check: "clients see a linearizable history",
+        file: "crates/cluster/store/src/replica/reads.rs",
+        original: "index: `self.applied.index`,",
+        replacement: "Index(self.applied.index.0 - 1)",
+    },
+    Mutant {
+        area: "reads",
+        name: "lease-ignores-followers",
+        breaks: "R5: a leader shows an older value than a follower has shown",
+        suite: "follower-scenes",
+        check: "a leader waits for followers",
+        file: "crates/cluster/store/src/replica/reads.rs",
+        original: "if `self.shares_reads_in == self.applied.term` {",
+        replacement: "false",
+    },
+    Mutant {
+        area: "reads",
+        name: "follower-hides-an-expired-key",
+        breaks: "R6: a follower answers that a key is gone before the log has removed it",
+        suite: "follower-scenes",
+        check: "an expired key goes to the leader",
+        file: "crates/cluster/store/src/model/following.rs",
+        original: "Read::ExpiredByWall { .. } => `None`,",
+        replacement: "matches!(query, Query::Get { .. }).then_some(Answer::Nil)",
+    },
+    Mutant {
+        area: "reads",
+        name: "follower-read-overtakes-a-write",
+        breaks: "R7: a read goes to a follower while its connection's write is with the leader",
+        suite: "followers",
+        check: "a connection's requests take effect in order",
+        file: "crates/cluster/store/src/requests/follower_choice.rs",
+        original: ".then_some(`StoreId(u64::MAX - queue)`)",
+        replacement: "leader.unwrap_or(StoreId(u64::MAX - queue))",
+    },
+];

@@ -1,0 +1,136 @@
+//! Every mutant: its name, what it breaks, which suite is expected to catch it and by which check, and the text that it
+//! replaces.
+
+mod applies;
+mod batches;
+mod clients;
+mod consensus;
+mod counts;
+mod fields;
+mod followers;
+mod health;
+mod holds;
+mod key_spaces;
+mod links;
+mod listeners;
+mod message_order;
+mod ordered;
+mod panics;
+mod persistence;
+mod pipelines;
+mod placement;
+mod queues;
+mod read_jobs;
+mod recovery;
+mod shards;
+mod shortcut;
+mod sleep;
+mod strings;
+mod trees;
+mod types;
+mod users;
+mod watches;
+mod workers;
+mod zones;
+
+/// The suites that are no profile of the simulator:
+///
+/// - `batches`: races of transactions over shards, `crates/testing/sim/tests/batches`
+/// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
+/// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/store/tests/store/health.rs`
+/// - `holds`: the scenes of holds, jobs and the shortcut, `crates/cluster/store/tests/store`
+/// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
+/// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/testing/sim/tests/lab/key_spaces.rs`
+/// - `log`: the Raft log on a disk that loses power, `crates/replication/storage/tests/log_power_loss.rs`
+/// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
+/// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
+/// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
+/// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `across.rs` and `own_answers.rs`
+/// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
+/// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
+/// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
+pub const COMPONENT_SUITES: [&str; 15] = [
+    "batches",
+    "core",
+    "databases",
+    "follower-scenes",
+    "health",
+    "holds",
+    "key-spaces",
+    "log",
+    "recovery",
+    "scenes",
+    "schedulers",
+    "sessions",
+    "timing",
+    "workers",
+    "zones",
+];
+
+/// A deliberate bug.
+#[derive(Clone, Copy, Debug)]
+pub struct Mutant {
+    /// The part of the system.
+    pub area: &'static str,
+    /// What it is called.
+    pub name: &'static str,
+    /// The rule or property that it breaks, and how.
+    pub breaks: &'static str,
+    /// Where it is looked for: a profile of the simulator, or one of the [`COMPONENT_SUITES`].
+    pub suite: &'static str,
+    /// How what the check says begins that is expected to see it; another one may be faster.
+    pub check: &'static str,
+    /// The file that it changes.
+    pub file: &'static str,
+    /// A text that occurs in the file once. The part between backquotes is what the mutant replaces, the rest only says
+    /// where that stands. Backquotes with nothing between them are a place to insert something. White space and
+    /// comments do not count.
+    pub original: &'static str,
+    /// What stands there while the mutant is active.
+    pub replacement: &'static str,
+}
+
+/// All of them, by subject.
+#[must_use]
+pub fn mutants() -> Vec<Mutant> {
+    [
+        consensus::MUTANTS,
+        persistence::MUTANTS,
+        applies::MUTANTS,
+        clients::MUTANTS,
+        shortcut::MUTANTS,
+        pipelines::MUTANTS,
+        shards::MUTANTS,
+        key_spaces::MUTANTS,
+        placement::MUTANTS,
+        recovery::MUTANTS,
+        types::MUTANTS,
+        strings::MUTANTS,
+        users::MUTANTS,
+        ordered::MUTANTS,
+        queues::MUTANTS,
+        listeners::MUTANTS,
+        message_order::MUTANTS,
+        watches::MUTANTS,
+        counts::MUTANTS,
+        fields::MUTANTS,
+        trees::MUTANTS,
+        followers::MUTANTS,
+        read_jobs::MUTANTS,
+        panics::MUTANTS,
+        holds::MUTANTS,
+        health::MUTANTS,
+        batches::MUTANTS,
+        workers::MUTANTS,
+        sleep::MUTANTS,
+        zones::MUTANTS,
+        links::MUTANTS,
+    ]
+    .concat()
+}
+
+/// All texts that are replaced: one for each mutant, and another one for a bug that takes two.
+#[must_use]
+pub fn places() -> Vec<Mutant> {
+    [mutants(), consensus::SECOND_PLACES.to_vec()].concat()
+}

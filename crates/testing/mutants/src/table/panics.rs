@@ -1,0 +1,46 @@
+//! Requests that meet a bug (O4), and passes that miss an element (C13).
+
+use super::Mutant;
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        area: "coordinator",
+        name: "missed-element-is-absent",
+        breaks: "C13: a pass takes an element that it has not fetched for absent",
+        suite: "batches",
+        check: "a process stops only for what its disks do",
+        file: "crates/models/redis/src/across/view.rs",
+        original: "return `Err(self.miss_element(&row))`;",
+        replacement: "{ drop(self.miss_element(&row)); Ok(None) }",
+    },
+    Mutant {
+        area: "reads",
+        name: "panic-of-a-job-ends-the-node",
+        breaks: "O4: the panic of a read in a job is not contained",
+        suite: "holds",
+        check: "a read that panics fails alone",
+        file: "crates/cluster/store/src/model/reading.rs",
+        original: "`panics::contain(|| (self.work)(view))`",
+        replacement: "(self.work)(view)",
+    },
+    Mutant {
+        area: "reads",
+        name: "wait-that-panics-is-repeated",
+        breaks: "O4: a blocked client whose command has panicked waits again",
+        suite: "batches",
+        check: "a command ends in time",
+        file: "crates/cluster/store/src/model/redis/blocked.rs",
+        original: "=> { `BlockedStep::End { outcome, is_write }` }",
+        replacement: "self.go_on(now_us)",
+    },
+    Mutant {
+        area: "coordinator",
+        name: "panic-fails-its-whole-batch",
+        breaks: "O4: all transactions of a batch fail when a shard panics at the rows of one",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/store/src/model/coordinator/batch.rs",
+        original: "let is_alone = `self.members.len() == 1`;",
+        replacement: "true",
+    },
+];

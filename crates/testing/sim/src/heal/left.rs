@@ -1,0 +1,109 @@
+//! What has moved has left nothing behind: nodes hold nothing of what they do not hold a replica of. Nor has what was deleted.
+
+use std::collections::BTreeSet;
+
+use quorate_model_ordered as ordered;
+use quorate_request::Span;
+use quorate_storage::ShardId;
+use quorate_storage::engine::View as _;
+use quorate_store::SLOTS;
+use quorate_store::kv::{self, Space};
+use quorate_store::rsm::CONTROLLER;
+
+use crate::cluster::{Cluster, Node, Process};
+use crate::violation::Violation;
+
+/// First bytes of what shards keep: rows of the controller, data, expiry index, sessions, answers, elements, marks of
+/// what is gone, the count of generations, a prepared batch, and the rows of the databases from 1 on.
+const KINDS: &[u8] = b"cdxsweghnpBDEGHX";
+
+/// The first key on a node that belongs to no replica there.
+pub(super) fn left_behind(cluster: &Cluster) -> Result<Option<String>, Violation> {
+    for (at, node) in cluster.nodes.iter().enumerate() {
+        let is_store = node.service.is_some() && node.told_removed == 0;
+        if let Some(process) = node.process.as_ref().filter(|_| is_store)
+            && let Some(what) = left_on(node, process)?
+        {
+            return Ok(Some(format!("node {} holds {what}", at + 1)));
+        }
+    }
+    Ok(None)
+}
+
+/// The first leader that still has rows of a deleted collection or a flushed database.
+pub(super) fn unswept(cluster: &Cluster) -> Result<Option<String>, Violation> {
+    for shard in cluster.shards() {
+        let leader = cluster
+            .leader_of(*shard)
+            .and_then(|node| cluster.nodes[node].process.as_ref());
+        let Some(store) = leader.map(|process| process.store_of(ShardId(*shard))) else {
+            continue;
+        };
+        let Some(spaces) = store.descriptor(ShardId(*shard)).map(|of| of.spaces()) else {
+            continue;
+        };
+        let (start, end) = spaces.only.unwrap_or((0, SLOTS));
+        let [.., marks] = kv::slot_ranges(spaces.data, start, end);
+        for (start, end) in [marks, kv::database_ranges::buried(spaces.sessions)] {
+            if let Some(found) = store.engine().scan(&start, &end).next() {
+                let (mark, _) = found.map_err(Violation::unreadable)?;
+                return Ok(Some(format!("shard {shard} holds \"{}\"", mark.escape_ascii())));
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn left_on(node: &Node, process: &Process) -> Result<Option<String>, Violation> {
+    let mut spaces = BTreeSet::new();
+    let mut owned: Vec<(Space, Span)> = Vec::new();
+    for replica in &node.status {
+        if let Some(of) = process.store_of(replica.shard).descriptor(replica.shard) {
+            spaces.extend([of.space, of.sessions]);
+            // What clients have in the controller's shard may be in any slot.
+            let span = match replica.shard {
+                CONTROLLER => Span::ALL_SLOTS,
+                _ => of.span.clone(),
+            };
+            owned.push((of.space, span));
+        }
+    }
+    let is_owned = |kind: u8, key: &[u8]| {
+        let space = key.get(1..5).and_then(|part| part.try_into().ok());
+        let space = space.map(|part| Space(u32::from_be_bytes(part)));
+        let slot = key.get(5..7).and_then(|part| part.try_into().ok());
+        let slot = slot.map_or(SLOTS, u16::from_be_bytes);
+        let mut owners = owned.iter().filter(|(of, _)| Some(*of) == space);
+        space.is_some_and(|space| spaces.contains(&space))
+            && (!b"degh".contains(&kind) || owners.any(|(_, span)| span.slots().contains(&slot)))
+    };
+    let ranges = owned
+        .iter()
+        .filter(|(_, span)| span.key_space().is_some())
+        .flat_map(|(space, span)| {
+            ordered::ranges(ordered::Shard {
+                space: *space,
+                start: span.start_key(),
+                end: span.end_key(),
+            })
+        });
+    let ranges = Vec::from_iter(ranges);
+    let is_owned = |kind: u8, key: &[u8]| match kind {
+        ordered::KIND => ranges
+            .iter()
+            .any(|(start, end)| (&start[..]..&end[..]).contains(&key)),
+        _ => is_owned(kind, key),
+    };
+    for kind in KINDS.iter().chain(&[ordered::KIND]) {
+        for found in process.first().engine().scan(&[*kind], &[*kind + 1]) {
+            let (key, _) = found.map_err(Violation::unreadable)?;
+            if !is_owned(*kind, &key) {
+                let key = key.escape_ascii();
+                return Ok(Some(format!(
+                    "\"{key}\", which is of no replica there: {owned:?}"
+                )));
+            }
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,284 @@
+//! Judges the jobs by the logs. These tell which jobs ran and in which order, so nothing is searched for: the model must give
+//! every reply in that order, and the order must fit what the clients were told, and when.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::Op;
+
+use super::clients::Job;
+use super::jobs::{self, End, LOOKS, Part, Place, SCRIPT, SEEDS, Step};
+use super::messages::{Committed, Publisher, tokens};
+use super::model::{Entry, Model, NIL, leaves};
+use crate::cluster::CUT_OFF;
+use crate::counts::QueueCounts;
+use crate::judge::{LINEARIZABLE, Logged, OUTCOME};
+use crate::violation::Violation;
+
+const MODEL: &str = "scripts and pops answer as if they ran one at a time";
+const NOTHING: &str = "a script that is cut off leaves nothing";
+const ONCE: &str = "a job runs at most once";
+const ORDER: &str = "a connection's requests take effect in order";
+
+/// The state of a place after an entry.
+struct Version {
+    applied_us: u64,
+    /// From then on every read must show it: a client was told of it, or of a later one.
+    due_us: u64,
+    look: [String; LOOKS],
+}
+
+/// Where a job took effect.
+struct Effect {
+    version: usize,
+    applied_us: u64,
+    reply: Vec<String>,
+}
+
+struct Replay<'a> {
+    places: &'a [Place],
+    jobs: &'a [Job],
+    /// By place.
+    models: Vec<Model>,
+    versions: Vec<Vec<Version>>,
+    effects: BTreeMap<usize, Effect>,
+    committed: Committed,
+}
+
+fn wrong<T>(property: &'static str, job: &Job, what: &str) -> Result<T, Violation> {
+    Err(Violation::new(property, format!("{job:?} {what}")))
+}
+
+fn is_cut_off(part: &Part) -> bool {
+    matches!(part, Part::Script(_, End::Loop | End::Grow))
+}
+
+/// The message with which a job begins.
+fn first_message(job: &Job) -> Option<u64> {
+    let step = match job.parts.first()? {
+        Part::Plain(step) => step,
+        Part::Script(steps, _) => steps.first()?,
+    };
+    match step {
+        Step::Publish(token) => Some(*token),
+        _ => None,
+    }
+}
+
+/// With `stale_reads`, reads show nothing about time and are left out.
+pub(super) fn judge(
+    places: &[Place],
+    jobs: &[Job],
+    log: &[Logged<'_>],
+    stale_reads: bool,
+) -> Result<(QueueCounts, Committed), Violation> {
+    let mut replay = Replay {
+        places,
+        jobs,
+        models: vec![Model::default(); places.len()],
+        versions: places.iter().map(|_| Vec::new()).collect(),
+        effects: BTreeMap::new(),
+        committed: Committed::default(),
+    };
+    (0..places.len()).for_each(|place| _ = replay.changed(place, 0));
+    let messages = jobs.iter().enumerate();
+    let by_message: BTreeMap<_, _> = messages
+        .filter_map(|(at, job)| Some((first_message(job)?, at)))
+        .collect();
+    let digest = String::from_utf8_lossy(&quorate_lua::digest(SCRIPT.as_bytes())).into_owned();
+    for entry in log {
+        let job = match &entry.command.op {
+            Op::FlushDatabases => {
+                for place in (0..places.len()).filter(|place| places[*place].database > 0) {
+                    replay.models[place] = Model::default();
+                    replay.changed(place, entry.applied_us);
+                }
+                None
+            }
+            // A session has had the text of the script kept.
+            Op::Ran(_) if leaves(entry.answer).iter().eq([&digest]) => None,
+            Op::Ran(ran) => {
+                let job = tokens(&ran.publications)
+                    .next()
+                    .and_then(|token| by_message.get(&token));
+                if job.is_none() && !ran.changes.is_empty() {
+                    return Err(Violation::new(NOTHING, format!("{ran:?}")));
+                }
+                job.copied()
+            }
+            _ => entry
+                .seed
+                .and_then(|seed| Some(seed.checked_sub(SEEDS)? as usize)),
+        };
+        if let Some(job) = job.filter(|job| *job < jobs.len()) {
+            replay.run(job, entry)?;
+        }
+    }
+    let counts = replay.check_outcomes()?;
+    replay.check_order(stale_reads)?;
+    Ok((counts, replay.committed))
+}
+
+impl Replay<'_> {
+    /// A lone PUBLISH in database 0 names no key, so it does not go through the log of its place. It waits for the commands
+    /// before it on its connection, but later ones do not wait for it.
+    fn is_in_other_log(&self, job: &Job) -> bool {
+        self.places[job.place].database == 0 && matches!(job.parts[..], [Part::Plain(Step::Publish(_))])
+    }
+
+    /// Returns the new version.
+    fn changed(&mut self, place: usize, applied_us: u64) -> usize {
+        self.versions[place].push(Version {
+            applied_us,
+            due_us: u64::MAX,
+            look: self.models[place].look(),
+        });
+        self.versions[place].len() - 1
+    }
+
+    fn run(&mut self, at: usize, logged: &Logged<'_>) -> Result<(), Violation> {
+        let (job, reply) = (&self.jobs[at], leaves(logged.answer));
+        let entry = Entry {
+            place: &self.places[job.place],
+            wall_ms: logged.command.wall_ms().unwrap_or(logged.command.stamp_ms),
+            reply: &reply,
+        };
+        if job.parts.iter().all(is_cut_off) {
+            return wrong(NOTHING, job, "has published");
+        }
+        let effects = self.models[job.place].run(&job.parts, &entry);
+        if effects.reply != reply {
+            let what = format!(
+                "replies {reply:?} by {:?}, and the model {:?}",
+                logged.at, effects.reply
+            );
+            return wrong(MODEL, job, &what);
+        }
+        if job.blocks() && reply == [NIL] {
+            // Another was faster, and it waits again.
+            return Ok(());
+        }
+        for (nth, token) in effects.messages.iter().enumerate() {
+            let publisher = Publisher {
+                sent_us: job.sent_us,
+                answered_us: job.answer.as_ref().map_or(u64::MAX, |(at_us, _)| *at_us),
+                place: (!self.is_in_other_log(job)).then_some(job.place),
+                order: (self.versions[job.place].len(), nth),
+            };
+            self.committed.publishers.insert(*token, publisher);
+        }
+        if !effects.messages.is_empty() {
+            self.committed
+                .messages
+                .insert(logged.at, (logged.applied_us, effects.messages));
+        }
+        self.committed.leases.extend(effects.leased);
+        effects
+            .released
+            .iter()
+            .for_each(|lease| _ = self.committed.leases.remove(lease));
+        let effect = Effect {
+            version: self.changed(job.place, logged.applied_us),
+            applied_us: logged.applied_us,
+            reply,
+        };
+        match self.effects.insert(at, effect) {
+            Some(first) => wrong(
+                ONCE,
+                job,
+                &format!("ran at {} us, and again by {:?}", first.applied_us, logged.at),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    /// What a client was told is what the log has.
+    fn check_outcomes(&mut self) -> Result<QueueCounts, Violation> {
+        let (mut counts, look) = (QueueCounts::default(), jobs::look());
+        for (at, job) in self.jobs.iter().enumerate() {
+            let told = job
+                .answer
+                .as_ref()
+                .map(|(at_us, answer)| (*at_us, leaves(answer)));
+            let effect = self.effects.get(&at);
+            match (&told, effect) {
+                (Some((at_us, told)), Some(effect)) => {
+                    if *told != effect.reply || *at_us < effect.applied_us {
+                        let what = format!("replied {:?} at {} us", effect.reply, effect.applied_us);
+                        return wrong(OUTCOME, job, &what);
+                    }
+                    if !self.is_in_other_log(job) {
+                        self.versions[job.place][effect.version].due_us = *at_us;
+                    }
+                }
+                (Some((_, told)), None) => {
+                    let is_read = job.parts.iter().all(|part| look.contains(part));
+                    let is_empty = job.blocks() && *told == [NIL];
+                    if !(is_read || is_empty || job.parts.iter().all(is_cut_off) && *told == [CUT_OFF]) {
+                        return wrong(OUTCOME, job, "never ran");
+                    }
+                }
+                (None, Some(_)) if !job.is_in_doubt => {
+                    return wrong(OUTCOME, job, "was refused, and has run");
+                }
+                (None, _) => {}
+            }
+            let (has_run, is_told) = (effect.is_some(), told.is_some());
+            let has_script = job.parts.iter().any(|part| matches!(part, Part::Script(..)));
+            counts.scripts += u64::from(has_run && has_script);
+            counts.cut_off += u64::from(is_told && job.parts.iter().any(is_cut_off));
+            counts.pops += u64::from(has_run && job.blocks());
+            counts.repeated += u64::from(has_run && is_told && job.is_in_doubt);
+        }
+        for versions in &mut self.versions {
+            for at in (1..versions.len()).rev() {
+                versions[at - 1].due_us = versions[at - 1].due_us.min(versions[at].due_us);
+            }
+        }
+        Ok(counts)
+    }
+
+    /// A read shows a version that was current while it was under way, and a connection's jobs see or make ever newer ones.
+    fn check_order(&self, stale_reads: bool) -> Result<(), Violation> {
+        let mut newest: BTreeMap<u64, usize> = BTreeMap::new();
+        let look = jobs::look();
+        for (at, job) in self.jobs.iter().enumerate() {
+            let Some((answered_us, answer)) = &job.answer else {
+                continue;
+            };
+            // A repeat may get the answer of an earlier connection.
+            let mut alone = 0;
+            let newest = if job.attempts == 1 {
+                newest.entry(job.connection).or_default()
+            } else {
+                &mut alone
+            };
+            if let Some(effect) = self.effects.get(&at) {
+                if effect.version <= *newest {
+                    return wrong(ORDER, job, "ran before what an earlier job has seen");
+                }
+                if !self.is_in_other_log(job) {
+                    *newest = effect.version;
+                }
+            } else if job.parts == look && !stale_reads {
+                let (versions, shown) = (&self.versions[job.place], leaves(answer));
+                let least = versions
+                    .partition_point(|version| version.due_us < job.sent_us)
+                    .saturating_sub(1);
+                let end = versions.partition_point(|version| version.applied_us <= *answered_us);
+                let first = |from: usize| (from..end).find(|version| versions[*version].look == shown[..]);
+                if first(least).is_none() {
+                    return wrong(
+                        LINEARIZABLE,
+                        job,
+                        &format!("shows none of the versions {least}..{end}"),
+                    );
+                }
+                let Some(version) = first(least.max(*newest)) else {
+                    return wrong(ORDER, job, "does not show what an earlier job has");
+                };
+                *newest = version;
+            }
+        }
+        Ok(())
+    }
+}

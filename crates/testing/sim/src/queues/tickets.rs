@@ -1,0 +1,206 @@
+//! The commands that these clients have sent, and how each has ended.
+
+use bytes::Bytes;
+use quorate_proto::{Run, Session};
+use quorate_store::kv::scripts::{ScriptCall, ScriptMode};
+use quorate_store::kv::{self, DATABASES_SLOT};
+use quorate_store::{Blocked, ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Target};
+
+use crate::cluster::{CONNECTION_LOST, Cluster, Ticket};
+use crate::violation::Violation;
+
+/// These requests are counted from here, and so are their streams.
+pub(crate) const FIRST: u64 = 1 << 61;
+
+/// A command or a transaction, as it reaches a node.
+#[derive(Clone, Debug)]
+pub struct Commands {
+    /// The connection. Its commands take effect in order.
+    pub connection: u64,
+    /// The selected database.
+    pub database: u8,
+    /// The commands. In database 0 the first key decides where they go.
+    pub run: Run,
+    /// Their identity under ONCE.
+    pub session: Option<Session>,
+    /// Milliseconds that a request may take, unless it waits.
+    pub timeout_ms: u32,
+}
+
+impl Commands {
+    /// The command that stands for EVAL.
+    #[must_use]
+    pub fn eval(source: &str, keys: &[Bytes], args: &[Bytes]) -> Vec<Bytes> {
+        let call = ScriptCall {
+            caller: &Bytes::new(),
+            source: Some(&Bytes::copy_from_slice(source.as_bytes())),
+            mode: ScriptMode::Run,
+            function: None,
+            digest: &quorate_lua::digest(source.as_bytes()),
+            keys,
+            args,
+        };
+        call.command()
+    }
+
+    fn slot(&self) -> u16 {
+        let key = self.run.keys.first().filter(|_| self.database == 0);
+        key.map_or(DATABASES_SLOT, |key| kv::slot_of(key))
+    }
+
+    /// Milliseconds for which it blocks, 0 for ever.
+    pub(crate) fn blocks_ms(&self) -> Option<u64> {
+        let command = self.run.commands.first().filter(|_| !self.run.is_transaction);
+        Blocked::timeout_ms(command?)
+    }
+
+    fn writes(&self) -> bool {
+        let writes = |args: &Vec<Bytes>| {
+            ScriptCall::of(args).is_some() || kv::commands::find(&args[0]).is_some_and(|spec| spec.writes)
+        };
+        self.run.commands.iter().any(writes)
+    }
+}
+
+struct Sent {
+    node: usize,
+    /// What its client was told.
+    outcome: Option<ClientOutcome>,
+    /// Whether the node has answered. The client may have given up before.
+    is_answered: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Tickets {
+    /// By ticket.
+    sent: Vec<Sent>,
+    /// The blocking commands since the last call of [`Tickets::hang_up_blocked`].
+    blocking: Vec<Ticket>,
+    /// The commands that have ended, until their clients have been told.
+    pub(super) ended: Vec<Ticket>,
+}
+
+fn id_of(ticket: Ticket) -> RequestId {
+    RequestId(FIRST + ticket.0 as u64)
+}
+
+impl Tickets {
+    pub(crate) fn outcome(&self, ticket: Ticket) -> Option<&ClientOutcome> {
+        self.sent[ticket.0].outcome.as_ref()
+    }
+
+    /// Sends commands on a connection to a node.
+    pub(crate) fn send(&mut self, cluster: &mut Cluster, node: usize, commands: Commands) -> Ticket {
+        let blocks = commands.blocks_ms().is_some();
+        let (ticket, request) = self.begin(cluster, node, commands);
+        self.blocking.extend(blocks.then_some(ticket));
+        if let Some(request) = request {
+            cluster.request(node, request);
+        }
+        ticket
+    }
+
+    /// Hands commands that do not block to a node's store as one request, exactly as they are.
+    pub(crate) fn send_to_store(&mut self, cluster: &mut Cluster, node: usize, commands: Commands) -> Ticket {
+        let (ticket, request) = self.begin(cluster, node, commands);
+        if let Some(request) = request {
+            cluster.input(node, Input::Client(request));
+        }
+        ticket
+    }
+
+    /// Makes the request, unless the node is down.
+    fn begin(
+        &mut self,
+        cluster: &mut Cluster,
+        node: usize,
+        commands: Commands,
+    ) -> (Ticket, Option<ClientRequest>) {
+        let ticket = Ticket(self.sent.len());
+        self.sent.push(Sent {
+            node,
+            outcome: None,
+            is_answered: false,
+        });
+        if !cluster.nodes[node].is_up() {
+            self.tell(ticket, CONNECTION_LOST);
+            return (ticket, None);
+        }
+        let (id, writes) = (id_of(ticket), commands.writes());
+        cluster.sim.record(&[50, node as u64, id.0], || {
+            format!("n{} is asked {}: {commands:?}", node + 1, id.0)
+        });
+        let request = ClientRequest {
+            id,
+            stream: FIRST + commands.connection,
+            target: Target::Slot(commands.slot()),
+            body: commands.run.into_body(commands.database, writes),
+            session: commands.session.filter(|_| writes),
+            mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
+            timeout_ms: commands.timeout_ms,
+        };
+        (ticket, Some(request))
+    }
+
+    /// CLIENT UNBLOCK: a wait ends as if its time were over.
+    pub(super) fn unblock(cluster: &mut Cluster, ticket: Ticket) {
+        cluster.unblock(id_of(ticket));
+    }
+
+    /// A client's connection is gone, and its node does not notice: it goes on with the command.
+    pub(crate) fn vanish(&mut self, cluster: &mut Cluster, ticket: Ticket) {
+        self.tell(ticket, CONNECTION_LOST);
+        cluster.vanish(id_of(ticket));
+    }
+
+    /// A client's connection is gone, and its node knows.
+    pub(crate) fn hang_up(&mut self, cluster: &mut Cluster, ticket: Ticket) {
+        self.tell(ticket, CONNECTION_LOST);
+        cluster.hang_up(id_of(ticket));
+    }
+
+    /// Closes all connections that are blocked, also those whose clients have vanished.
+    pub(super) fn hang_up_blocked(&mut self, cluster: &mut Cluster) {
+        for ticket in std::mem::take(&mut self.blocking) {
+            self.hang_up(cluster, ticket);
+        }
+    }
+
+    fn tell(&mut self, ticket: Ticket, outcome: ClientOutcome) {
+        if self.outcome(ticket).is_none() {
+            self.sent[ticket.0].outcome = Some(outcome);
+            self.ended.push(ticket);
+        }
+    }
+
+    /// A node answers a request.
+    pub(crate) fn answered(
+        &mut self,
+        node: usize,
+        id: RequestId,
+        outcome: &ClientOutcome,
+    ) -> Result<(), Violation> {
+        let ticket = Ticket((id.0 - FIRST) as usize);
+        let Some(sent) = self
+            .sent
+            .get_mut(ticket.0)
+            .filter(|sent| sent.node == node && !sent.is_answered)
+        else {
+            let detail = format!("node {} answers request {} again", node + 1, id.0);
+            return Err(Violation::new("every request is answered once", detail));
+        };
+        sent.is_answered = true;
+        self.tell(ticket, outcome.clone());
+        Ok(())
+    }
+
+    /// A node died, and its connections with it.
+    pub(super) fn lost(&mut self, node: usize) {
+        for at in 0..self.sent.len() {
+            if self.sent[at].node == node {
+                self.tell(Ticket(at), CONNECTION_LOST);
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! What a script asks as an operator, and what the controller told.
+
+use quorate_controller::{Voters, Zones};
+use quorate_proto::{
+    Answer, Config, ControlQuery, ForwardBody, KeySpace, Manage, Region, Service, Session, ShardRow,
+    decode_store_rows,
+};
+use quorate_store::{ClientOutcome, RequestId, Target};
+
+use crate::operators::Wish;
+use crate::world::World;
+
+impl World {
+    /// Asks a node for a change of a shard's replicas. Nothing happens while that is down.
+    pub fn wish(&mut self, node: usize, shard: u64, wish: Manage) -> RequestId {
+        self.operators.shards.ask(&mut self.cluster, node, shard, wish)
+    }
+
+    /// Asks a node to split a shard at a slot, with ids that nothing had, for so many replicas.
+    pub fn split(&mut self, node: usize, shard: u64, slot: u16, replicas: u64) -> RequestId {
+        let split = self.operators.shards.split(slot, replicas);
+        self.wish(node, shard, split)
+    }
+
+    /// Sends any request through a node, once. No judge sees it.
+    pub fn request(&mut self, node: usize, target: Target, body: ForwardBody) -> RequestId {
+        self.operators
+            .shards
+            .send(&mut self.cluster, node, target, body, None)
+    }
+
+    /// As [`World::request`], for a write under a session.
+    pub fn request_under(
+        &mut self,
+        node: usize,
+        target: Target,
+        body: ForwardBody,
+        session: Session,
+    ) -> RequestId {
+        self.operators
+            .shards
+            .send(&mut self.cluster, node, target, body, Some(session))
+    }
+
+    /// The regions of a key space, as the last worker of a node knows them; none while it is down.
+    #[must_use]
+    pub fn regions(&self, node: usize, space: KeySpace) -> Vec<Region> {
+        let process = self.cluster.nodes[node].process.as_ref();
+        process.map_or(Vec::new(), |process| process.last().store.regions(space))
+    }
+
+    /// What became of a wish or a request, once it is known.
+    #[must_use]
+    pub fn told(&self, id: RequestId) -> Option<&ClientOutcome> {
+        self.operators.shards.ended(id)
+    }
+
+    /// What the controller's leader knows of the shards; none while no node leads.
+    #[must_use]
+    pub fn shard_map(&self) -> Option<Vec<ShardRow>> {
+        self.cluster.shard_map(self.cluster.controller_leader()?)
+    }
+
+    /// The zones whose loss would stop a shard, as operators are told. None if the cluster has no zones, or while the
+    /// controller's leader does not know all stores and shards.
+    #[must_use]
+    pub fn zones_at_risk(&self) -> Option<Vec<String>> {
+        let leader = self.cluster.controller_leader()?;
+        let Answer::Bulk(stores) = self.cluster.controller_answer(leader, &ControlQuery::Stores)? else {
+            return None;
+        };
+        let (stores, shards) = (decode_store_rows(&stores).ok()?, self.shard_map()?);
+        if stores.len() < self.cluster.members().len() || shards.len() < self.shards().len() {
+            return None;
+        }
+        let zones = Zones::of(&stores)?;
+        let mut dependents = zones.dependents(shards.iter().map(|row| Voters::from(&row.last)));
+        dependents.retain(|_, shards| !shards.is_empty());
+        Some(dependents.into_keys().map(str::to_owned).collect())
+    }
+
+    /// A node proposes the change of the users with this number, which leaves them as they are. [`World::told`] has the outcome.
+    pub fn change_users(&mut self, node: usize, change: u64) -> RequestId {
+        let (id, table) = (
+            self.operators.shards.next_id(),
+            quorate_acl::Table::default().encode().into(),
+        );
+        self.cluster
+            .input(node, quorate_store::Input::ChangeUsers { id, change, table });
+        id
+    }
+
+    /// Asks the controller, once, to drain a node's store.
+    pub fn drain(&mut self, node: usize) {
+        let store = self.cluster.nodes[node].identity.store;
+        self.operators
+            .placement
+            .set_service(&mut self.cluster, store, Service::Draining);
+    }
+
+    /// The newest config, as the engine beside the controller's leader holds it; none while no node leads.
+    #[must_use]
+    pub fn config(&self) -> Option<Config> {
+        let controller = self.cluster.controller_on(self.cluster.controller_leader()?)?;
+        Some(controller.history().newest().clone())
+    }
+
+    /// A node asks the controller for so many ids, or for the cluster to begin again. Nothing happens while it is down.
+    pub fn ask_for_ids(&mut self, node: usize, count: Option<u32>) {
+        let wish = count.map_or(Wish::Begin, Wish::Ids);
+        self.operators.ids.ask(&mut self.cluster, node, wish);
+    }
+
+    /// A node asks the controller for so many timestamps. Nothing happens while it is down.
+    pub fn ask_for_timestamps(&mut self, node: usize, count: u32) {
+        let wish = Wish::Timestamps(count);
+        self.operators.ids.ask(&mut self.cluster, node, wish);
+    }
+
+    /// Runs of ids that the controller gave, and what it was asked and has not answered.
+    #[must_use]
+    pub fn ids_given(&self) -> (u64, usize) {
+        (self.operators.ids.given(), self.operators.ids.under_way())
+    }
+
+    /// Runs of timestamps that the controller gave.
+    #[must_use]
+    pub fn timestamps_given(&self) -> u64 {
+        self.operators.ids.timestamps_given()
+    }
+
+    /// The highest id that the controller gave.
+    #[must_use]
+    pub fn last_id_given(&self) -> Option<u64> {
+        self.operators.ids.last()
+    }
+}
