@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    fn store() -> Store<ModelEngine> {
+    fn store() -> Store {
         let own = StoreId(1);
         let first = Bootstrap {
             cluster: ClusterId(1),

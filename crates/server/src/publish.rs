@@ -6,7 +6,6 @@ use std::sync::Arc;
 use quorate_proto::OnDemand;
 use quorate_raft::Role;
 use quorate_resp::client::NodeView;
-use quorate_storage::engine::LsmEngine;
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReplicaStatus, Standing, Store, Times};
 use quorate_transport::{Circuits, Peers, Strands};
@@ -52,7 +51,7 @@ pub(crate) struct Publisher {
 pub(crate) struct Sources<'a> {
     pub(crate) config: &'a ServerConfig,
     pub(crate) times: Times,
-    pub(crate) store: &'a Store<LsmEngine>,
+    pub(crate) store: &'a Store,
     pub(crate) view: &'a ViewKeeper,
     pub(crate) connections: &'a Connections,
     pub(crate) log: &'a LogWriter,

@@ -32,7 +32,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use mio::{Events, Poll, Token};
 use quorate_resp::client::LatencyEvent;
-use quorate_storage::engine::LsmEngine;
 use quorate_store::{Input, Registration, Store, StoreError, Times};
 use quorate_transport::Strands;
 
@@ -90,7 +89,7 @@ pub(crate) struct Parts {
     pub(crate) links: Option<Links>,
     pub(crate) strands: Strands,
     pub(crate) users: Users,
-    pub(crate) store: Store<LsmEngine>,
+    pub(crate) store: Store,
     pub(crate) disk: Disk,
     pub(crate) jobs: Jobs,
     pub(crate) scripts: ScriptWorkers,
@@ -109,7 +108,7 @@ pub(crate) struct Reactor {
     stop: Stop,
 
     // The shards, and what carries out their effects.
-    store: Store<LsmEngine>,
+    store: Store,
     disk: Disk,
     jobs: Jobs,
     scripts: ScriptWorkers,

@@ -15,7 +15,6 @@ use quorate_lua::{CutOff, Flags, Interpreter, MemoryPool, Script, Share};
 use quorate_proto::{Library, RedisVersion, Reply};
 use quorate_resp::client::Caller;
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{Round, Rounded, Store, StoreError, Times};
 
@@ -196,11 +195,7 @@ impl ScriptWorkers {
     }
 
     /// Gives the store the rounds that have ended.
-    pub(crate) fn take_completed(
-        &mut self,
-        store: &mut Store<impl Engine>,
-        times: Times,
-    ) -> Result<(), StoreError> {
+    pub(crate) fn take_completed(&mut self, store: &mut Store, times: Times) -> Result<(), StoreError> {
         for (rounded, share) in self.done.try_iter() {
             let shard = rounded.shard();
             store.round_ended(times, rounded)?;
@@ -215,7 +210,7 @@ impl ScriptWorkers {
 
     /// Gives back the memory of effects that are applied, or gone from the log.
     #[inline]
-    pub(crate) fn release_applied(&mut self, store: &Store<impl Engine>) {
+    pub(crate) fn release_applied(&mut self, store: &Store) {
         if !self.unapplied.is_empty() {
             self.unapplied.retain(|(shard, last, _)| {
                 store

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use mio::{Poll, Waker};
 use quorate_controller::Controller;
 use quorate_storage::Identity;
-use quorate_storage::engine::{Engine, LsmEngine};
+use quorate_storage::engine::Engine;
 use quorate_store::Store;
 use quorate_store::rsm::StateMachine;
 use quorate_transport::{Circuits, PeerConfig, Peers, Strands};
@@ -163,7 +163,7 @@ impl Node {
         &self,
         identity: Identity,
         process: u64,
-        store: &Store<LsmEngine>,
+        store: &Store,
         poll: &Poll,
     ) -> Result<Peers, RunError> {
         let config = &self.config;

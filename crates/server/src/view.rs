@@ -12,7 +12,6 @@ use quorate_resp::client::{
 };
 use quorate_resp::wire::Limits;
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 use quorate_store::{RouteMode, SLOTS, ShardRoute, Store};
 
 use crate::config::{HostPort, PipelineOrder, RedisMode, ServerConfig};
@@ -51,11 +50,7 @@ pub(crate) struct ViewKeeper {
 
 impl ViewKeeper {
     /// What [`ViewKeeper::for_worker`] begins with. `addresses` are the known peer addresses. How clients reach a peer is known once it connects.
-    pub(crate) fn new<E: Engine>(
-        config: &ServerConfig,
-        addresses: &BTreeMap<StoreId, String>,
-        store: &Store<E>,
-    ) -> Self {
+    pub(crate) fn new(config: &ServerConfig, addresses: &BTreeMap<StoreId, String>, store: &Store) -> Self {
         let routes = store.routes();
         let ids: BTreeSet<StoreId> = routes
             .iter()
@@ -154,7 +149,7 @@ impl ViewKeeper {
     }
 
     /// Each worker has a secret of its own. They share the texts of scripts and the diagnosis.
-    pub(crate) fn for_worker<E: Engine>(&self, store: &Store<E>, secret: u128) -> Self {
+    pub(crate) fn for_worker(&self, store: &Store, secret: u128) -> Self {
         let mut keeper = self.clone();
         keeper.view.secret = secret;
         keeper.take_routes(store);
@@ -260,7 +255,7 @@ impl ViewKeeper {
     }
 
     /// Takes over the store's routes if they changed. Called every turn.
-    pub(crate) fn update_routes<E: Engine>(&mut self, store: &Store<E>) {
+    pub(crate) fn update_routes(&mut self, store: &Store) {
         self.view.stats.replicas_wanted = store.replicas();
         self.view.cluster_version = store.version();
         self.view.stats.awaits_version = store.awaits_version();
@@ -271,7 +266,7 @@ impl ViewKeeper {
         }
     }
 
-    fn take_routes<E: Engine>(&mut self, store: &Store<E>) {
+    fn take_routes(&mut self, store: &Store) {
         self.routes_version = store.routes_version();
         let (view, regions) = (&mut self.view, KeySpace::ALL.map(|space| store.regions(space)));
         view.routes = store.routes();

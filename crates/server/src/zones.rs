@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use quorate_controller::{Voters, Zones};
 use quorate_proto::{Answer, ControlQuery, decode_shards, decode_store_rows};
-use quorate_storage::engine::LsmEngine;
 use quorate_store::{Store, Times};
 
 /// Microseconds between two counts, and what each shard adds to that: a count walks over all of them.
@@ -20,12 +19,7 @@ pub(crate) struct Dependents {
 
 impl Dependents {
     /// Empty if this store does not lead the controller, or the cluster has no zones.
-    pub(crate) fn by_zone(
-        &mut self,
-        store: &Store<LsmEngine>,
-        times: Times,
-        shards: usize,
-    ) -> BTreeMap<String, u64> {
+    pub(crate) fn by_zone(&mut self, store: &Store, times: Times, shards: usize) -> BTreeMap<String, u64> {
         if times.mono_us >= self.next_us {
             self.next_us = times.mono_us + EVERY_US + EVERY_US_PER_SHARD * shards as u64;
             self.by_zone = count(store, times).unwrap_or_default();
@@ -34,7 +28,7 @@ impl Dependents {
     }
 }
 
-fn count(store: &Store<LsmEngine>, times: Times) -> Option<BTreeMap<String, u64>> {
+fn count(store: &Store, times: Times) -> Option<BTreeMap<String, u64>> {
     let ask = |query| match store.controller_answer(times, &query)? {
         Answer::Bulk(bytes) => Some(bytes),
         _ => None,

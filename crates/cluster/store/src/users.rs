@@ -12,7 +12,7 @@ use quorate_proto::{
     UsersMessage, decode_users, encode_users,
 };
 use quorate_storage::StoreId;
-use quorate_storage::engine::{Engine, EngineError, View};
+use quorate_storage::engine::{EngineError, View};
 
 use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 use crate::host::Host;
@@ -113,7 +113,7 @@ impl UserCopy {
         self.came_late
     }
 
-    pub(crate) fn load(view: &impl View) -> Result<Self, EngineError> {
+    pub(crate) fn load(view: &dyn View) -> Result<Self, EngineError> {
         let users = view.get(ROW)?.map_or(Ok(Users::default()), |row| decode(&row))?;
         Ok(Self {
             durable: users.edition,
@@ -178,7 +178,7 @@ impl UserCopy {
     }
 
     /// Says that on this worker's strands: as soon as it is so, and as often as the first worker asks.
-    pub(crate) fn vouch<E: Engine>(&mut self, host: &mut Host<E>, now_us: u64) {
+    pub(crate) fn vouch(&mut self, host: &mut Host, now_us: u64) {
         if !self.are_none() && now_us >= self.next_ask_us {
             self.next_ask_us = now_us + ASK_EVERY_US;
             for store in Vec::from_iter(host.peers.all_up().filter(|store| host.peers.has_strands(*store))) {
@@ -188,7 +188,7 @@ impl UserCopy {
     }
 
     /// Asks a store what it has. On a new connection this comes first, so that nothing behind it is shunned.
-    pub(crate) fn ask<E: Engine>(&self, host: &mut Host<E>, store: StoreId, at_us: u64) {
+    pub(crate) fn ask(&self, host: &mut Host, store: StoreId, at_us: u64) {
         if !self.are_none() {
             let (has, asked) = (
                 self.users.edition,
@@ -201,7 +201,7 @@ impl UserCopy {
         }
     }
 
-    fn ask_all<E: Engine>(&mut self, host: &mut Host<E>, now_us: u64) {
+    fn ask_all(&mut self, host: &mut Host, now_us: u64) {
         self.next_ask_us = now_us + ASK_EVERY_US;
         for store in host.peers.all_up().collect::<Vec<_>>() {
             self.ask(host, store, now_us);
@@ -209,7 +209,7 @@ impl UserCopy {
         self.renew(now_us);
     }
 
-    fn tell<E: Engine>(&self, host: &mut Host<E>, store: StoreId, asked: Option<Asked>) {
+    fn tell(&self, host: &mut Host, store: StoreId, asked: Option<Asked>) {
         let (has, durable) = (self.users.edition, self.durable);
         send(host, store, UsersMessage::Tell { has, durable, asked });
     }
@@ -219,9 +219,9 @@ impl UserCopy {
         self.peers.remove(&store);
     }
 
-    pub(crate) fn message<E: Engine>(
+    pub(crate) fn message(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         now_us: u64,
         from: StoreId,
         message: UsersMessage,
@@ -276,7 +276,7 @@ impl UserCopy {
     }
 
     /// Sends the users to a store that has just told of older ones, and that has served nobody since.
-    fn give<E: Engine>(&mut self, host: &mut Host<E>, to: StoreId, now_us: u64) {
+    fn give(&mut self, host: &mut Host, to: StoreId, now_us: u64) {
         let own = self.users.edition;
         let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.has < own) else {
             return;
@@ -298,9 +298,9 @@ impl UserCopy {
         );
     }
 
-    fn adopt<E: Engine>(
+    fn adopt(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         now_us: u64,
         users: &Users,
         is_timely: bool,
@@ -332,7 +332,7 @@ impl UserCopy {
         }
     }
 
-    pub(crate) fn became_durable<E: Engine>(&mut self, host: &mut Host<E>, now_us: u64, edition: Edition) {
+    pub(crate) fn became_durable(&mut self, host: &mut Host, now_us: u64, edition: Edition) {
         self.durable = edition;
         for store in host.peers.all_up().collect::<Vec<_>>() {
             self.tell(host, store, None);
@@ -342,9 +342,9 @@ impl UserCopy {
     }
 
     /// The controller has answered a change.
-    pub(crate) fn recorded<E: Engine>(
+    pub(crate) fn recorded(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         now_us: u64,
         id: (usize, RequestId),
         answer: Answer,
@@ -364,7 +364,7 @@ impl UserCopy {
     }
 
     /// U2: answers the changes that all stores have durably, or most for longer than any lease.
-    fn answer_changes<E: Engine>(&mut self, host: &mut Host<E>, now_us: u64) {
+    fn answer_changes(&mut self, host: &mut Host, now_us: u64) {
         let drift = 1.0 + host.options.clock_drift_max;
         let leases_us = ((LEASE_US + host.options.election_timeout_us()) as f64 * drift) as u64;
         let (own, stores) = (host.id(), &self.users.stores);
@@ -400,9 +400,9 @@ impl UserCopy {
 
     /// `recorded` is what a replica of the controller has here. Returns a question to the controller if the other stores
     /// do not renew the lease.
-    pub(crate) fn tick<E: Engine>(
+    pub(crate) fn tick(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         now_us: u64,
         recorded: Option<&Users>,
     ) -> Result<Option<ClientRequest>, EngineError> {
@@ -447,9 +447,9 @@ impl UserCopy {
     }
 
     /// The question to the controller has ended.
-    pub(crate) fn question_ended<E: Engine>(
+    pub(crate) fn question_ended(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         now_us: u64,
         outcome: &ClientOutcome,
     ) -> Result<(), EngineError> {
@@ -470,7 +470,7 @@ fn decode(bytes: &Bytes) -> Result<Users, EngineError> {
     decode_users(bytes).map_err(|_| damaged("users"))
 }
 
-fn send<E: Engine>(host: &mut Host<E>, to: StoreId, message: UsersMessage) {
+fn send(host: &mut Host, to: StoreId, message: UsersMessage) {
     if host.peers.version(to) >= Some(Feature::Users.since()) {
         host.send((to, PeerMessage::Users(Box::new(message))));
     }

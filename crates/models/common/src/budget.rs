@@ -14,18 +14,18 @@ pub const BYTES_PER_ROW: usize = 1024;
 const SEEK_ROWS: u64 = 4;
 
 /// A view whose reads are [postponed](EngineError::postponed) once they pass a budget.
-pub struct Budgeted<'a, V: ?Sized> {
-    view: &'a V,
+pub struct Budgeted<'a> {
+    view: &'a dyn View,
     waits: bool,
     left: Cell<u64>,
     is_spent: Cell<bool>,
     is_cold: Cell<bool>,
 }
 
-impl<'a, V: View + ?Sized> Budgeted<'a, V> {
+impl<'a> Budgeted<'a> {
     /// For the reactor: reads that need the disk are postponed too.
     #[inline]
-    pub fn new(view: &'a V, rows: u64) -> Self {
+    pub fn new(view: &'a dyn View, rows: u64) -> Self {
         Self {
             view,
             waits: false,
@@ -37,7 +37,7 @@ impl<'a, V: View + ?Sized> Budgeted<'a, V> {
 
     /// For a thread that may wait for the disk.
     #[inline]
-    pub fn waiting(view: &'a V, rows: u64) -> Self {
+    pub fn waiting(view: &'a dyn View, rows: u64) -> Self {
         Self {
             waits: true,
             ..Self::new(view, rows)
@@ -95,7 +95,7 @@ fn rows_of(bytes: usize) -> u64 {
     1 + (bytes / BYTES_PER_ROW) as u64
 }
 
-impl<V: View + ?Sized> View for Budgeted<'_, V> {
+impl View for Budgeted<'_> {
     #[inline]
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let found = if self.waits {
@@ -111,15 +111,15 @@ impl<V: View + ?Sized> View for Budgeted<'_, V> {
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        let scan = if self.waits { V::scan } else { V::try_scan };
+        let scan = if self.waits { View::scan } else { View::try_scan };
         self.counted(|| scan(self.view, start, end))
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         let scan = if self.waits {
-            V::scan_reverse
+            View::scan_reverse
         } else {
-            V::try_scan_reverse
+            View::try_scan_reverse
         };
         self.counted(|| scan(self.view, start, end))
     }

@@ -42,7 +42,7 @@ const FORGOTTEN_BYTES_MAX: usize = 32 << 10;
 /// # Errors
 ///
 /// The engine's, and damage found in it.
-pub fn totals(view: &impl View, space: Space) -> Result<SessionTotals, EngineError> {
+pub fn totals(view: &dyn View, space: Space) -> Result<SessionTotals, EngineError> {
     match view.get(&totals_key(space))? {
         Some(bytes) => SessionTotals::decode(&bytes).map_err(|_| malformed("session totals")),
         None => Ok(SessionTotals::default()),
@@ -378,7 +378,7 @@ pub struct Oldest {
 ///
 /// The engine's, and damage found in it.
 pub fn oldest(
-    view: &impl View,
+    view: &dyn View,
     space: Space,
     limit: usize,
     answers_max: usize,
@@ -412,7 +412,7 @@ pub fn oldest(
 /// # Errors
 ///
 /// The engine's, and damage found in it.
-pub fn count(view: &impl View, space: Space) -> Result<SessionTotals, EngineError> {
+pub fn count(view: &dyn View, space: Space) -> Result<SessionTotals, EngineError> {
     let mut counted = SessionTotals {
         expired_through_ms: totals(view, space)?.expired_through_ms,
         ..SessionTotals::default()

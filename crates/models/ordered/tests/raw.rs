@@ -94,12 +94,12 @@ fn raw_10_a_view_shows_one_moment() {
         .collect();
     engine.write(WriteBatch { changes }).unwrap();
     let view = engine.snapshot();
-    let mut txn = quorate_model_common::Txn::new(&view);
+    let mut txn = quorate_model_common::Txn::new(&*view);
     quorate_model_ordered::apply(&mut txn, region.shard(), &raw_write(Column::Default, "d")).unwrap();
     engine.write(txn.into_batch()).unwrap();
     let scan = raw_scan(Scan::new(all(), 20));
     assert_eq!(
-        quorate_model_ordered::read(&view, region.shard(), &scan).unwrap(),
+        quorate_model_ordered::read(&*view, region.shard(), &scan).unwrap(),
         region.read(scan.clone())
     );
     assert_eq!(

@@ -87,7 +87,7 @@ pub fn due<V: View + ?Sized>(
 /// # Errors
 ///
 /// The engine's, and damage found in it.
-pub fn first_deadline(view: &impl View, space: Space, from_ms: u64) -> Result<Option<u64>, EngineError> {
+pub fn first_deadline(view: &dyn View, space: Space, from_ms: u64) -> Result<Option<u64>, EngineError> {
     let (start, end) = (expiry_key(space, from_ms, b""), expiry_range(space).1);
     let first = view.scan(&start, &end).next();
     first

@@ -44,7 +44,7 @@ fn snapshot_is_read_on_another_thread(mut engine: impl Engine) {
         engine.write(script.batch(number)).unwrap();
     }
     let snapshot = engine.snapshot();
-    let reader = std::thread::spawn(move || (0..20).map(|_| contents(&snapshot)).collect::<Vec<_>>());
+    let reader = std::thread::spawn(move || (0..20).map(|_| contents(&*snapshot)).collect::<Vec<_>>());
     for number in 51..=200 {
         engine.write(script.batch(number)).unwrap();
     }

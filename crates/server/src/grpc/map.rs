@@ -6,7 +6,6 @@ use std::sync::Arc;
 use quorate_grpc::{Map, Reach};
 use quorate_proto::KeySpace;
 use quorate_storage::StoreId;
-use quorate_storage::engine::LsmEngine;
 use quorate_store::Store;
 use tokio::sync::watch;
 
@@ -22,7 +21,7 @@ pub(crate) struct MapKeeper {
 
 impl MapKeeper {
     /// `None` if the node has no gRPC port.
-    pub(crate) fn new(config: &ServerConfig, store: &Store<LsmEngine>) -> Option<Self> {
+    pub(crate) fn new(config: &ServerConfig, store: &Store) -> Option<Self> {
         config.grpc.first()?;
         let stores = BTreeMap::from([(store.id(), reach(&Told::of(config, true)))]);
         Some(Self {
@@ -48,7 +47,7 @@ impl MapKeeper {
     }
 
     /// Called every turn.
-    pub(crate) fn update(&mut self, store: &Store<LsmEngine>) {
+    pub(crate) fn update(&mut self, store: &Store) {
         let version = store.routes_version();
         if self.routes_version.replace(version) != Some(version) {
             self.newest.send_replace(map(store, &self.stores));
@@ -64,7 +63,7 @@ fn reach(told: &Told) -> Reach {
     }
 }
 
-fn map(store: &Store<LsmEngine>, stores: &BTreeMap<StoreId, Reach>) -> Arc<Map> {
+fn map(store: &Store, stores: &BTreeMap<StoreId, Reach>) -> Arc<Map> {
     let regions = KeySpace::ALL.into_iter().flat_map(|space| store.regions(space));
     Arc::new(Map::new(
         store.cluster().0,

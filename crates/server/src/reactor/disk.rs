@@ -1,7 +1,7 @@
 //! Writes the log, and watches how much space the disks have left.
 
 use quorate_proto::Feature;
-use quorate_storage::engine::{Engine as _, LsmEngine};
+use quorate_storage::engine::Engine as _;
 use quorate_store::{Effects, Input, LogToken, Store, StoreError, Times};
 
 use crate::clock::Every;
@@ -44,11 +44,7 @@ impl Disk {
 
     /// Tells the store what the threads have made durable.
     #[inline]
-    pub(super) fn take_completed(
-        &mut self,
-        store: &mut Store<LsmEngine>,
-        times: Times,
-    ) -> Result<(), RunError> {
+    pub(super) fn take_completed(&mut self, store: &mut Store, times: Times) -> Result<(), RunError> {
         if let Some(token) = self.log.completed()? {
             store.handle(times, Input::LogWritten { token })?;
         }
@@ -65,7 +61,7 @@ impl Disk {
     /// Looks after the disks, if it is time.
     pub(super) fn check_space(
         &mut self,
-        store: &mut Store<LsmEngine>,
+        store: &mut Store,
         config: &ServerConfig,
         times: Times,
     ) -> Result<(), RunError> {
@@ -88,12 +84,7 @@ impl Disk {
     }
 
     /// Tells the store how much space is left, on the log's disk or the engine's, whichever has less (H1).
-    fn measure(
-        &mut self,
-        store: &mut Store<LsmEngine>,
-        config: &ServerConfig,
-        times: Times,
-    ) -> Result<(), RunError> {
+    fn measure(&mut self, store: &mut Store, config: &ServerConfig, times: Times) -> Result<(), RunError> {
         let Some(available_bytes) = self.log.available_bytes() else {
             return Ok(());
         };

@@ -5,7 +5,6 @@ use quorate_resp::client::{
     ClientContext, ClientSession, Diagnosis, Errand, LatencyEvent, NodeCommand, NodeView,
 };
 use quorate_resp::latency::{Answered, Latencies, Throttle};
-use quorate_storage::engine::LsmEngine;
 use quorate_store::{ClientOutcome, ClientRequest, Effects, Input, RequestId, Store, StoreError, Times};
 
 use crate::connections::Connections;
@@ -46,7 +45,7 @@ impl Exchange {
         &mut self,
         session: &mut ClientSession,
         node: &NodeView,
-        store: &mut Store<LsmEngine>,
+        store: &mut Store,
         times: Times,
         work: impl FnOnce(&mut ClientSession, &mut ClientContext<'_>),
     ) {
@@ -72,7 +71,7 @@ impl Exchange {
     #[inline]
     pub(super) fn submit(
         &mut self,
-        store: &mut Store<LsmEngine>,
+        store: &mut Store,
         connections: &mut Connections,
         times: Times,
     ) -> Result<(), StoreError> {

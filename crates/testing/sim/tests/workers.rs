@@ -18,7 +18,7 @@ const TIMES: Times = Times {
 };
 
 /// The workers of a new store. The second has shard 1.
-fn two_workers() -> [Store<ModelEngine>; 2] {
+fn two_workers() -> [Store; 2] {
     let identity = Identity {
         cluster: ClusterId(1),
         store: StoreId(1),
@@ -55,7 +55,7 @@ fn two_workers() -> [Store<ModelEngine>; 2] {
     workers.unwrap().try_into().ok().unwrap()
 }
 
-fn pass_mail(from: &mut Store<ModelEngine>, to: &mut Store<ModelEngine>) {
+fn pass_mail(from: &mut Store, to: &mut Store) {
     for (_, message) in std::mem::take(from.mail()) {
         to.receive(TIMES, message).unwrap();
     }

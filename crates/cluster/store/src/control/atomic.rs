@@ -6,7 +6,7 @@
 
 use quorate_proto::{ControlCommand, Feature, PeerMessage};
 use quorate_storage::StoreId;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 
 use super::state::Control;
 use crate::host::Host;
@@ -21,11 +21,7 @@ impl Control {
     }
 
     /// At the controller's leader, makes the log and the copy agree.
-    pub(crate) fn atomic_tick<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        shards: &Shards,
-    ) -> Result<(), EngineError> {
+    pub(crate) fn atomic_tick(&mut self, host: &mut Host, shards: &Shards) -> Result<(), EngineError> {
         let leader = shards.get(CONTROLLER).filter(|replica| replica.serves());
         if leader.is_none_or(|leader| leader.applied().term != leader.raft.term()) || host.is_stopping() {
             return Ok(());
@@ -44,7 +40,7 @@ impl Control {
         Ok(())
     }
 
-    pub(crate) fn tell_atomic<E: Engine>(&self, host: &mut Host<E>, to: StoreId) {
+    pub(crate) fn tell_atomic(&self, host: &mut Host, to: StoreId) {
         if let Some(is_on) = self.atomic
             && host.peers.version(to) >= Some(Feature::CrossShard.since())
         {
@@ -53,9 +49,9 @@ impl Control {
     }
 
     /// A store that has just joined believes any other, so that it knows the setting before its first client.
-    pub(crate) fn take_atomic<E: Engine>(
+    pub(crate) fn take_atomic(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         from: StoreId,
         is_on: bool,
@@ -66,7 +62,7 @@ impl Control {
         Ok(())
     }
 
-    fn keep_atomic<E: Engine>(&mut self, host: &mut Host<E>, is_on: bool) -> Result<(), EngineError> {
+    fn keep_atomic(&mut self, host: &mut Host, is_on: bool) -> Result<(), EngineError> {
         if self.atomic.replace(is_on) != Some(is_on) {
             let (key, value) = atomic::record(is_on);
             host.write(vec![(key, Some(value))])?;

@@ -11,7 +11,6 @@ use quorate_proto::{
     Answer, ControlCommand, ForwardBody, Op, Registered, Session, StoreRecord, UnknownReason,
     decode_registered,
 };
-use quorate_storage::engine::Engine;
 
 use crate::api::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode, Target};
 use crate::error::StoreError;
@@ -70,9 +69,9 @@ impl ControllerClient {
     }
 
     /// Returns the first attempt of a new command.
-    pub(crate) fn send<E: Engine>(
+    pub(crate) fn send(
         &mut self,
-        host: &Host<E>,
+        host: &Host,
         shards: &Shards,
         own: &mut OwnSessions,
         times: Times,
@@ -108,9 +107,9 @@ impl ControllerClient {
 
     /// Handles the end of an attempt. Returns the controller's answer, if there is one. Otherwise the command is sent
     /// again at the next tick.
-    pub(crate) fn attempt_ended<E: Engine>(
+    pub(crate) fn attempt_ended(
         &mut self,
-        host: &Host<E>,
+        host: &Host,
         shards: &Shards,
         own: &mut OwnSessions,
         times: Times,
@@ -135,13 +134,13 @@ impl ControllerClient {
         None
     }
 
-    pub(crate) fn set_registration<E: Engine>(&mut self, host: &mut Host<E>, registration: Registration) {
+    pub(crate) fn set_registration(&mut self, host: &mut Host, registration: Registration) {
         self.registration = Some(registration);
         self.register(host);
     }
 
     /// Registers this store with the controller, unless a registration is under way.
-    pub(crate) fn register<E: Engine>(&mut self, host: &mut Host<E>) {
+    pub(crate) fn register(&mut self, host: &mut Host) {
         let is_registering = self
             .commands
             .values()
@@ -163,9 +162,9 @@ impl ControllerClient {
     }
 
     /// Handles the answer to a registration.
-    pub(crate) fn registration_answered<E: Engine>(
+    pub(crate) fn registration_answered(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         answer: Answer,
     ) -> Result<(), StoreError> {
         // P7: the store has another one's id, or was removed, so it must not take part (scenario X-04).
@@ -192,7 +191,7 @@ impl ControllerClient {
     }
 
     /// Returns the next attempts of commands that were not answered. A store that stops makes no more attempts.
-    pub(crate) fn tick<E: Engine>(&mut self, host: &mut Host<E>, own: &OwnSessions) -> Vec<ClientRequest> {
+    pub(crate) fn tick(&mut self, host: &mut Host, own: &OwnSessions) -> Vec<ClientRequest> {
         if host.is_stopping() {
             self.commands.retain(|_, sent| sent.is_under_way);
             return Vec::new();
@@ -210,7 +209,7 @@ impl ControllerClient {
     }
 }
 
-fn new_session<E: Engine>(host: &Host<E>, shards: &Shards, own: &mut OwnSessions, times: Times) -> Session {
+fn new_session(host: &Host, shards: &Shards, own: &mut OwnSessions, times: Times) -> Session {
     let shard_ms = match shards.get(CONTROLLER) {
         Some(replica) => replica.session_ms(),
         None => shards.reported(CONTROLLER).map_or(0, |info| info.session_ms),

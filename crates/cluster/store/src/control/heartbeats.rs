@@ -15,7 +15,6 @@ use quorate_proto::{
     ShardHeartbeat, StoreHeartbeat, Survivor, Wholes,
 };
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::sent::SentHeartbeat;
 use super::state::Control;
@@ -66,12 +65,7 @@ fn take_unreported(shards: &mut Shards) -> Vec<ShardNews> {
 
 impl Control {
     /// Sends a heartbeat if one is due.
-    pub(crate) fn heartbeat_tick<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        shards: &mut Shards,
-        times: Times,
-    ) {
+    pub(crate) fn heartbeat_tick(&mut self, host: &mut Host, shards: &mut Shards, times: Times) {
         let leader = shards.leader_of(CONTROLLER);
         let (ticks, beats) = (host.ticks(), &mut self.heartbeats);
         let is_lost = |sent: &SentHeartbeat| Some(sent.to) != leader || ticks >= sent.tick + LOST_TICKS;
@@ -111,13 +105,13 @@ impl Control {
         }
     }
 
-    pub(crate) fn take_report<E: Engine>(&mut self, host: &Host<E>, worker: usize, mut report: Report) {
+    pub(crate) fn take_report(&mut self, host: &Host, worker: usize, mut report: Report) {
         self.led.update(std::mem::take(&mut report.shards));
         self.reports.insert(worker, (host.ticks(), report));
         self.heartbeats.has_report = true;
     }
 
-    fn have_all_reported<E: Engine>(&self, host: &Host<E>) -> bool {
+    fn have_all_reported(&self, host: &Host) -> bool {
         let recent = self
             .reports
             .values()
@@ -126,7 +120,7 @@ impl Control {
     }
 
     /// Sends a heartbeat, unless one is under way, or nothing has changed and none is due.
-    fn send_heartbeat<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards, times: Times, is_due: bool) {
+    fn send_heartbeat(&mut self, host: &mut Host, shards: &Shards, times: Times, is_due: bool) {
         let Some(to) = shards.leader_of(CONTROLLER) else {
             return;
         };
@@ -187,9 +181,9 @@ impl Control {
     }
 
     /// Handles the answer to a heartbeat. The answer to one that counts as lost is ignored.
-    pub(crate) fn heartbeat_answered<E: Engine>(
+    pub(crate) fn heartbeat_answered(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
         from: StoreId,
@@ -217,9 +211,9 @@ impl Control {
     }
 
     /// Takes another store's heartbeat. Only the controller's leader answers.
-    pub(crate) fn heartbeat<E: Engine>(
+    pub(crate) fn heartbeat(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
         from: StoreId,
@@ -235,9 +229,9 @@ impl Control {
         }
     }
 
-    fn answer_heartbeat<E: Engine>(
+    fn answer_heartbeat(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
         beat: &Heartbeat,
@@ -255,13 +249,7 @@ impl Control {
     }
 
     /// Reports this store's replicas that have no leader to the controller's leader.
-    fn report_survivors<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        shards: &Shards,
-        times: Times,
-        to: StoreId,
-    ) {
+    fn report_survivors(&mut self, host: &mut Host, shards: &Shards, times: Times, to: StoreId) {
         let mut all = survivors(host, shards, times);
         all.extend(
             self.reports
@@ -291,13 +279,7 @@ impl Control {
     }
 
     /// Sends a store the new key spaces and the recoveries that the controller's log has for it, after its heartbeat.
-    fn send_instructions<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        shards: &Shards,
-        times: Times,
-        store: StoreId,
-    ) {
+    fn send_instructions(&mut self, host: &mut Host, shards: &Shards, times: Times, store: StoreId) {
         let Some(leadership) = leadership(shards, times) else {
             return;
         };

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{ControlCommand, Feature, OnDemand};
-use quorate_storage::engine::Engine;
 
 use crate::host::Host;
 use crate::host::errands::Purpose;
@@ -21,7 +20,7 @@ impl WantedKeySpaces {
         self.0.entry(space).or_insert(Some(0));
     }
 
-    pub(crate) fn tick<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards) {
+    pub(crate) fn tick(&mut self, host: &mut Host, shards: &Shards) {
         self.0.retain(|space, _| shards.runs_in(*space).next().is_none());
         if host.is_stopping() {
             return;

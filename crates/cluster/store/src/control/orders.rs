@@ -3,7 +3,6 @@
 
 use quorate_proto::{ControlCommand, Manage, Order};
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::heartbeats::leadership;
 use super::state::Control;
@@ -22,9 +21,9 @@ const RECORDS_MAX: usize = 16;
 
 impl Control {
     /// The orders for a store that has just sent a heartbeat. For the controller's leader.
-    pub(crate) fn orders_for<E: Engine>(
+    pub(crate) fn orders_for(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         leadership: Leadership,
         store: StoreId,
     ) -> Vec<Order> {
@@ -36,7 +35,7 @@ impl Control {
 
     /// Proposes commands that put into the log what heartbeats have reported, a few at a time and no more often than
     /// heartbeats come. For the controller's leader.
-    pub(crate) fn record_reports<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards, times: Times) {
+    pub(crate) fn record_reports(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         if !host.ticks().is_multiple_of(HEARTBEAT_EVERY_TICKS)
             || host.is_stopping()
             || self.client.is_recording()
@@ -56,8 +55,8 @@ impl Control {
 ///
 /// The controller may have made the order from old information. So it is void unless this store leads the shard, and
 /// the shard still has the epoch that the order was made for. Every change of a shard raises its epoch.
-pub(crate) fn take_order<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn take_order(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     order: &Order,

@@ -50,7 +50,7 @@ impl Control {
     }
 
     /// Loads the machine from its rows, if this is a replica of shard 0. It was opened, or has got a snapshot.
-    pub(crate) fn load(&mut self, view: &impl View, of: &Descriptor) -> Result<(), EngineError> {
+    pub(crate) fn load(&mut self, view: &dyn View, of: &Descriptor) -> Result<(), EngineError> {
         if of.shard != CONTROLLER {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 
 use quorate_model_common::Space;
 use quorate_storage::ShardId;
-use quorate_storage::engine::{Engine, View};
+use quorate_storage::engine::View;
 
 use crate::error::StoreError;
 use crate::host::Host;
@@ -46,11 +46,7 @@ pub(crate) struct Survey(Option<Count>);
 
 impl Survey {
     /// Counts the next slice.
-    pub(crate) fn tick<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        shards: &mut Shards,
-    ) -> Result<(), StoreError> {
+    pub(crate) fn tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         let Some(mut count) = self.0.take() else {
             if host.ticks().is_multiple_of(LOOK_TICKS) {
                 self.0 = next_count(shards, host.ticks() / LOOK_TICKS);

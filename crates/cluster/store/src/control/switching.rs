@@ -2,7 +2,6 @@
 
 use quorate_proto::{CLUSTER_VERSION_MAX, ControlCommand};
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::heartbeats::leadership;
 use super::state::Control;
@@ -20,9 +19,9 @@ const FIRST_ASK_TICKS: u64 = 32;
 
 impl Control {
     /// Switches the cluster if this store leads the controller, and otherwise asks whether it has switched.
-    pub(crate) fn version_tick<E: Engine>(
+    pub(crate) fn version_tick(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
     ) -> Result<(), StoreError> {
@@ -41,7 +40,7 @@ impl Control {
     }
 
     /// Proposes a switch once every store knows the newer version. For the controller's leader.
-    fn switch<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards, times: Times) {
+    fn switch(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         if leadership(shards, times).is_none() || self.client.is_recording() {
             return;
         }
@@ -60,7 +59,7 @@ impl Control {
 }
 
 /// Whether all connected stores know a newer version than this store may use.
-fn may_have_missed_a_switch<E: Engine>(host: &Host<E>, shards: &Shards) -> bool {
+fn may_have_missed_a_switch(host: &Host, shards: &Shards) -> bool {
     let version = host.version.in_force();
     version < CLUSTER_VERSION_MAX
         && shards.find(CONTROLLER).is_none()
@@ -71,7 +70,7 @@ fn may_have_missed_a_switch<E: Engine>(host: &Host<E>, shards: &Shards) -> bool 
 }
 
 /// The newest version that a store knows, if it is connected.
-fn version_of<E: Engine>(host: &Host<E>, store: StoreId) -> Option<u16> {
+fn version_of(host: &Host, store: StoreId) -> Option<u16> {
     if store == host.id() {
         Some(CLUSTER_VERSION_MAX)
     } else {

@@ -1,7 +1,7 @@
 //! Hands jobs to the driver.
 
 use quorate_proto::{Feature, Outcome};
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 
 use super::Host;
 use crate::pending::jobs::{Awaited, Job, JobKind, Wake};
@@ -11,7 +11,7 @@ use crate::pending::waiters::Waiter;
 /// The time that a request gets while a long job works for it. It is renewed when half is left.
 const PROLONGED_MS: u32 = 4_000;
 
-impl<E: Engine> Host<E> {
+impl Host {
     /// Has `work` done on another thread.
     pub(crate) fn begin_job<T: Send + 'static>(
         &mut self,
@@ -53,13 +53,13 @@ impl<E: Engine> Host<E> {
     }
 }
 
-impl<E: Engine> Searcher for Host<E> {
+impl Searcher for Host {
     fn try_here<T>(
         &mut self,
         work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError>,
     ) -> Result<Option<T>, EngineError> {
         let rows = self.allowance.rows();
-        let view = Rows::new(&self.engine, rows);
+        let view = Rows::new(&*self.engine, rows);
         let found = work(&view);
         self.allowance.spend(rows - view.left());
         match found {
@@ -75,6 +75,6 @@ impl<E: Engine> Searcher for Host<E> {
         work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError> + Send + 'static,
     ) -> Search<T> {
         let view = self.engine.snapshot();
-        Search::of(self.begin_job(kind, wake, move || work(&Rows::waiting(&view, u64::MAX))))
+        Search::of(self.begin_job(kind, wake, move || work(&Rows::waiting(&*view, u64::MAX))))
     }
 }

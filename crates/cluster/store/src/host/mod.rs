@@ -59,14 +59,14 @@ use crate::workers::roster::Roster;
 use crate::workers::team::Team;
 
 /// Its parts keep their fields to themselves. Only the options, the counters and the effects are plain data.
-pub(crate) struct Host<E: Engine> {
+pub(crate) struct Host {
     pub(crate) process: Process,
     pub(crate) team: Team,
     pub(crate) turn: Turn,
     pub(crate) allowance: Allowance,
     pub(crate) errands: Errands,
     pub(crate) options: StoreOptions,
-    pub(crate) engine: E,
+    pub(crate) engine: Box<dyn Engine>,
     pub(crate) peers: PeerTable,
     pub(crate) health: Health,
     pub(crate) deadlines: Deadlines,
@@ -81,15 +81,15 @@ pub(crate) struct Host<E: Engine> {
     pub(crate) out: Effects,
 }
 
-impl<E: Engine> Host<E> {
+impl Host {
     pub(crate) fn new(
         process: Process,
         team: Team,
         options: StoreOptions,
-        engine: E,
+        engine: Box<dyn Engine>,
     ) -> Result<Self, StoreError> {
         Ok(Self {
-            version: ClusterVersion::load(&engine)?,
+            version: ClusterVersion::load(&*engine)?,
             turn: Turn::new(process.number()),
             spaces: SpaceList::new(team.common().next_space.clone()),
             allowance: Allowance::new(options.work_rows_max, options.turn_rows_max()),
@@ -272,7 +272,7 @@ impl<E: Engine> Host<E> {
             self.engine.write(batch)?;
         }
         self.spaces.scattered = scattered;
-        self.spaces.tick(&mut self.engine)
+        self.spaces.tick(&mut *self.engine)
     }
 
     /// The controller reports that the cluster has switched to this version. The store may use it once a record of that

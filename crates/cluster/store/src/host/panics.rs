@@ -2,12 +2,12 @@
 
 use quorate_model_common::panics::is_panic;
 use quorate_proto::{Answer, CommandError, Outcome};
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 
 use super::Host;
 use crate::model::Served;
 
-impl<E: Engine> Host<E> {
+impl Host {
     /// Counts a panic that was [contained](quorate_model_common::panics::contain), and has the driver log it.
     #[cold]
     pub(crate) fn note_panic(&mut self, panic: EngineError) {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, PeerMessage, Published, Topic};
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 use quorate_storage::{ShardId, StoreId};
 
 use super::Host;
@@ -10,7 +10,7 @@ use crate::api::{ClientOutcome, Notice, RequestId};
 use crate::model::Post;
 use crate::workers::notes::Note;
 
-impl<E: Engine> Post for Host<E> {
+impl Post for Host {
     fn id(&self) -> StoreId {
         self.process.identity().store
     }

@@ -117,7 +117,7 @@ impl SpaceList {
     }
 
     /// Removes the next slice of the ranges.
-    pub(crate) fn tick<E: Engine>(&mut self, engine: &mut E) -> Result<(), EngineError> {
+    pub(crate) fn tick(&mut self, engine: &mut dyn Engine) -> Result<(), EngineError> {
         self.paused.retain(|_, ticks| {
             *ticks -= 1;
             *ticks > 0

@@ -2,7 +2,6 @@
 
 use quorate_proto::PeerMessage;
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::health::HealthStatus;
 use crate::host::Host;
@@ -17,7 +16,7 @@ const MARGIN_PART: u64 = 8;
 /// Microseconds after which an engine that was asked to become durable, and did not, counts as stalled.
 const STALLED_US: u64 = 30_000_000;
 
-impl<E: Engine> Host<E> {
+impl Host {
     /// Takes the free space of the disk.
     pub(crate) fn disk_space(&mut self, available_bytes: u64) {
         let mark = self.options.low_space_bytes;

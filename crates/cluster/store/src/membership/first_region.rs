@@ -5,7 +5,6 @@
 
 use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals, Wholes};
 use quorate_raft::ConfState;
-use quorate_storage::engine::Engine;
 
 use super::split::take_birth;
 use crate::error::StoreError;
@@ -19,11 +18,7 @@ const EPOCH: Epoch = Epoch {
     version: 1,
 };
 
-pub(crate) fn create<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    first: &FirstRegion,
-) -> Result<(), StoreError> {
+pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) -> Result<(), StoreError> {
     let Some(nth) = first.members.iter().position(|(_, store)| *store == host.id()) else {
         return Ok(());
     };

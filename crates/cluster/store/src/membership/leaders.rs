@@ -1,7 +1,6 @@
 //! Moves leadership: campaigning early, handing it over, spreading it over the stores.
 
 use quorate_raft::{ProgressState, ReplicaId, Role};
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
@@ -18,11 +17,7 @@ const SETTLED_US: u64 = 2_000_000;
 pub(crate) const TRANSFER_LAG: u64 = 256;
 
 /// Hands leaderships away if this store stops or is not healthy, and otherwise spreads them.
-pub(crate) fn tick<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    times: Times,
-) -> Result<(), StoreError> {
+pub(crate) fn tick(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), StoreError> {
     // Otherwise the controller's schedulers spread leaders, and the two would undo each other's work.
     let spreads = host.options.spread_leaders && host.options.schedule.is_none();
     if host.is_stopping() || host.health.is_unhealthy() {
@@ -35,7 +30,7 @@ pub(crate) fn tick<E: Engine>(
 }
 
 /// The store that should lead a shard when all are up. The shards take the stores in turn.
-fn preferred<E: Engine>(host: &Host<E>, shards: &Shards, at: usize) -> StoreId {
+fn preferred(host: &Host, shards: &Shards, at: usize) -> StoreId {
     let descriptor = shards[at].descriptor();
     let voters = &descriptor.conf_state.voters;
     let nth = descriptor.shard.0 % voters.len().max(1) as u64;
@@ -48,8 +43,8 @@ fn preferred<E: Engine>(host: &Host<E>, shards: &Shards, at: usize) -> StoreId {
 /// leader's store is not connected, or if there was no leader since the start and this store is the preferred one.
 /// Peers still refuse their votes until their own timeout has passed (L2). The other replicas wait by rank, so that
 /// they do not split the vote.
-pub(crate) fn campaign_early<E: Engine>(
-    host: &Host<E>,
+pub(crate) fn campaign_early(
+    host: &Host,
     shards: &mut Shards,
     times: Times,
     at: usize,
@@ -91,7 +86,7 @@ pub(crate) fn campaign_early<E: Engine>(
 }
 
 /// Hands leaderships to the preferred stores, one at a time.
-fn spread<E: Engine>(host: &mut Host<E>, shards: &mut Shards, times: Times) -> Result<(), StoreError> {
+fn spread(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), StoreError> {
     if shards
         .awake()
         .any(|replica| replica.raft.transferring_to().is_some())
@@ -117,7 +112,7 @@ fn spread<E: Engine>(host: &mut Host<E>, shards: &mut Shards, times: Times) -> R
 }
 
 /// Hands all leaderships to healthy stores, because this one stops or is not healthy.
-fn hand_over<E: Engine>(host: &mut Host<E>, shards: &mut Shards) -> Result<(), StoreError> {
+fn hand_over(host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
     for at in 0..shards.len() {
         if !shards[at].is_leader() {
             continue;
@@ -140,8 +135,8 @@ fn hand_over<E: Engine>(host: &mut Host<E>, shards: &mut Shards) -> Result<(), S
 }
 
 /// Hands a leadership to another store, as an operator has asked.
-pub(crate) fn transfer_to<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn transfer_to(
+    host: &mut Host,
     shards: &mut Shards,
     shard: ShardId,
     to: StoreId,
@@ -156,8 +151,8 @@ pub(crate) fn transfer_to<E: Engine>(
 }
 
 /// Begins to hand a leadership to `target`. Returns false if that is not possible now.
-pub(crate) fn transfer<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn transfer(
+    host: &mut Host,
     shards: &mut Shards,
     at: usize,
     target: ReplicaId,

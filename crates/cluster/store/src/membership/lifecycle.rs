@@ -15,7 +15,6 @@ use quorate_proto::{
 };
 use quorate_raft::{ConfState, HardState, Index, MessageBody, ReplicaId, Term};
 use quorate_request::Span;
-use quorate_storage::engine::Engine;
 use quorate_storage::log::LogOp;
 use quorate_storage::{ShardId, StoreId};
 
@@ -48,9 +47,9 @@ fn is_from_leader(body: &MessageBody) -> bool {
 
 impl UnknownShards {
     /// Handles a message for a shard that has no replica here.
-    pub(crate) fn message<E: Engine>(
+    pub(crate) fn message(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         from: StoreId,
         envelope: &RaftEnvelope,
@@ -89,7 +88,7 @@ impl UnknownShards {
     /// replica with its data. But if it got a snapshot of the parent instead, it never applies the split. Then, without
     /// its vote, there may be no leader that could send it the child's data. Such a vote is safe although the replica
     /// has no state: it has never had any that it could have lost, and every other new voter has the state (M1).
-    fn is_known<E: Engine>(&mut self, host: &Host<E>, shard: ShardId) -> bool {
+    fn is_known(&mut self, host: &Host, shard: ShardId) -> bool {
         let (now, wait) = (host.ticks(), u64::from(host.options.election_ticks));
         self.0.retain(|_, since| now < *since + 20 * wait);
         if self.0.len() >= CANDIDATES_MAX {
@@ -101,8 +100,8 @@ impl UnknownShards {
 }
 
 /// Handles a message for another replica of the shard than the one here.
-pub(crate) fn misdirected<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn misdirected(
+    host: &mut Host,
     shards: &Shards,
     from: StoreId,
     at: usize,
@@ -121,8 +120,8 @@ pub(crate) fn misdirected<E: Engine>(
     }
 }
 
-fn create<E: Engine>(
-    host: &mut Host<E>,
+fn create(
+    host: &mut Host,
     shards: &mut Shards,
     roster: &mut Roster,
     shard: ShardId,
@@ -184,11 +183,7 @@ fn create<E: Engine>(
 }
 
 /// The first state of a replica is durable: it begins to take part, and the log gets its first records.
-pub(crate) fn created<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    at: usize,
-) -> Result<(), StoreError> {
+pub(crate) fn created(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     if !replica.finish_creation(|batch| host.durability.has(batch)) {
         return Ok(());
@@ -201,8 +196,8 @@ pub(crate) fn created<E: Engine>(
 }
 
 /// Removes a replica that is no member of its shard any more, as `info` says, and writes its tombstone (M4).
-pub(crate) fn remove<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn remove(
+    host: &mut Host,
     shards: &mut Shards,
     at: usize,
     info: ShardInfo,
@@ -244,7 +239,7 @@ pub(crate) fn remove<E: Engine>(
 }
 
 /// Ends or returns all requests that wait for a replica that is removed.
-fn end_all<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) {
+fn end_all(host: &mut Host, shards: &mut Shards, at: usize) {
     drop_split_plan(host, shards, at, Outcome::NotLeader { leader: None });
     let replica = &mut shards[at];
     replica.return_new_writes(host);
@@ -256,12 +251,7 @@ fn end_all<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) {
 }
 
 /// The tombstone is durable: removes the replica's data and log.
-pub(crate) fn erase<E: Engine>(
-    host: &mut Host<E>,
-    shard: ShardId,
-    replica: ReplicaId,
-    garbage: Vec<Garbage>,
-) {
+pub(crate) fn erase(host: &mut Host, shard: ShardId, replica: ReplicaId, garbage: Vec<Garbage>) {
     host.spaces.drop_data(garbage);
     host.turn.log([LogOp::Tombstone { shard, replica }]);
 }

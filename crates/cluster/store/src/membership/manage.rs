@@ -6,7 +6,6 @@ use quorate_raft::{
 };
 use quorate_request::Address;
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::leaders::{TRANSFER_LAG, transfer};
 use super::split_checker::request_split;
@@ -43,8 +42,8 @@ fn wanted_change(wanted: Vec<Place>) -> ConfChange {
 }
 
 /// Takes a request to change the members, the leader or the range of a shard that this store leads.
-pub(crate) fn manage<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn manage(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     at: usize,
@@ -93,8 +92,8 @@ pub(crate) fn manage<E: Engine>(
 }
 
 /// Begins to hand the leadership to a store. Returns the reason if that is not possible.
-fn request_transfer<E: Engine>(
-    host: &mut Host<E>,
+fn request_transfer(
+    host: &mut Host,
     shards: &mut Shards,
     at: usize,
     to: StoreId,
@@ -115,8 +114,8 @@ fn request_transfer<E: Engine>(
 }
 
 /// Proposes a configuration change. If the core refuses it, the caller must try again later.
-fn propose_change<E: Engine>(
-    host: &mut Host<E>,
+fn propose_change(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     at: usize,
@@ -138,8 +137,8 @@ fn propose_change<E: Engine>(
 }
 
 /// Takes the next step towards the wanted voters.
-pub(crate) fn membership_tick<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn membership_tick(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     at: usize,
@@ -202,7 +201,7 @@ pub(crate) fn membership_tick<E: Engine>(
 
 /// Whether a change removes a replica that has no entry of this leader yet. It may be the former leader, whose clients
 /// wait to hear what became of their writes, and a removed replica hears nothing.
-fn removes_too_early<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, change: &ConfChange) -> bool {
+fn removes_too_early(host: &Host, shards: &Shards, at: usize, change: &ConfChange) -> bool {
     let raft = &shards[at].raft;
     let follows = |id| {
         let matched = raft.progress(id).map(|progress| progress.matched);
@@ -215,7 +214,7 @@ fn removes_too_early<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, chan
 }
 
 /// Whether a member has nearly all of the log and is getting the rest.
-fn has_caught_up<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, id: ReplicaId) -> bool {
+fn has_caught_up(host: &Host, shards: &Shards, at: usize, id: ReplicaId) -> bool {
     let replica = &shards[at];
     let last = replica.raft.last_index().0;
     id == replica.descriptor().replica
@@ -224,13 +223,13 @@ fn has_caught_up<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, id: Repl
         }) && is_member_up(host, shards, at, id)
 }
 
-fn is_member_up<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, id: ReplicaId) -> bool {
+fn is_member_up(host: &Host, shards: &Shards, at: usize, id: ReplicaId) -> bool {
     let store = shards[at].descriptor().store_of(id);
     store.is_some_and(|store| host.is_reachable(store))
 }
 
 /// Whether a member cannot be reached or does not respond.
-fn is_away<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, id: ReplicaId) -> bool {
+fn is_away(host: &Host, shards: &Shards, at: usize, id: ReplicaId) -> bool {
     let is_active = |id| {
         let progress = shards[at].raft.progress(id);
         progress.is_some_and(|progress| progress.recent_active)
@@ -238,7 +237,7 @@ fn is_away<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, id: ReplicaId)
     id != shards[at].descriptor().replica && !(is_member_up(host, shards, at, id) && is_active(id))
 }
 
-fn is_fit_to_lead<E: Engine>(host: &Host<E>, shards: &Shards, at: usize, id: ReplicaId) -> bool {
+fn is_fit_to_lead(host: &Host, shards: &Shards, at: usize, id: ReplicaId) -> bool {
     let store = shards[at].descriptor().store_of(id);
     is_member_up(host, shards, at, id) && store.is_some_and(|store| !host.health.is_peer_unhealthy(store))
 }

@@ -27,7 +27,7 @@ use quorate_proto::ordered::KEY_BYTES_MAX;
 use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split, Whole, Wholes};
 use quorate_raft::{ConfState, HardState, Payload, ReplicaId, Role};
 use quorate_request::Span;
-use quorate_storage::engine::{Engine, WriteBatch};
+use quorate_storage::engine::WriteBatch;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
@@ -79,7 +79,7 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
 
 /// Has a job work out the next entry, which is a split.
 #[cold]
-pub(crate) fn begin_split<E: Engine>(host: &mut Host<E>, replica: &mut Replica) -> Result<(), StoreError> {
+pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), StoreError> {
     let (shard, entry) = (replica.descriptor().shard, replica.next_entry());
     let Payload::Normal(data) = &entry.payload else {
         unreachable!("shard {shard}: a split is a command")
@@ -97,15 +97,15 @@ pub(crate) fn begin_split<E: Engine>(host: &mut Host<E>, replica: &mut Replica) 
     let (view, here, table) = (host.engine.snapshot(), host.id(), host.spaces.take());
     let work = move || -> Result<Beside, StoreError> {
         // C6: the prepared row would stay here, and some of its slots would not.
-        let checked = match prepared::load(&view, &parent)? {
+        let checked = match prepared::load(&*view, &parent)? {
             Some(_) => Err(CommandError::ShardChanged),
             None => check(&parent, &split),
         };
-        let objection = wholes::objection(&view, &parent, &split.border)?;
+        let objection = wholes::objection(&*view, &parent, &split.border)?;
         let halves = match checked.and(objection.map_or(Ok(()), Err)) {
             Ok(()) => {
                 let child = child_of(&parent, &split, here, table);
-                Ok(halves(&view, parent, sessions, child)?)
+                Ok(halves(&*view, parent, sessions, child)?)
             }
             Err(error) => Err(error),
         };
@@ -121,8 +121,8 @@ pub(crate) fn begin_split<E: Engine>(host: &mut Host<E>, replica: &mut Replica) 
 }
 
 /// Applies the split that the job has worked out, in a batch of its own.
-pub(crate) fn apply_split<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn apply_split(
+    host: &mut Host,
     shards: &mut Shards,
     at: usize,
     division: Division,
@@ -186,12 +186,7 @@ fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> 
 }
 
 /// Writes both shards in one batch.
-fn divide<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    at: usize,
-    halves: Halves,
-) -> Result<(), StoreError> {
+fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Result<(), StoreError> {
     let Halves {
         child,
         kept,
@@ -252,11 +247,7 @@ fn divide<E: Engine>(
 }
 
 /// Creates the new shard's replica, at its worker. It takes part once its first state is durable (P4).
-pub(crate) fn take_birth<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    birth: Birth,
-) -> Result<(), StoreError> {
+pub(crate) fn take_birth(host: &mut Host, shards: &mut Shards, birth: Birth) -> Result<(), StoreError> {
     let Birth {
         descriptor: child,
         applied,
@@ -305,11 +296,7 @@ pub(crate) fn take_birth<E: Engine>(
 
 /// Campaigns for a new shard, if this store led the shard that was split. That is repeated for a while, because the
 /// other replicas may not exist yet. No other replica would campaign soon.
-pub(crate) fn campaign_for_child<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    at: usize,
-) -> Result<(), StoreError> {
+pub(crate) fn campaign_for_child(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     if matches!(replica.stage(), Stage::Creating { .. }) || !replica.changing.take_campaign_tick() {
         return Ok(());
@@ -325,10 +312,7 @@ pub(crate) fn campaign_for_child<E: Engine>(
 }
 
 /// The log has the first records of a replica, so its descriptor need not mark it as new any more.
-pub(crate) fn first_records_written<E: Engine>(
-    host: &mut Host<E>,
-    replica: &mut Replica,
-) -> Result<(), StoreError> {
+pub(crate) fn first_records_written(host: &mut Host, replica: &mut Replica) -> Result<(), StoreError> {
     if replica.mark_logged() {
         let (key, value) = replica.descriptor().record();
         host.write(vec![(key, Some(value))])?;

@@ -7,7 +7,6 @@ use quorate_proto::{Answer, CommandError, ControlCommand, Op, Outcome, Split, Sp
 use quorate_raft::ReplicaId;
 use quorate_request::Address;
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
 
 use super::split::check;
 use crate::error::StoreError;
@@ -29,8 +28,8 @@ const LOOK_PART: u64 = 4;
 const OWN_TIMEOUT_US: u64 = 30_000_000;
 
 /// Takes a request to split a shard that this store leads.
-pub(crate) fn request_split<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn request_split(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     at: usize,
@@ -87,8 +86,8 @@ fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(),
 }
 
 /// The split at `border` with these ids, if it can be made now.
-fn split_at<E: Engine>(
-    host: &Host<E>,
+fn split_at(
+    host: &Host,
     shards: &Shards,
     at: usize,
     border: &Address,
@@ -115,8 +114,8 @@ fn split_at<E: Engine>(
 }
 
 /// Continues a split that is being prepared, or begins to measure the shard.
-pub(crate) fn split_tick<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn split_tick(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     at: usize,
@@ -160,12 +159,7 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
 }
 
 /// Has a job measure the next slice. After the last one it chooses the border, if the shard is to be split.
-fn measure<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    times: Times,
-    at: usize,
-) -> Result<(), StoreError> {
+fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     let descriptor = replica.descriptor().clone();
     let Some(Plan { stage, write, .. }) = replica.changing.plan_mut() else {
@@ -207,8 +201,8 @@ fn measure<E: Engine>(
 }
 
 /// The border is known: asks the controller for ids.
-pub(crate) fn request_split_ids<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn request_split_ids(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     at: usize,
@@ -235,8 +229,8 @@ pub(crate) fn request_split_ids<E: Engine>(
 }
 
 /// Takes the controller's answer, and proposes the split if it is still wanted.
-pub(crate) fn ids_for_split<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn ids_for_split(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     shard: ShardId,
@@ -274,12 +268,7 @@ pub(crate) fn ids_for_split<E: Engine>(
 }
 
 /// Gives up a split that is being prepared, and answers its request.
-pub(crate) fn drop_split_plan<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    at: usize,
-    outcome: Outcome,
-) {
+pub(crate) fn drop_split_plan(host: &mut Host, shards: &mut Shards, at: usize, outcome: Outcome) {
     if let Some(plan) = shards[at].changing.take_plan() {
         if matches!(plan.write.waiter, Waiter::None) {
             // The shard may still be too large, so it is measured again.
@@ -293,8 +282,8 @@ pub(crate) fn drop_split_plan<E: Engine>(
 }
 
 /// Proposes a split.
-pub(crate) fn propose_split<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn propose_split(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     at: usize,

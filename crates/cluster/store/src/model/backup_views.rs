@@ -13,7 +13,7 @@ use quorate_model_redis::{KeyCounts, ReadTime};
 use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, Wholes, encode_moment};
 use quorate_request::Span;
 use quorate_storage::StoreId;
-use quorate_storage::engine::{Engine, EngineError, View};
+use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
 
 use super::reading::{Found, Reading};
 use super::verdicts::Served;
@@ -26,14 +26,14 @@ const VIEWS_MAX: usize = 16;
 const IDLE_US_MAX: u64 = 60_000_000;
 
 /// The views that are open.
-pub(crate) struct BackupViews<E: Engine> {
+pub(crate) struct BackupViews {
     store: StoreId,
     next: i64,
-    open: BTreeMap<i64, Opened<E>>,
+    open: BTreeMap<i64, Opened>,
 }
 
-struct Opened<E: Engine> {
-    snapshot: Arc<E::Snapshot>,
+struct Opened {
+    snapshot: Snapshot,
     moment: Moment,
     /// Only jobs lock it.
     pages: Shared<Pages>,
@@ -62,7 +62,7 @@ pub(crate) enum Place {
     Raw(Space, BackupCursor),
 }
 
-impl<E: Engine> BackupViews<E> {
+impl BackupViews {
     /// `first` must differ between processes, so that none takes another's number for its own.
     pub(crate) fn new(store: StoreId, first: u64) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl<E: Engine> BackupViews<E> {
     /// Takes a view of a shard that is at this moment.
     pub(crate) fn open(
         &mut self,
-        engine: &E,
+        engine: &dyn Engine,
         first: Place,
         (moment, given_away): (Moment, Wholes),
         by: Opener,
@@ -94,7 +94,7 @@ impl<E: Engine> BackupViews<E> {
         let number = self.next;
         self.next = number.wrapping_add(1);
         let opened = Opened {
-            snapshot: Arc::new(engine.snapshot()),
+            snapshot: engine.snapshot(),
             moment: moment.clone(),
             pages: Shared::new(Pages {
                 read: 0,
@@ -130,7 +130,7 @@ impl<E: Engine> BackupViews<E> {
         match step {
             BackupStep::Page { page, .. } => {
                 let (pages, span) = (opened.pages.clone(), opened.moment.span.clone());
-                let reading = Reading::of(Arc::<E::Snapshot>::clone(&opened.snapshot), move |view| {
+                let reading = Reading::of(Arc::clone(&opened.snapshot), move |view| {
                     let answer = pages.lock().page(view, &span, page)?;
                     Ok(Found::Answer(answer, KeyCounts::default()))
                 });

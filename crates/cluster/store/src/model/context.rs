@@ -55,18 +55,18 @@ impl ShardState<'_> {
 }
 
 /// What a model needs to serve a request.
-pub(crate) struct Context<'a, E: Engine> {
+pub(crate) struct Context<'a> {
     pub(crate) shard: ShardState<'a>,
     pub(crate) times: Times,
     /// The version of the cluster that is in force.
     pub(crate) cluster_version: u16,
     /// To read, and to take views of.
-    pub(crate) engine: &'a E,
-    pub(crate) services: &'a mut Services<E>,
+    pub(crate) engine: &'a dyn Engine,
+    pub(crate) services: &'a mut Services,
     pub(crate) machine: &'a mut dyn StateMachine,
 }
 
-impl<E: Engine> Context<'_, E> {
+impl Context<'_> {
     /// Answers a step of a backup that reads the shard from `start` on. The first page of a new view begins at `first`.
     pub(super) fn serve_backup(&self, start: &Address, step: BackupStep, first: Place) -> Served {
         if step == BackupStep::Open {

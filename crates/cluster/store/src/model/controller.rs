@@ -1,7 +1,6 @@
 //! The controller's model: its commands and queries go to its state machine.
 
 use quorate_proto::{ControlCommand, Op, Outcome, Query};
-use quorate_storage::engine::Engine;
 
 use super::context::{Context, ShardState};
 use super::rsm::{Leadership, Response};
@@ -15,7 +14,7 @@ fn leadership(shard: &ShardState<'_>, times: Times) -> Option<Leadership> {
     })
 }
 
-pub(super) fn admit<E: Engine>(context: &Context<'_, E>, command: &mut ControlCommand) -> Admission {
+pub(super) fn admit(context: &Context<'_>, command: &mut ControlCommand) -> Admission {
     let shard = &context.shard;
     if depends_on_earlier(command) && shard.applied.index < shard.last_taken() {
         return Admission::Later;
@@ -55,7 +54,7 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
 
 /// Answers a read of the controller's state machine, if this replica still leads. A leader that was deposed may still
 /// hold its lease, but it may have applied entries of its successor, and it lacks the heartbeats that the successor got.
-pub(super) fn serve<E: Engine>(context: &mut Context<'_, E>, query: &Query) -> Served {
+pub(super) fn serve(context: &mut Context<'_>, query: &Query) -> Served {
     let Some(leadership) = leadership(&context.shard, context.times) else {
         return Served::Elsewhere;
     };

@@ -8,7 +8,7 @@ use quorate_proto::{
 };
 use quorate_raft::{Index, Term};
 use quorate_storage::StoreId;
-use quorate_storage::engine::{Engine, EngineError, View};
+use quorate_storage::engine::{EngineError, View};
 
 use super::context::{Applying, Changes, Context, ShardState, Tick};
 use super::coordinator::decisions;
@@ -98,7 +98,7 @@ impl Model {
 
     /// Completes and checks a write by what only the leader knows.
     #[inline]
-    pub(crate) fn admit<E: Engine>(&self, context: &Context<'_, E>, op: &mut Op) -> Admission {
+    pub(crate) fn admit(&self, context: &Context<'_>, op: &mut Op) -> Admission {
         match (self, op) {
             (Self::Controller(_), Op::Control(command)) => controller::admit(context, command),
             (Self::Controller(_) | Self::Redis(_) | Self::Ordered(_) | Self::Coordinator(_), _) => {
@@ -231,9 +231,9 @@ impl Model {
     /// Serves a read from the applied state. The leadership is confirmed, and the shard has the read's address.
     /// If `view` postpones it, nothing has changed.
     #[inline]
-    pub(crate) fn serve<E: Engine>(
+    pub(crate) fn serve(
         &mut self,
-        context: &mut Context<'_, E>,
+        context: &mut Context<'_>,
         view: &dyn View,
         read: &PendingRead,
     ) -> Result<Served, EngineError> {
@@ -253,11 +253,7 @@ impl Model {
 
     /// What a job is to do for a read that was postponed just now.
     #[cold]
-    pub(crate) fn reading<E: Engine>(
-        &mut self,
-        context: &Context<'_, E>,
-        read: &PendingRead,
-    ) -> Box<Reading> {
+    pub(crate) fn reading(&mut self, context: &Context<'_>, read: &PendingRead) -> Box<Reading> {
         let (shard, wall_ms) = (&context.shard, context.times.wall_ms);
         match self.keys_mut() {
             Some(keys) => keys.reading(context, read),
@@ -273,9 +269,9 @@ impl Model {
     }
 
     /// Goes on with what a reading has found. The replica has led ever since the view was taken, and was not split.
-    pub(crate) fn conclude<E: Engine>(
+    pub(crate) fn conclude(
         &mut self,
-        context: &mut Context<'_, E>,
+        context: &mut Context<'_>,
         read: &PendingRead,
         reading: &Reading,
         found: Found,
@@ -437,12 +433,7 @@ impl Model {
     }
 
     /// The work for the driver, after [`Released::Round`]. No other round of this process may have the number.
-    pub(crate) fn begin_round<E: Engine>(
-        &mut self,
-        context: &Context<'_, E>,
-        number: u64,
-        version: u16,
-    ) -> Round {
+    pub(crate) fn begin_round(&mut self, context: &Context<'_>, number: u64, version: u16) -> Round {
         self.holder().begin_round(context, number, version)
     }
 

@@ -30,7 +30,7 @@ pub(crate) fn suits_follower(body: &ForwardBody) -> bool {
 
 /// [`serve_as_follower`] for a job.
 pub(crate) fn reading_as_follower(
-    engine: &impl Engine,
+    engine: &dyn Engine,
     descriptor: &Descriptor,
     applied: Applied,
     wall_ms: u64,

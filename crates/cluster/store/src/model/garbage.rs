@@ -86,10 +86,7 @@ pub(crate) fn all_of(spaces: Spaces, span: &Span) -> Vec<Garbage> {
 
 /// Finds keys that belong to no shard, without reading those that do. For spaces that several shards share, it returns
 /// the slots that no shard has, whether or not they hold keys.
-pub(crate) fn unreferenced(
-    view: &impl View,
-    descriptors: &[Descriptor],
-) -> Result<Vec<Garbage>, EngineError> {
+pub(crate) fn unreferenced(view: &dyn View, descriptors: &[Descriptor]) -> Result<Vec<Garbage>, EngineError> {
     let mut found = Vec::new();
     for (at, range) in DATA.into_iter().chain([ORDERED]).chain(SESSIONS).enumerate() {
         let used = |descriptor: &Descriptor| {
@@ -146,7 +143,7 @@ impl Garbage {
     /// Looks at `limit` entries of an expiry index. Returns the removals of those that are garbage, and what is left to do.
     pub(crate) fn next_entries(
         &self,
-        view: &impl View,
+        view: &dyn View,
         limit: usize,
     ) -> Result<(WriteBatch, Option<Self>), EngineError> {
         let Garbage::Expiry(space, spans, after) = self else {

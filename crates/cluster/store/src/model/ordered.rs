@@ -9,7 +9,7 @@ use quorate_model_ordered::{BackupCursor, KIND, Shard};
 use quorate_proto::ordered::{OrderedRead, OrderedWrite};
 use quorate_proto::{Answer, BackupStep, Op, Outcome, Query};
 use quorate_request::{Address, KeySpace, Span};
-use quorate_storage::engine::{Engine, EngineError, Pair, View};
+use quorate_storage::engine::{EngineError, Pair, View};
 use siphasher::sip::SipHasher13;
 
 use super::backup_views::Place;
@@ -65,7 +65,7 @@ pub(super) fn serve(view: &dyn View, of: &Descriptor, read: &PendingRead) -> Res
     Ok(Served::Done(Outcome::Done(answer)))
 }
 
-pub(super) fn serve_backup<E: Engine>(context: &Context<'_, E>, start: &Address, step: BackupStep) -> Served {
+pub(super) fn serve_backup(context: &Context<'_>, start: &Address, step: BackupStep) -> Served {
     let first = Place::Raw(context.shard.descriptor.space, BackupCursor::default());
     context.serve_backup(start, step, first)
 }
@@ -87,7 +87,7 @@ pub(super) fn ranges(space: Space, span: &Span) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 /// The rows behind `after`, without their space: about `bytes_max` of them, and at least one if any is left.
 pub(super) fn export(
-    view: &impl View,
+    view: &dyn View,
     space: Space,
     span: &Span,
     after: Option<&[u8]>,
@@ -116,7 +116,7 @@ pub(super) fn import_key(space: Space, exported: &[u8]) -> Option<Vec<u8>> {
     quorate_model_ordered::is_row_body(body).then(|| [&prefix_of(KIND, space), body].concat())
 }
 
-pub(super) fn digest(view: &impl View, of: &Descriptor) -> Result<u64, EngineError> {
+pub(super) fn digest(view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {
     let mut hasher = SipHasher13::new_with_key(b"quorate/ordered1");
     for (start, end) in ranges(of.space, &of.span) {
         for pair in view.scan(&start, &end) {

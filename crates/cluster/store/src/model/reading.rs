@@ -1,21 +1,16 @@
 //! A read that needs nothing but its view, so that any thread can do it (J1).
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use quorate_model_common::{Budgeted, Spaces, panics};
 use quorate_model_redis::{KeyCounts, Part, ReadTime};
 use quorate_proto::Answer;
-use quorate_storage::engine::{Engine, EngineError, View};
-
-/// The engine at one moment.
-pub(crate) type SharedView = Arc<dyn View + Send + Sync>;
+use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
 
 type Work = Box<dyn Fn(&dyn View) -> Result<Found, EngineError> + Send>;
 
 /// It can be run again after a postponement.
 pub(crate) struct Reading {
-    pub(super) view: SharedView,
+    pub(super) view: Snapshot,
     work: Work,
 }
 
@@ -42,14 +37,14 @@ pub(crate) enum Step {
 impl Reading {
     /// Reads what the engine holds now.
     pub(super) fn now(
-        engine: &impl Engine,
+        engine: &dyn Engine,
         work: impl Fn(&dyn View) -> Result<Found, EngineError> + Send + 'static,
     ) -> Box<Self> {
-        Self::of(Arc::new(engine.snapshot()), work)
+        Self::of(engine.snapshot(), work)
     }
 
     pub(super) fn of(
-        view: SharedView,
+        view: Snapshot,
         work: impl Fn(&dyn View) -> Result<Found, EngineError> + Send + 'static,
     ) -> Box<Self> {
         let work = Box::new(work);
@@ -61,7 +56,7 @@ impl Reading {
     }
 
     /// `view` lies over [`Reading::view`]. A panic becomes an error (O4).
-    pub(crate) fn run(&self, view: &Budgeted<'_, dyn View>) -> Result<Found, EngineError> {
+    pub(crate) fn run(&self, view: &Budgeted<'_>) -> Result<Found, EngineError> {
         panics::contain(|| (self.work)(view))
     }
 }

@@ -12,7 +12,7 @@ use crate::records::descriptor::Descriptor;
 
 /// Rows behind `after` for a snapshot, without their space: about `bytes_max` of them.
 pub(crate) fn export(
-    view: &impl View,
+    view: &dyn View,
     spaces: Spaces,
     span: &Span,
     after: Option<&[u8]>,
@@ -44,7 +44,7 @@ pub(crate) fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
 /// # Errors
 ///
 /// The engine's.
-pub fn digest(view: &impl View, of: &Descriptor) -> Result<u64, EngineError> {
+pub fn digest(view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {
     let rows = match of.span.key_space() {
         Some(_) => ordered::digest(view, of)?,
         None => 0,
@@ -57,6 +57,6 @@ pub fn digest(view: &impl View, of: &Descriptor) -> Result<u64, EngineError> {
 /// # Errors
 ///
 /// The engine's, and damage found in it.
-pub fn value(view: &impl View, of: &Descriptor, key: &[u8]) -> Result<Option<Stored>, EngineError> {
+pub fn value(view: &dyn View, of: &Descriptor, key: &[u8]) -> Result<Option<Stored>, EngineError> {
     kv::whole_value(view, of.space, key)
 }

@@ -210,7 +210,7 @@ pub(crate) fn apply(
 }
 
 /// The rows of a shard's machine, in ascending order.
-pub(crate) fn rows(view: &impl View, space: Space) -> Result<Vec<Pair>, EngineError> {
+pub(crate) fn rows(view: &dyn View, space: Space) -> Result<Vec<Pair>, EngineError> {
     let (start, end) = kv::control_range(space);
     let header = kv::control_key(space, &[]).len();
     let pairs = view.scan(&start, &end);

@@ -15,7 +15,7 @@ use super::redis::pubsub::{Outbox, PubSub};
 use super::verdicts::Served;
 use crate::shared::Shared;
 
-pub(crate) struct Services<E: Engine> {
+pub(crate) struct Services {
     pub(super) cluster: ClusterId,
     pub(crate) pubsub: PubSub,
     /// Of the shards that were led here, so that each counts once in the cluster.
@@ -23,13 +23,13 @@ pub(crate) struct Services<E: Engine> {
     pub(super) long_replies: LongReplies,
     pub(super) listings: Listings,
     /// A backup comes back for its view to the node, not to a worker.
-    pub(super) backup_views: Shared<BackupViews<E>>,
+    pub(super) backup_views: Shared<BackupViews>,
 }
 
-impl<E: Engine> Services<E> {
+impl Services {
     /// Those of the worker with this number, which shares some with the `first`. `first_id` must differ between processes.
     pub(crate) fn load(
-        engine: &E,
+        engine: &dyn Engine,
         identity: Identity,
         worker: usize,
         first_id: u64,

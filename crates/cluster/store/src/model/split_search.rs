@@ -29,7 +29,7 @@ impl SplitSearch {
     /// Measures the next slice. Returns whether it was the last. `is_awaited` says that an operator waits for the end.
     pub(crate) fn slice(
         &mut self,
-        view: &impl View,
+        view: &dyn View,
         of: &Descriptor,
         is_awaited: bool,
     ) -> Result<bool, EngineError> {

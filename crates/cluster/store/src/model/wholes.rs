@@ -26,7 +26,7 @@ pub(crate) fn of_query(query: &Query) -> Option<Whole> {
 }
 
 /// Those that have left a shard, by the rows in its space.
-pub(crate) fn given_away(view: &impl View, space: Space) -> Result<Wholes, EngineError> {
+pub(crate) fn given_away(view: &dyn View, space: Space) -> Result<Wholes, EngineError> {
     apart::given_away(view, space)
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn lies_in(shard: &Descriptor, border: &Address) -> bool {
 
 /// Why the shard's rows forbid a split at this address, if they do.
 pub(crate) fn objection(
-    view: &impl View,
+    view: &dyn View,
     shard: &Descriptor,
     border: &Address,
 ) -> Result<Option<CommandError>, EngineError> {
@@ -93,7 +93,7 @@ pub(crate) struct GivenUp {
 
 /// Makes up for the splits of databases that a shard has missed. Requests for such a database go to its own shard, so a key
 /// that this shard moved into it could never be read. Keys that it still has here were deleted before the split.
-pub(crate) fn give_up(view: &impl View, shard: &Descriptor, apart: Wholes) -> Result<GivenUp, EngineError> {
+pub(crate) fn give_up(view: &dyn View, shard: &Descriptor, apart: Wholes) -> Result<GivenUp, EngineError> {
     let (mut txn, mut given_away) = (Txn::new(view), shard.given_away);
     for database in taken_from(&shard.span, apart).databases() {
         if !given_away.contains(Whole::Database(database)) {

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use quorate_model_common::Budgeted;
 use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
-use quorate_storage::engine::View;
 
 use super::waiters::ReadPlace;
 
@@ -29,7 +28,7 @@ pub enum JobKind {
 
 impl JobKind {
     /// The kind for a read that this view of the reactor has postponed.
-    pub(crate) fn after(view: &Budgeted<'_, impl View + ?Sized>) -> Self {
+    pub(crate) fn after(view: &Budgeted<'_>) -> Self {
         if view.is_spent() {
             Self::Medium
         } else {

@@ -1,12 +1,12 @@
 //! What the store reads for itself: on its own thread if that is quick, and otherwise in a job (J4).
 
 use quorate_model_common::Budgeted;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::EngineError;
 
 use super::jobs::{Awaited, JobKind, Wake};
 
 /// What a search reads.
-pub(crate) type Rows<'a> = Budgeted<'a, dyn View + 'a>;
+pub(crate) type Rows<'a> = Budgeted<'a>;
 
 /// The way to the engine for all that no request drives.
 pub(crate) trait Searcher {

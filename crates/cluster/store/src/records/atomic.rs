@@ -8,7 +8,7 @@ use super::descriptor::damaged;
 const ROW: &[u8] = b"va";
 const FORMAT: u8 = 1;
 
-pub(crate) fn load(view: &impl View) -> Result<Option<bool>, EngineError> {
+pub(crate) fn load(view: &dyn View) -> Result<Option<bool>, EngineError> {
     match view.get(ROW)?.as_deref() {
         None => Ok(None),
         Some(&[FORMAT, is_on @ (0 | 1)]) => Ok(Some(is_on == 1)),

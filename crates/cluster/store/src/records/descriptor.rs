@@ -226,7 +226,7 @@ impl Descriptor {
     }
 
     /// Loads the descriptors of all shards, in order of their ids.
-    pub(crate) fn load_all(view: &impl View) -> Result<Vec<Self>, EngineError> {
+    pub(crate) fn load_all(view: &dyn View) -> Result<Vec<Self>, EngineError> {
         let mut found = Vec::new();
         for pair in view.scan(&[DESCRIPTOR_PREFIX], &[DESCRIPTOR_PREFIX + 1]) {
             let (key, value) = pair?;
@@ -264,7 +264,7 @@ impl Applied {
         (key_of(APPLIED_PREFIX, shard.0), out.into())
     }
 
-    pub(crate) fn load(view: &impl View, shard: ShardId) -> Result<Self, EngineError> {
+    pub(crate) fn load(view: &dyn View, shard: ShardId) -> Result<Self, EngineError> {
         let value = view.get(&key_of(APPLIED_PREFIX, shard.0))?;
         let mut from = value.ok_or_else(|| damaged("applied"))?;
         if from.len() != 25 || from.get_u8() != FORMAT {
@@ -283,7 +283,7 @@ pub(crate) fn formatted_record() -> Pair {
     (Bytes::from_static(FORMATTED), Bytes::from_static(&[FORMAT]))
 }
 
-pub(crate) fn is_formatted(view: &impl View) -> Result<bool, EngineError> {
+pub(crate) fn is_formatted(view: &dyn View) -> Result<bool, EngineError> {
     Ok(view.get(FORMATTED)?.is_some())
 }
 
@@ -297,7 +297,7 @@ pub(crate) fn binding_record(store: StoreId, incarnation: quorate_storage::Incar
 
 /// Loads the recorded incarnations of all peers.
 pub(crate) fn load_bindings(
-    view: &impl View,
+    view: &dyn View,
 ) -> Result<std::collections::BTreeMap<StoreId, quorate_storage::Incarnation>, EngineError> {
     let mut found = std::collections::BTreeMap::new();
     for pair in view.scan(&[BINDING_PREFIX], &[BINDING_PREFIX + 1]) {

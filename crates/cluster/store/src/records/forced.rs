@@ -34,7 +34,7 @@ impl Forced {
         (key_of(MARK_PREFIX, shard.0), None)
     }
 
-    pub(crate) fn load(view: &impl View, shard: ShardId) -> Result<Option<Self>, EngineError> {
+    pub(crate) fn load(view: &dyn View, shard: ShardId) -> Result<Option<Self>, EngineError> {
         let Some(mut value) = view.get(&key_of(MARK_PREFIX, shard.0))? else {
             return Ok(None);
         };

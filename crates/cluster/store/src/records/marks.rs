@@ -11,7 +11,7 @@ const MARK_PREFIX: u8 = b'q';
 const MARK_FORMAT: u8 = 1;
 
 /// The highest term in which a replica may have lost something; `None` if it is not being rebuilt.
-pub(crate) fn load_mark(view: &impl View, shard: ShardId) -> Result<Option<Term>, EngineError> {
+pub(crate) fn load_mark(view: &dyn View, shard: ShardId) -> Result<Option<Term>, EngineError> {
     let Some(mut value) = view.get(&key_of(MARK_PREFIX, shard.0))? else {
         return Ok(None);
     };

@@ -45,7 +45,7 @@ impl Tombstone {
     }
 
     /// Loads all tombstones.
-    pub(crate) fn load_all(view: &impl View) -> Result<BTreeMap<ShardId, Self>, EngineError> {
+    pub(crate) fn load_all(view: &dyn View) -> Result<BTreeMap<ShardId, Self>, EngineError> {
         let mut found = BTreeMap::new();
         for pair in view.scan(&[TOMBSTONE_PREFIX], &[TOMBSTONE_PREFIX + 1]) {
             let (_, value) = pair?;

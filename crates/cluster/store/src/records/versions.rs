@@ -34,7 +34,7 @@ pub(crate) struct ClusterVersion {
 
 impl ClusterVersion {
     /// Loads the stored version.
-    pub(crate) fn load(view: &impl View) -> Result<Self, StoreError> {
+    pub(crate) fn load(view: &dyn View) -> Result<Self, StoreError> {
         let in_force = match view.get(ROW)? {
             Some(value) => decode(value)?,
             None => CLUSTER_VERSION_MIN,

@@ -42,7 +42,7 @@ pub struct StateReport {
 /// # Errors
 ///
 /// The engine's, and damage found in it.
-pub fn shards(view: &impl View, recovered: &Recovered) -> Result<Vec<ShardReport>, EngineError> {
+pub fn shards(view: &dyn View, recovered: &Recovered) -> Result<Vec<ShardReport>, EngineError> {
     let descriptors = Descriptor::load_all(view)?;
     let known: BTreeSet<ShardId> = descriptors
         .iter()

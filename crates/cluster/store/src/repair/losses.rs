@@ -17,7 +17,7 @@ use crate::workers::roster::Roster;
 /// Lists the store's replicas, the removed ones, and the orphans.
 pub(crate) fn fill_roster(
     roster: &mut Roster,
-    view: &impl View,
+    view: &dyn View,
     descriptors: &[Descriptor],
     logs: &[&Recovered],
 ) -> Result<(), EngineError> {
@@ -51,7 +51,7 @@ pub(crate) fn fill_roster(
 /// the other replicas, but only until these are rebuilt. So the finding is written to the engine. It needs no sync: a log is
 /// started over only after a later batch is durable.
 pub(crate) fn mark_lost_logs(
-    engine: &mut impl Engine,
+    engine: &mut dyn Engine,
     roster: &Roster,
     descriptors: &[Descriptor],
     logs: &[&Recovered],

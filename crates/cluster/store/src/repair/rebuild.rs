@@ -22,7 +22,6 @@ use quorate_member::first_records;
 use quorate_proto::{PeerMessage, TermAnswer, TermQuery};
 use quorate_raft::{Entry, Payload, ReplicaId, Term};
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use crate::error::StoreError;
 use crate::host::Host;
@@ -185,7 +184,7 @@ impl Replica {
 }
 
 /// The tick of a replica that is being rebuilt. It replaces the tick of the core, which could only campaign.
-pub(crate) fn tick<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
+pub(crate) fn tick(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     if matches!(replica.stage(), Stage::Asking(_)) {
         if (host.ticks() + at as u64).is_multiple_of(ASK_TICKS) {
@@ -209,7 +208,7 @@ pub(crate) fn tick<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize
 }
 
 /// Asks the voters for their terms, and every store that may hold the shard for its members.
-fn ask_terms<E: Engine>(host: &mut Host<E>, replica: &Replica) {
+fn ask_terms(host: &mut Host, replica: &Replica) {
     let Stage::Asking(answers) = replica.stage() else {
         return;
     };
@@ -253,8 +252,8 @@ pub(crate) fn answer_term(shards: &Shards, from: StoreId, query: TermQuery) -> O
 }
 
 /// Takes another voter's answer. After the last one it writes the mark, and the log can be started over.
-pub(crate) fn term_answer<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn term_answer(
+    host: &mut Host,
     shards: &mut Shards,
     from: StoreId,
     answer: TermAnswer,
@@ -280,7 +279,7 @@ pub(crate) fn term_answer<E: Engine>(
 }
 
 /// Writes the mark once the voters have told their terms.
-fn mark_if_answered<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
+fn mark_if_answered(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &shards[at];
     let Stage::Asking(answers) = replica.stage() else {
         return Ok(());
@@ -309,7 +308,7 @@ fn mark_if_answered<E: Engine>(host: &mut Host<E>, shards: &mut Shards, at: usiz
 }
 
 /// The mark is durable: starts the log over behind what the engine has applied.
-pub(crate) fn start_log_over<E: Engine>(host: &mut Host<E>, replica: &Replica, lost_term: Term) {
+pub(crate) fn start_log_over(host: &mut Host, replica: &Replica, lost_term: Term) {
     let descriptor = replica.descriptor();
     let base = (replica.applied().index, replica.applied().term);
     let state = fresh_state(lost_term, replica.applied().index);
@@ -319,8 +318,8 @@ pub(crate) fn start_log_over<E: Engine>(host: &mut Host<E>, replica: &Replica, l
 }
 
 /// The log has been started over: the replica begins to follow leaders.
-pub(crate) fn follow<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn follow(
+    host: &mut Host,
     shards: &mut Shards,
     at: usize,
     lost_term: Term,
@@ -345,7 +344,7 @@ pub(crate) fn follow<E: Engine>(
 }
 
 /// The replica has caught up, durably: removes the mark, so that it votes again.
-pub(crate) fn trust<E: Engine>(host: &mut Host<E>, replica: &mut Replica) -> Result<(), StoreError> {
+pub(crate) fn trust(host: &mut Host, replica: &mut Replica) -> Result<(), StoreError> {
     host.write(vec![mark_record(replica.descriptor().shard, None)])?;
     replica.vote_again();
     host.counters.replicas_rebuilt += 1;

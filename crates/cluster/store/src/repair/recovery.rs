@@ -19,7 +19,7 @@
 use quorate_model_common::{Txn, sessions};
 use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor, Wholes};
 use quorate_raft::{ConfState, HardState, Index, ReplicaId, Term};
-use quorate_storage::engine::{Engine, WriteBatch};
+use quorate_storage::engine::WriteBatch;
 
 use crate::error::StoreError;
 use crate::host::Host;
@@ -101,13 +101,13 @@ impl Replica {
     }
 }
 
-fn silent_us<E: Engine>(host: &Host<E>) -> u64 {
+fn silent_us(host: &Host) -> u64 {
     host.options.election_timeout_us() * SILENT_TIMEOUTS
 }
 
 /// Milliseconds without a leader after which the controller's leader has a replica's report: it comes with the next
 /// heartbeat, and one heartbeat may be lost.
-pub(crate) fn reports_after_ms<E: Engine>(host: &Host<E>) -> u64 {
+pub(crate) fn reports_after_ms(host: &Host) -> u64 {
     let on_the_way = if host.worker().has_company() {
         REPORT_TICKS_MAX
     } else {
@@ -119,7 +119,7 @@ pub(crate) fn reports_after_ms<E: Engine>(host: &Host<E>) -> u64 {
 }
 
 /// The reports of this store's replicas that have no leader.
-pub(crate) fn survivors<E: Engine>(host: &Host<E>, shards: &Shards, times: Times) -> Vec<Survivor> {
+pub(crate) fn survivors(host: &Host, shards: &Shards, times: Times) -> Vec<Survivor> {
     let silent_us = silent_us(host);
     if times.mono_us < host.process.started_us().saturating_add(silent_us) {
         return Vec::new();
@@ -133,8 +133,8 @@ pub(crate) fn survivors<E: Engine>(host: &Host<E>, shards: &Shards, times: Times
 
 /// Takes the next step of a recovery, which comes again until it is done: a replica here becomes the only member, or
 /// the shard begins again without data. `apart` are the databases that the controller knows to have left the shard.
-pub(crate) fn recover<E: Engine>(
-    host: &mut Host<E>,
+pub(crate) fn recover(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     recovery: &Recovery,
@@ -169,8 +169,8 @@ pub(crate) fn recover<E: Engine>(
 }
 
 /// Whether the recovery is for this replica, the replica is as it reported itself, and nothing is under way.
-fn can_go_on<E: Engine>(
-    host: &Host<E>,
+fn can_go_on(
+    host: &Host,
     shards: &Shards,
     times: Times,
     at: usize,
@@ -195,8 +195,8 @@ fn can_go_on<E: Engine>(
 }
 
 /// Restarts the core on the same log.
-fn restart_core<E: Engine>(
-    host: &mut Host<E>,
+fn restart_core(
+    host: &mut Host,
     shards: &mut Shards,
     at: usize,
     descriptor: &Descriptor,
@@ -214,8 +214,8 @@ fn restart_core<E: Engine>(
 }
 
 /// Step 2: writes the configuration and the mark in one batch.
-fn force<E: Engine>(
-    host: &mut Host<E>,
+fn force(
+    host: &mut Host,
     shards: &mut Shards,
     at: usize,
     recovery: &Recovery,
@@ -268,11 +268,7 @@ pub(super) fn forcing_batch(descriptor: &mut Descriptor, forced: Forced, given_u
 }
 
 /// Step 3: the replica campaigns as the shard's only member.
-pub(crate) fn lead_alone<E: Engine>(
-    host: &mut Host<E>,
-    shards: &mut Shards,
-    at: usize,
-) -> Result<(), StoreError> {
+pub(crate) fn lead_alone(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     let Some(forced) = replica.serve_alone() else {
         return Ok(());
@@ -291,8 +287,8 @@ pub(crate) fn lead_alone<E: Engine>(
 
 /// No replica of the shard is left, so it begins again here, without data. All sessions count as forgotten (S3), since
 /// nobody knows whether their writes ran.
-fn create_empty<E: Engine>(
-    host: &mut Host<E>,
+fn create_empty(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     recovery: &Recovery,
@@ -340,7 +336,7 @@ fn create_empty<E: Engine>(
         term: recovery.term,
         through: FIRST.0,
     };
-    let mut txn = Txn::new(&host.engine);
+    let mut txn = Txn::new(&*host.engine);
     sessions::put_totals(&mut txn, space, &totals);
     wholes::begin(&mut txn, &descriptor);
     // The new space has no rows to read.

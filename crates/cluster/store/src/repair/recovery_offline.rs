@@ -116,7 +116,7 @@ pub fn best(standings: &[Standing]) -> Option<usize> {
 /// # Errors
 /// As [`Standing::of`], or the engine cannot be read.
 pub fn force(
-    view: &impl View,
+    view: &dyn View,
     report: &ShardReport,
     own: StoreId,
     others: &[Standing],

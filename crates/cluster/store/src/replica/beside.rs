@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorate_model_common::Budgeted;
 use quorate_proto::{Command, KeyEvents, SessionTotals};
 use quorate_raft::Entry;
-use quorate_storage::engine::{Engine, PreparedBatch, View};
+use quorate_storage::engine::{PreparedBatch, View};
 
 use super::Replica;
 use super::backlog::{Beside, Ran, Running};
@@ -69,7 +69,7 @@ impl Origin {
         }
     }
 
-    fn apply(&self, view: &impl View, entries: &[Entry]) -> Result<Beside, StoreError> {
+    fn apply(&self, view: &dyn View, entries: &[Entry]) -> Result<Beside, StoreError> {
         let (view, mut model) = (
             Budgeted::waiting(view, 0),
             Model::of(&self.descriptor, self.applied),
@@ -93,7 +93,7 @@ impl Origin {
     }
 
     /// Runs each command as if it were the next, for the rows that this brings into memory.
-    fn fetch(&self, view: &impl View, commands: Vec<Command>) {
+    fn fetch(&self, view: &dyn View, commands: Vec<Command>) {
         let mut model = Model::of(&self.descriptor, self.applied);
         let next = (self.applied.index.next(), self.applied.term);
         for command in commands {
@@ -113,12 +113,7 @@ impl Origin {
 impl Replica {
     /// Hands the first entries of the backlog to a job.
     #[cold]
-    pub(crate) fn apply_beside<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        key_events: KeyEvents,
-        cause: Cause,
-    ) {
+    pub(crate) fn apply_beside(&mut self, host: &mut Host, key_events: KeyEvents, cause: Cause) {
         // Long entries have threads of their own, so that no shard waits for them to get a row from the disk.
         let (kind, entry_rows) = match cause {
             Cause::Cold => (JobKind::Short, host.options.work_rows_max),
@@ -149,7 +144,7 @@ impl Replica {
         });
         let (own, view) = (Arc::clone(&origin), host.engine.snapshot());
         let wake = Wake::Replica(self.descriptor.shard);
-        let result = host.begin_job(kind, wake, move || own.apply(&view, &entries));
+        let result = host.begin_job(kind, wake, move || own.apply(&*view, &entries));
         let mut shares = [const { Vec::new() }; FETCHES_MAX];
         // That job begins with the first one itself.
         for (number, trial) in trials.into_iter().skip(1).enumerate() {
@@ -157,7 +152,7 @@ impl Replica {
         }
         let fetches = shares.into_iter().filter(|share| !share.is_empty()).map(|share| {
             let (own, view) = (Arc::clone(&origin), host.engine.snapshot());
-            host.begin_job(JobKind::Short, Wake::Nobody, move || own.fetch(&view, share))
+            host.begin_job(JobKind::Short, Wake::Nobody, move || own.fetch(&*view, share))
         });
         self.backlog.wait_for(Running {
             result,
@@ -169,15 +164,10 @@ impl Replica {
 
     /// Has a job make the lookups without which a run cannot take effect.
     #[cold]
-    pub(crate) fn look_up_beside<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        mut ran: Box<Ran>,
-        lookups: Lookups,
-    ) {
+    pub(crate) fn look_up_beside(&mut self, host: &mut Host, mut ran: Box<Ran>, lookups: Lookups) {
         let (view, wake) = (host.engine.snapshot(), Wake::Replica(self.descriptor.shard));
         let result = host.begin_job(JobKind::Short, wake, move || {
-            ran.executed.notes.push(lookups.run(&view)?);
+            ran.executed.notes.push(lookups.run(&*view)?);
             Ok(Beside::Ran(ran))
         });
         self.backlog.wait_for(Running {
@@ -189,7 +179,7 @@ impl Replica {
     }
 
     /// Gives requests time for a long job, and finds out whether too much waits (A5).
-    pub(crate) fn backlog_tick<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
+    pub(crate) fn backlog_tick(&mut self, host: &mut Host, times: Times) {
         if self.backlog.is_empty() {
             return;
         }

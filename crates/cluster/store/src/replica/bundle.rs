@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use quorate_proto::{Feature, Op, PlainSet};
-use quorate_storage::engine::Engine;
 
 use super::Replica;
 use crate::host::Host;
@@ -18,7 +17,7 @@ impl Replica {
     /// Whether a SET may share an entry now. Not if a split may be in the log before it: the whole entry would be refused
     /// for one key, and later writes of the other keys would overtake it.
     #[inline]
-    pub(crate) fn bundles<E: Engine>(&self, host: &Host<E>, op: &Op) -> bool {
+    pub(crate) fn bundles(&self, host: &Host, op: &Op) -> bool {
         let term = self.raft.term();
         let keeps_slots = self.applied.term == term && !self.is_splitting();
         keeps_slots
@@ -29,9 +28,9 @@ impl Replica {
 
     /// Takes a SET for which [`Replica::bundles`] holds.
     #[inline]
-    pub(crate) fn take_set<E: Engine>(
+    pub(crate) fn take_set(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         times: Times,
         (ticket, timeout_ms): (Ticket, u32),
         (slot, set): (u16, PlainSet<'_>),
@@ -48,7 +47,7 @@ impl Replica {
     }
 
     #[inline(never)]
-    fn begin_bundle<E: Engine>(&mut self, host: &mut Host<E>, times: Times, timeout_ms: u32) {
+    fn begin_bundle(&mut self, host: &mut Host, times: Times, timeout_ms: u32) {
         self.end_bundle();
         self.writes.stamp_ms = self.next_stamp_ms(times);
         (self.writes.bundle.times, self.writes.bundle.timeout_ms) = (times, timeout_ms);

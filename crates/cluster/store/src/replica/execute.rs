@@ -99,9 +99,9 @@ impl Limits {
 impl Run<'_> {
     /// Runs the first entry, and further ones within the limits. `view` is that of the transaction. Adds the work to `rows`.
     #[inline]
-    pub(crate) fn attempt<'e, V: View>(
+    pub(crate) fn attempt<'e>(
         mut self,
-        view: &Budgeted<'_, V>,
+        view: &Budgeted<'_>,
         entries: impl Iterator<Item = &'e Entry>,
         limits: Limits,
         rows: &mut u64,
@@ -134,9 +134,9 @@ impl Run<'_> {
     }
 
     #[inline]
-    fn entries<'e, V: View>(
+    fn entries<'e>(
         &mut self,
-        view: &Budgeted<'_, V>,
+        view: &Budgeted<'_>,
         entries: impl Iterator<Item = &'e Entry>,
         limits: Limits,
         rows: &mut u64,

@@ -3,7 +3,6 @@
 use quorate_model_common::sessions;
 use quorate_proto::Op;
 use quorate_request::{HELD_MAX, opened_ms};
-use quorate_storage::engine::Engine;
 
 use super::Replica;
 use crate::error::StoreError;
@@ -31,9 +30,9 @@ impl Replica {
     }
 
     /// S3: proposes to forget sessions that are too old, or the oldest ones if there are too many.
-    pub(crate) fn expire_sessions<E: Engine>(
+    pub(crate) fn expire_sessions(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         times: Times,
         now_ms: u64,
     ) -> Result<(), StoreError> {

@@ -2,7 +2,7 @@
 
 use quorate_proto::{Answer, CommandError, Feature, Op, Outcome, Query, SessionWrite};
 use quorate_raft::ProposeError;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 
 use super::Replica;
 use crate::host::Host;
@@ -28,9 +28,9 @@ impl Replica {
 
     /// Takes a write, unless the model holds it back.
     #[inline(always)]
-    pub(crate) fn take_in_turn<E: Engine>(
+    pub(crate) fn take_in_turn(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         times: Times,
         op: Op,
         session: Option<SessionWrite>,
@@ -64,7 +64,7 @@ impl Replica {
     }
 
     /// Keeps a read behind what the model holds back.
-    pub(crate) fn hold_read<E: Engine>(&mut self, host: &mut Host<E>, read: PendingRead) {
+    pub(crate) fn hold_read(&mut self, host: &mut Host, read: PendingRead) {
         let (model, shard) = self.lend();
         model.hold_read(&shard, read);
         self.send_returned(host);
@@ -78,20 +78,20 @@ impl Replica {
     }
 
     /// Sends back the requests that the model has not kept.
-    pub(crate) fn send_returned<E: Engine>(&mut self, host: &mut Host<E>) {
+    pub(crate) fn send_returned(&mut self, host: &mut Host) {
         let returned = self.model.take_returned();
         self.send_back(host, returned);
     }
 
     /// Takes a write of the store itself for which nobody waits.
-    pub(crate) fn take_sweep<E: Engine>(&mut self, host: &mut Host<E>, times: Times, op: Op) {
+    pub(crate) fn take_sweep(&mut self, host: &mut Host, times: Times, op: Op) {
         self.take_in_turn(host, times, op, None, NewWrite::own());
     }
 
     /// Proposes the model's background work, if this replica leads.
-    pub(crate) fn work_in_background<E: Engine>(
+    pub(crate) fn work_in_background(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         times: Times,
         number: u64,
         steady_ms: u64,
@@ -113,7 +113,7 @@ impl Replica {
     }
 
     /// Leaves a read to the model.
-    pub(crate) fn adopt_read<E: Engine>(&mut self, host: &mut Host<E>, times: Times, read: PendingRead) {
+    pub(crate) fn adopt_read(&mut self, host: &mut Host, times: Times, read: PendingRead) {
         let (model, shard) = self.lend();
         let returned = model.adopt_read(&shard, times, read);
         self.send_back(host, returned);
@@ -121,7 +121,7 @@ impl Replica {
     }
 
     /// Answers those of them whose time has come.
-    pub(crate) fn wake<E: Engine>(&mut self, host: &mut Host<E>, times: Times) -> Result<(), EngineError> {
+    pub(crate) fn wake(&mut self, host: &mut Host, times: Times) -> Result<(), EngineError> {
         let (model, shard) = self.lend();
         let returned = model.wake(host, &shard, times)?;
         self.send_back(host, returned);
@@ -129,13 +129,13 @@ impl Replica {
     }
 
     /// Sends back all that is held, because this replica no longer leads.
-    pub(crate) fn return_held<E: Engine>(&mut self, host: &mut Host<E>) {
+    pub(crate) fn return_held(&mut self, host: &mut Host) {
         let returned = self.model.return_held();
         self.send_back(host, returned);
     }
 
     /// Sends back what cannot be held any longer.
-    pub(crate) fn end_late_held<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
+    pub(crate) fn end_late_held(&mut self, host: &mut Host, times: Times) {
         let (model, shard) = self.lend();
         let returned = model.return_late(&shard, &host.deadlines, times, host.options.tick_us);
         self.send_back(host, returned);
@@ -146,7 +146,7 @@ impl Replica {
         host.counters.requests_parked += counts.parked;
     }
 
-    fn send_back<E: Engine>(&mut self, host: &mut Host<E>, returned: Vec<Returned>) {
+    fn send_back(&mut self, host: &mut Host, returned: Vec<Returned>) {
         for request in returned {
             match request {
                 Returned::Answered(waiter, answer) => host.answer(waiter, Outcome::Done(answer)),

@@ -54,7 +54,7 @@ use quorate_model_common::Space;
 use quorate_proto::{Membership, SessionTotals, ShardInfo, SnapshotHeader, Wholes};
 use quorate_raft::{Index, ReplicaId, Role, Term};
 use quorate_storage::StoreId;
-use quorate_storage::engine::{BatchSeq, Engine};
+use quorate_storage::engine::BatchSeq;
 
 use crate::host::Host;
 use crate::model::Model;
@@ -444,7 +444,7 @@ impl Replica {
     }
 
     /// Lists it for the next turn.
-    pub(crate) fn mark_dirty<E: Engine>(&mut self, host: &mut Host<E>) {
+    pub(crate) fn mark_dirty(&mut self, host: &mut Host) {
         if !self.dirty {
             self.dirty = true;
             host.turn.list(self.at);

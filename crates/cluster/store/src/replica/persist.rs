@@ -2,7 +2,7 @@
 
 use quorate_member::{Appended, LogWrites};
 use quorate_raft::{AppendWork, Index, Message};
-use quorate_storage::engine::{BatchSeq, Engine};
+use quorate_storage::engine::BatchSeq;
 
 use super::Replica;
 use crate::error::StoreError;
@@ -10,9 +10,9 @@ use crate::host::Host;
 
 impl Replica {
     /// Adds the core's work to the turn's log writes. Returns the responses that need not wait for a write.
-    pub(crate) fn append<E: Engine>(
+    pub(crate) fn append(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         work: AppendWork,
         writes: &mut LogWrites,
     ) -> Result<Option<Vec<Message>>, StoreError> {
@@ -37,7 +37,7 @@ impl Replica {
 
     /// Counts ticks in which all members could catch up. An only member counts none: nothing but its log could restore
     /// a lost engine.
-    pub(crate) fn count_idle<E: Engine>(&mut self, host: &Host<E>, ticks: u64) {
+    pub(crate) fn count_idle(&mut self, host: &Host, ticks: u64) {
         let members = &self.descriptor.membership.members;
         let counts = members.len() > 1 && members.iter().all(|(_, store)| host.is_reachable(*store));
         self.log.idle_ticks = if counts { self.log.idle_ticks + ticks } else { 0 };

@@ -2,7 +2,6 @@
 
 use quorate_proto::{Outcome, ReadIndex};
 use quorate_raft::Index;
-use quorate_storage::engine::Engine;
 
 use super::Replica;
 use crate::api::{ClientOutcome, Refusal};
@@ -16,9 +15,9 @@ impl Replica {
     /// Takes a read, and returns it if it can be answered now. `in_order` says that earlier requests of its connection
     /// are under way, which it must not overtake.
     #[inline(always)]
-    pub(crate) fn take_read<E: Engine>(
+    pub(crate) fn take_read(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         times: Times,
         in_order: bool,
         read: PendingRead,
@@ -66,7 +65,7 @@ impl Replica {
 
     /// Whether a leader may answer from its applied state now. The only member of a shard has nobody to ask for a lease.
     #[inline]
-    pub(crate) fn reads_at_once<E: Engine>(&self, host: &Host<E>, times: Times) -> bool {
+    pub(crate) fn reads_at_once(&self, host: &Host, times: Times) -> bool {
         let is_confirmed = match self.descriptor.membership.members[..] {
             // The ordinary way wakes it, so that its load is reported.
             [_] => self.applied.term == self.raft.term() && !self.is_asleep(),
@@ -76,7 +75,7 @@ impl Replica {
     }
 
     #[inline]
-    pub(crate) fn count_leased_read<E: Engine>(&mut self, host: &mut Host<E>) {
+    pub(crate) fn count_leased_read(&mut self, host: &mut Host) {
         host.counters.reads_by_lease += 1;
         self.load.serve(1);
     }
@@ -97,7 +96,7 @@ impl Replica {
     }
 
     /// Sends back a read that this replica can no longer answer.
-    pub(crate) fn retry_read<E: Engine>(&self, host: &mut Host<E>, read: PendingRead) {
+    pub(crate) fn retry_read(&self, host: &mut Host, read: PendingRead) {
         let leader = self.leader_store().filter(|_| !self.is_leader());
         match read.request {
             Some(request) => host.errands.tell_requests(RequestEvent::NotProposed(request)),
@@ -115,7 +114,7 @@ impl Replica {
     }
 
     /// Answers the reads whose deadline has passed.
-    pub(crate) fn end_late_reads<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
+    pub(crate) fn end_late_reads(&mut self, host: &mut Host, times: Times) {
         let is_late = |read: &PendingRead| host.deadlines.is_late(read.deadline_us, times.mono_us);
         for read in self.raft.reads_mut().take_late(is_late) {
             match read.waiter {

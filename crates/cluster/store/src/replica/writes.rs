@@ -25,9 +25,9 @@ impl Replica {
     /// The outcome of a session's write, if the applied state already has one (S4). It is final, so even a deposed
     /// leader may report it. If the write is under way, it is proposed again, and the second entry then finds the
     /// outcome of the first. So it is if the table is not in memory.
-    pub(crate) fn known_outcome<E: Engine>(
+    pub(crate) fn known_outcome(
         &self,
-        engine: &E,
+        engine: &dyn Engine,
         times: Times,
         write: &SessionWrite,
         op: &Op,
@@ -43,7 +43,7 @@ impl Replica {
     }
 
     /// H1: Whether a leader here must refuse `op`, because this store is full or there is no quorum without a full one.
-    pub(crate) fn is_out_of_space<E: Engine>(&self, host: &Host<E>, op: &Op, wall_ms: u64) -> bool {
+    pub(crate) fn is_out_of_space(&self, host: &Host, op: &Op, wall_ms: u64) -> bool {
         if !host.health.may_lack_space() || model::frees_space(op, wall_ms) {
             return false;
         }
@@ -61,9 +61,9 @@ impl Replica {
     }
 
     /// Takes a write. The core gets it with the others of the turn.
-    pub(crate) fn take_write<E: Engine>(
+    pub(crate) fn take_write(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         times: Times,
         op: Op,
         session: Option<SessionWrite>,
@@ -86,9 +86,9 @@ impl Replica {
 
     /// The same for a large write whose entry is made already.
     #[cold]
-    pub(crate) fn take_encoded<E: Engine>(
+    pub(crate) fn take_encoded(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         times: Times,
         queued: QueuedWrite,
         entry: Encoded,
@@ -106,7 +106,7 @@ impl Replica {
     }
 
     /// Takes a write of the store itself. Returns the index after which it is applied.
-    pub(crate) fn take_own_write<E: Engine>(&mut self, host: &mut Host<E>, times: Times, op: Op) -> Index {
+    pub(crate) fn take_own_write(&mut self, host: &mut Host, times: Times, op: Op) -> Index {
         self.take_write(host, times, op, None, NewWrite::own());
         self.last_taken()
     }
@@ -136,11 +136,7 @@ impl Replica {
     }
 
     /// Hands the turn's writes to the core, as one proposal.
-    pub(crate) fn propose_new<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        times: Times,
-    ) -> Result<(), StoreError> {
+    pub(crate) fn propose_new(&mut self, host: &mut Host, times: Times) -> Result<(), StoreError> {
         if self.writes.payloads.is_empty() {
             return Ok(());
         }
@@ -184,7 +180,7 @@ impl Replica {
     }
 
     /// The core did not take a write.
-    pub(crate) fn refused<E: Engine>(&mut self, host: &mut Host<E>, write: NewWrite, reason: &ProposeError) {
+    pub(crate) fn refused(&mut self, host: &mut Host, write: NewWrite, reason: &ProposeError) {
         if matches!(write.waiter, Waiter::None) {
             self.forget_sweeps();
         }
@@ -218,7 +214,7 @@ impl Replica {
     }
 
     /// Answers all proposed writes as unknown: their outcome will not be known here.
-    pub(crate) fn give_up_writes<E: Engine>(&mut self, host: &mut Host<E>, reason: UnknownReason) {
+    pub(crate) fn give_up_writes(&mut self, host: &mut Host, reason: UnknownReason) {
         for write in std::mem::take(&mut self.writes.pending).into_values() {
             if let Some(waiter) = write.waiter {
                 host.answer(waiter, Outcome::Unknown(reason));
@@ -227,7 +223,7 @@ impl Replica {
     }
 
     /// Sends back the writes that were taken and not proposed, because the replica is removed.
-    pub(crate) fn return_new_writes<E: Engine>(&mut self, host: &mut Host<E>) {
+    pub(crate) fn return_new_writes(&mut self, host: &mut Host) {
         self.end_bundle();
         self.writes.payloads.clear();
         for write in std::mem::take(&mut self.writes.new) {
@@ -236,7 +232,7 @@ impl Replica {
     }
 
     /// A5: gives the writes more time that only have to be applied here.
-    pub(super) fn prolong_committed<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
+    pub(super) fn prolong_committed(&mut self, host: &mut Host, times: Times) {
         for (_, write) in self
             .writes
             .pending
@@ -249,7 +245,7 @@ impl Replica {
     }
 
     /// Answers the writes whose deadline has passed, or that have waited too long for a leader.
-    pub(crate) fn end_late_writes<E: Engine>(&mut self, host: &mut Host<E>, times: Times) {
+    pub(crate) fn end_late_writes(&mut self, host: &mut Host, times: Times) {
         for write in self.writes.pending.values_mut() {
             let is_over = |outage: &Outage| {
                 outage.ends_wait_of(write.since_us, &host.options, &host.deadlines, times.mono_us)

@@ -7,7 +7,6 @@
 
 use quorate_proto::{Answer, Command, ForwardBody, Outcome, SessionRefusal, UnknownReason};
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::gateway::Requests;
 use crate::api::{ClientOutcome, Refusal, Target};
@@ -20,7 +19,7 @@ use crate::shards::Shards;
 
 impl Requests {
     /// An attempt that a replica of this store had taken has ended.
-    pub(crate) fn ended<E: Engine>(&mut self, host: &mut Host<E>, waiter: Waiter, outcome: Outcome) {
+    pub(crate) fn ended(&mut self, host: &mut Host, waiter: Waiter, outcome: Outcome) {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
             (Waiter::Session(routed), outcome) => return self.attempt_ended(host, *routed, own, outcome),
@@ -48,7 +47,7 @@ impl Requests {
     }
 
     /// The SETs of an entry have one outcome. If they certainly did not run, each is tried again by itself.
-    fn bundle_ended<E: Engine>(&mut self, host: &mut Host<E>, bundle: &Bundled, outcome: &Outcome) {
+    fn bundle_ended(&mut self, host: &mut Host, bundle: &Bundled, outcome: &Outcome) {
         let tickets = bundle.tickets.iter();
         match outcome {
             Outcome::Done(Answer::Ok) => {
@@ -66,20 +65,15 @@ impl Requests {
     }
 
     /// An attempt that was under way at this store has ended.
-    pub(crate) fn attempt_ended_here<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        routed: Routed,
-        outcome: Outcome,
-    ) {
+    pub(crate) fn attempt_ended_here(&mut self, host: &mut Host, routed: Routed, outcome: Outcome) {
         let own = host.id();
         self.attempt_ended(host, routed, own, outcome);
     }
 
     /// An attempt that was under way at store `from` has ended.
-    pub(crate) fn attempt_ended<E: Engine>(
+    pub(crate) fn attempt_ended(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         mut routed: Routed,
         from: StoreId,
         outcome: Outcome,
@@ -146,14 +140,14 @@ impl Requests {
     }
 
     /// Ends a request whose last attempt was not applied. An earlier one may have been.
-    fn refuse<E: Engine>(&mut self, host: &mut Host<E>, routed: &Routed, refusal: Refusal) {
+    fn refuse(&mut self, host: &mut Host, routed: &Routed, refusal: Refusal) {
         let outcome = routed
             .unsure
             .map_or(ClientOutcome::NotApplied(refusal), ClientOutcome::Unknown);
         self.conclude(host, routed, outcome);
     }
 
-    fn session_refused<E: Engine>(&mut self, host: &mut Host<E>, routed: Routed, refusal: SessionRefusal) {
+    fn session_refused(&mut self, host: &mut Host, routed: Routed, refusal: SessionRefusal) {
         match (refusal, routed.unsure) {
             (SessionRefusal::FromFuture, _) if routed.may_change_session() => {
                 self.change_session(routed, true);
@@ -186,18 +180,13 @@ impl Requests {
     }
 
     /// Ends a request that was under way.
-    pub(crate) fn conclude<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        routed: &Routed,
-        outcome: ClientOutcome,
-    ) {
+    pub(crate) fn conclude(&mut self, host: &mut Host, routed: &Routed, outcome: ClientOutcome) {
         self.release_session(routed);
         self.finish(host, &routed.ticket(), outcome);
     }
 
     /// Ends a request that was waiting.
-    pub(crate) fn end_waiting<E: Engine>(&mut self, host: &mut Host<E>, routed: &Routed, refusal: Refusal) {
+    pub(crate) fn end_waiting(&mut self, host: &mut Host, routed: &Routed, refusal: Refusal) {
         self.release_session(routed);
         let outcome = match routed.unsure {
             Some(reason) => {
@@ -216,7 +205,7 @@ impl Requests {
     }
 
     /// Tries a request again whose slot belongs to another shard by now.
-    pub(crate) fn reroute<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards, routed: Routed) {
+    pub(crate) fn reroute(&mut self, host: &mut Host, shards: &Shards, routed: Routed) {
         host.counters.rerouted += 1;
         let names_key = model::address_of_body(&routed.request.body).is_some();
         if matches!(routed.request.target, Target::Shard(_)) && names_key {

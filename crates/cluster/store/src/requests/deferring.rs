@@ -2,7 +2,6 @@
 
 use quorate_proto::{Outcome, Response};
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::gateway::Requests;
 use crate::api::{Deferred, Refusal, RequestId};
@@ -12,7 +11,7 @@ use crate::pending::routed::{Room, Routed};
 
 impl Requests {
     /// Takes back a read that was under way, and tells the driver.
-    pub(crate) fn defer<E: Engine>(&mut self, host: &mut Host<E>, routed: Routed, bytes: u32) {
+    pub(crate) fn defer(&mut self, host: &mut Host, routed: Routed, bytes: u32) {
         let request = &routed.request;
         debug_assert!(!routed.ticket().write, "request {} is a write", request.id.0);
         host.out.deferred.push(Deferred {
@@ -35,7 +34,7 @@ impl Requests {
 
     /// Takes back a read that must not be answered yet, because an earlier request of its lane has come back (rule 5).
     /// It goes on as soon as that request does.
-    pub(crate) fn return_premature<E: Engine>(&mut self, host: &mut Host<E>, routed: Routed, bytes: u32) {
+    pub(crate) fn return_premature(&mut self, host: &mut Host, routed: Routed, bytes: u32) {
         if self.follows_deferred(&routed) {
             self.defer(host, routed, bytes);
         } else {
@@ -45,7 +44,7 @@ impl Requests {
 
     /// Takes a response. A long one may have overtaken the news that an earlier read is deferred, which rule 2 would then
     /// have to refuse. So it waits for those reads.
-    pub(crate) fn take_response<E: Engine>(&mut self, host: &mut Host<E>, from: StoreId, response: Response) {
+    pub(crate) fn take_response(&mut self, host: &mut Host, from: StoreId, response: Response) {
         if matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN) {
             self.early.insert(response.id, (from, response));
         } else {
@@ -77,9 +76,9 @@ impl Requests {
     }
 
     /// Keeps deferred reads from becoming late, and ends those that nobody wants any more.
-    pub(crate) fn keep_deferred<E: Engine>(
+    pub(crate) fn keep_deferred(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         now_us: u64,
         is_wanted: impl Fn(RequestId) -> bool,
     ) {

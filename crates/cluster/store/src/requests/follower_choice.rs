@@ -5,7 +5,6 @@
 
 use quorate_proto::Feature;
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use crate::api::{ClientRequest, ReadFrom};
 use crate::host::Host;
@@ -15,8 +14,8 @@ use crate::shards::router::Place;
 
 /// If the replica on this node is to get a request instead of `leader`: the id that stands for it in lanes.
 #[inline]
-pub(super) fn follower_for<E: Engine>(
-    host: &Host<E>,
+pub(super) fn follower_for(
+    host: &Host,
     shards: &Shards,
     place: Option<Place>,
     leader: Option<StoreId>,

@@ -2,7 +2,6 @@
 
 use quorate_proto::{ForwardBody, Outcome};
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::gateway::{Forward, Requests};
 use crate::api::{ReadFrom, RouteMode};
@@ -16,9 +15,9 @@ use crate::workers::notes::Note;
 
 impl Requests {
     /// Passes a read to the worker that has its shard. It counts as forwarded, and ends like those if it is late.
-    pub(super) fn send_to_follower<E: Engine>(
+    pub(super) fn send_to_follower(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         (place, follower): (Place, StoreId),
         routed: Routed,
@@ -54,12 +53,7 @@ impl Requests {
     }
 
     /// Takes a follower's answer. Without one, the read goes to the leader at once.
-    pub(crate) fn follower_answered<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        id: u64,
-        outcome: Option<Outcome>,
-    ) {
+    pub(crate) fn follower_answered(&mut self, host: &mut Host, id: u64, outcome: Option<Outcome>) {
         // After the deadline the request was already answered.
         let Some(Forward { mut routed, .. }) = self.forwards.remove(&id) else {
             return;

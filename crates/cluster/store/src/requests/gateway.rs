@@ -13,7 +13,6 @@ use quorate_proto::{
     COORDINATOR_SLOT, Feature, ForwardBody, Op, Outcome, PeerMessage, Request, Response, Session,
     UnknownReason,
 };
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use super::follower_choice::follower_for;
@@ -133,9 +132,9 @@ impl Requests {
     }
 
     /// Takes a new request. Returns it if a replica here leads its shard.
-    pub(crate) fn arrive<E: Engine>(
+    pub(crate) fn arrive(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
         request: ClientRequest,
@@ -197,12 +196,7 @@ impl Requests {
 
     /// Takes a write that a leader here takes next, unless it would have to wait.
     #[inline]
-    pub(crate) fn write_here<E: Engine>(
-        &mut self,
-        host: &Host<E>,
-        id: RequestId,
-        lane: LaneKey,
-    ) -> Option<Ticket> {
+    pub(crate) fn write_here(&mut self, host: &Host, id: RequestId, lane: LaneKey) -> Option<Ticket> {
         let ticket = Ticket {
             id,
             lane,
@@ -219,9 +213,9 @@ impl Requests {
     }
 
     /// The store that should get a request: the leader if it is known, and otherwise a store that may know it.
-    fn store_to_ask<E: Engine>(
+    fn store_to_ask(
         &self,
-        host: &Host<E>,
+        host: &Host,
         shards: &Shards,
         place: Option<Place>,
         ticket: &Ticket,
@@ -243,13 +237,7 @@ impl Requests {
     }
 
     /// The store that leads the shard of a replica here, if it can take requests now.
-    fn place_of_leader<E: Engine>(
-        &self,
-        host: &Host<E>,
-        shards: &Shards,
-        at: usize,
-        ticket: &Ticket,
-    ) -> Option<StoreId> {
+    fn place_of_leader(&self, host: &Host, shards: &Shards, at: usize, ticket: &Ticket) -> Option<StoreId> {
         let (replica, own) = (&shards[at], host.id());
         if replica.serves() && replica.raft.transferring_to().is_none() {
             return Some(own);
@@ -267,9 +255,9 @@ impl Requests {
 
     /// Sends the next request of its lane to `to`. Returns it if that is this store.
     #[inline(always)]
-    fn dispatch<E: Engine>(
+    fn dispatch(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
         place: Option<Place>,
@@ -329,9 +317,9 @@ impl Requests {
     }
 
     /// Forwards a request to another store, or to another worker of this one.
-    fn forward<E: Engine>(
+    fn forward(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
         (place, to): (Place, StoreId),
@@ -400,9 +388,9 @@ impl Requests {
     }
 
     /// S6: gives a write a session before it is forwarded, so that it can be forwarded again.
-    fn give_session<E: Engine>(
+    fn give_session(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
         place: Place,
@@ -437,9 +425,9 @@ impl Requests {
     }
 
     /// Sends the waiting requests of the lanes that are ready. Returns those for replicas here, in order.
-    pub(crate) fn dispatch_waiting<E: Engine>(
+    pub(crate) fn dispatch_waiting(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &Shards,
         times: Times,
     ) -> Vec<ForLeader> {
@@ -463,14 +451,14 @@ impl Requests {
 
     /// Ends a request that a leader had taken.
     #[inline]
-    pub(crate) fn finish<E: Engine>(&mut self, host: &mut Host<E>, ticket: &Ticket, outcome: ClientOutcome) {
+    pub(crate) fn finish(&mut self, host: &mut Host, ticket: &Ticket, outcome: ClientOutcome) {
         let effect = matches!(outcome, ClientOutcome::Done(_) | ClientOutcome::Unknown(_));
         self.lanes.ended(ticket, effect);
         self.reply(host, ticket.id, outcome);
     }
 
     /// Reports the outcome of a request.
-    pub(super) fn reply<E: Engine>(&mut self, host: &mut Host<E>, id: RequestId, outcome: ClientOutcome) {
+    pub(super) fn reply(&mut self, host: &mut Host, id: RequestId, outcome: ClientOutcome) {
         self.under_way = self.under_way.saturating_sub(1);
         if id.is_own() {
             host.errands.own_reply(id, outcome);
@@ -480,7 +468,7 @@ impl Requests {
     }
 
     /// Takes a peer's response to a forward.
-    pub(super) fn answered<E: Engine>(&mut self, host: &mut Host<E>, from: StoreId, response: Response) {
+    pub(super) fn answered(&mut self, host: &mut Host, from: StoreId, response: Response) {
         // After the deadline the request was already answered.
         let Some(forward) = self.forwards.remove(&response.id) else {
             return;
@@ -499,7 +487,7 @@ impl Requests {
     }
 
     /// Ends the attempts at a store whose connection broke.
-    pub(crate) fn peer_down<E: Engine>(&mut self, host: &mut Host<E>, store: StoreId) {
+    pub(crate) fn peer_down(&mut self, host: &mut Host, store: StoreId) {
         for forward in self.take_forwards(|forward| forward.to == store) {
             // A write may have been proposed.
             self.attempt_ended(
@@ -527,7 +515,7 @@ impl Requests {
     }
 
     /// Answers all requests, because the node stops without being drained.
-    pub(crate) fn abandon<E: Engine>(&mut self, host: &mut Host<E>) {
+    pub(crate) fn abandon(&mut self, host: &mut Host) {
         for lane in self.lanes.waiting_lanes() {
             for routed in self.lanes.extract(lane, |_| true) {
                 self.end_waiting(host, &routed, Refusal::ShuttingDown);

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use quorate_proto::{COORDINATOR_SLOT, OnDemand, Outcome, UnknownReason, Whole};
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
 
 use super::gateway::{Forward, Requests};
 use crate::api::{ClientOutcome, Refusal, Target};
@@ -22,7 +21,7 @@ impl Requests {
     ///
     /// Writes stay with the former leader for a while. It usually learns their outcome in a moment, and reports it.
     /// Without that, the new leader would have to be asked about each of them (see `lanes`).
-    pub(crate) fn retry_parked<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards, shard: ShardId) {
+    pub(crate) fn retry_parked(&mut self, host: &mut Host, shards: &Shards, shard: ShardId) {
         let leader = shards.leader_of(shard);
         for forward in self
             .forwards
@@ -51,7 +50,7 @@ impl Requests {
     }
 
     /// Gives up waiting for former leaders, and sends their requests to the new ones.
-    fn retry_elsewhere<E: Engine>(&mut self, host: &mut Host<E>, which: impl Fn(&Forward) -> bool) {
+    fn retry_elsewhere(&mut self, host: &mut Host, which: impl Fn(&Forward) -> bool) {
         for forward in self.take_forwards(which) {
             let outcome = Outcome::Unknown(UnknownReason::LeaderChanged);
             self.attempt_ended(host, forward.routed, forward.to, outcome);
@@ -71,7 +70,7 @@ impl Requests {
     }
 
     /// Why a request was not sent, or a read not answered, in time.
-    pub(super) fn why_late<E: Engine>(&self, host: &Host<E>, shards: &Shards, routed: &Routed) -> Refusal {
+    pub(super) fn why_late(&self, host: &Host, shards: &Shards, routed: &Routed) -> Refusal {
         match shards.shard_of(&routed.request) {
             None => Refusal::NoShard,
             Some(shard) if shards.is_in_store(shard) && shards.outage_of(shard).is_none() => Refusal::Behind,
@@ -80,7 +79,7 @@ impl Requests {
     }
 
     /// Answers requests that have reached their deadline or waited too long for a leader, and tries the others again.
-    pub(crate) fn tick<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards, times: Times) {
+    pub(crate) fn tick(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         self.end_late_forwards(host, shards, times);
         for lane in self.lanes.waiting_lanes() {
             let outage = self.outage_of_lane(host, shards, times, lane);
@@ -108,7 +107,7 @@ impl Requests {
         }
     }
 
-    fn end_late_forwards<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards, times: Times) {
+    fn end_late_forwards(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         let before = host
             .ticks()
             .saturating_sub(u64::from(host.options.election_ticks));
@@ -140,9 +139,9 @@ impl Requests {
     }
 
     /// Whether a request has waited long enough for a leader. The store's own requests go on waiting.
-    fn has_waited_too_long<E: Engine>(
+    fn has_waited_too_long(
         &self,
-        host: &Host<E>,
+        host: &Host,
         times: Times,
         outage: Option<Outage>,
         routed: &Routed,
@@ -155,13 +154,7 @@ impl Requests {
 
     /// The outage that the requests of a lane wait for, if there is one. If the shard is not here, a store that holds
     /// it was asked for its leader at the last tick, or cannot be reached.
-    fn outage_of_lane<E: Engine>(
-        &self,
-        host: &Host<E>,
-        shards: &Shards,
-        times: Times,
-        lane: LaneKey,
-    ) -> Option<Outage> {
+    fn outage_of_lane(&self, host: &Host, shards: &Shards, times: Times, lane: LaneKey) -> Option<Outage> {
         match shards.place_for(&self.lanes.first(lane)?.request)? {
             Place::Here(at) => shards[at].outage(),
             Place::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),

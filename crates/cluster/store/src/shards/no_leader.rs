@@ -1,6 +1,5 @@
 //! Finds out whether a shard has a leader that can be reached, and why not.
 
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::Refusal;
@@ -11,7 +10,7 @@ use crate::time::Times;
 
 impl Shards {
     /// Checks whether the leader of a replica's shard can be reached.
-    pub(crate) fn outage_tick<E: Engine>(&mut self, host: &Host<E>, times: Times, at: usize) {
+    pub(crate) fn outage_tick(&mut self, host: &Host, times: Times, at: usize) {
         let replica = &self[at];
         let is_led = match replica.leader_store() {
             // A leader without a majority notices that only after an election timeout.
@@ -26,7 +25,7 @@ impl Shards {
         self[at].note_outage(outage);
     }
 
-    fn reaches_majority<E: Engine>(&self, host: &Host<E>, at: usize) -> bool {
+    fn reaches_majority(&self, host: &Host, at: usize) -> bool {
         let replica = &self[at];
         let store_of = |id| replica.descriptor().store_of(id);
         replica
@@ -35,14 +34,14 @@ impl Shards {
     }
 
     /// How many members of a shard that only other stores hold can be reached, and how many it has.
-    pub(crate) fn reach_elsewhere<E: Engine>(&self, host: &Host<E>, shard: ShardId) -> Option<(u32, u32)> {
+    pub(crate) fn reach_elsewhere(&self, host: &Host, shard: ShardId) -> Option<(u32, u32)> {
         let members = &self.reported(shard)?.membership.members;
         let reachable = members.iter().filter(|(_, store)| host.is_reachable(*store));
         Some((reachable.count() as u32, members.len() as u32))
     }
 
     /// The refusal for a request whose shard has no leader.
-    pub(crate) fn why_no_leader<E: Engine>(&self, host: &Host<E>, shard: ShardId) -> Refusal {
+    pub(crate) fn why_no_leader(&self, host: &Host, shard: ShardId) -> Refusal {
         let descriptor = match (self.find(shard), self.neighbor(shard)) {
             (Some(at), _) if !self.reaches_majority(host, at) => self[at].descriptor(),
             (_, Some(neighbor)) if neighbor.outage.is_some_and(|outage| !outage.has_majority()) => {

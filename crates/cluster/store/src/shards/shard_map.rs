@@ -7,7 +7,6 @@
 //! majority, that majority's reports are ignored.
 
 use quorate_proto::{Membership, PeerMessage, ShardInfo};
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::host::Host;
@@ -23,7 +22,7 @@ const SILENT_TIMEOUTS: u64 = 3;
 
 impl Shards {
     /// Sends a store what is known of a shard, from the replica here or the tombstone of one (M4).
-    pub(crate) fn tell<E: Engine>(&self, host: &mut Host<E>, to: StoreId, shard: ShardId) {
+    pub(crate) fn tell(&self, host: &mut Host, to: StoreId, shard: ShardId) {
         let here = self.get(shard).and_then(|replica| replica.info());
         let left = || self.tombstone(shard).map(|left| left.info.clone());
         if let Some(info) = here.or_else(left) {
@@ -32,7 +31,7 @@ impl Shards {
     }
 
     /// Reports a shard to the stores without a replica, if it is led here.
-    pub(crate) fn tell_non_members<E: Engine>(&self, host: &mut Host<E>, at: usize) {
+    pub(crate) fn tell_non_members(&self, host: &mut Host, at: usize) {
         let Some(info) = self[at].info().filter(|_| self[at].serves()) else {
             return;
         };
@@ -44,7 +43,7 @@ impl Shards {
     }
 
     /// Reports all shards that are led here to a store that has just connected, if it does not hold them.
-    pub(crate) fn tell_new_peer<E: Engine>(&self, host: &mut Host<E>, store: StoreId) {
+    pub(crate) fn tell_new_peer(&self, host: &mut Host, store: StoreId) {
         for replica in self.iter() {
             if replica.serves() && replica.descriptor().replica_on(store).is_none() {
                 self.tell(host, store, replica.descriptor().shard);
@@ -53,14 +52,14 @@ impl Shards {
     }
 
     /// Repeats a leader's report if that has become due in the last so many ticks.
-    pub(crate) fn repeat_report<E: Engine>(&self, host: &mut Host<E>, at: usize, ticks: u64) {
+    pub(crate) fn repeat_report(&self, host: &mut Host, at: usize, ticks: u64) {
         if (host.ticks() + at as u64) % TELL_TICKS < ticks {
             self.tell_non_members(host, at);
         }
     }
 
     /// Repeats a leader's report, or asks for one, when that is due.
-    pub(crate) fn map_tick<E: Engine>(&self, host: &mut Host<E>, times: Times, at: usize) {
+    pub(crate) fn map_tick(&self, host: &mut Host, times: Times, at: usize) {
         let due = host.ticks() + at as u64;
         self.repeat_report(host, at, 1);
         let replica = &self[at];
@@ -78,12 +77,7 @@ impl Shards {
     }
 
     /// Takes another store's report about a shard. Returns whether requests for the shard may be worth another attempt.
-    pub(crate) fn take_shard_info<E: Engine>(
-        &mut self,
-        host: &mut Host<E>,
-        from: StoreId,
-        info: ShardInfo,
-    ) -> bool {
+    pub(crate) fn take_shard_info(&mut self, host: &mut Host, from: StoreId, info: ShardInfo) -> bool {
         let shard = info.shard;
         let Some(at) = self.find(shard) else {
             let has_leader = info.leader.is_some();
@@ -122,7 +116,7 @@ impl Shards {
     }
 
     /// Reports an applied membership change to the stores that it concerns.
-    pub(crate) fn membership_changed<E: Engine>(&self, host: &mut Host<E>, at: usize) {
+    pub(crate) fn membership_changed(&self, host: &mut Host, at: usize) {
         host.routes_changed();
         self.tell_non_members(host, at);
         let replica = &self[at];

@@ -20,7 +20,7 @@ pub(super) struct Cut {
 
 /// Chunks of about `bytes` each, until they have as much as `count` such ones.
 pub(super) fn cut(
-    view: &impl View,
+    view: &dyn View,
     (spaces, span): (Spaces, &Span),
     mut after: Option<Bytes>,
     (count, bytes): (usize, usize),

@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 
 use quorate_raft::{Index, ReplicaId};
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
 
 use super::state::Snapshots;
 use crate::host::Host;
@@ -43,14 +42,14 @@ pub(crate) fn log_bounds(options: &StoreOptions, replicas: usize) -> (u64, u64) 
     )
 }
 
-impl<E: Engine> Snapshots<E> {
+impl Snapshots {
     /// A follower of this leader has installed a snapshot. Its log is held until it has caught up.
     pub(crate) fn hold_log(&mut self, shard: ShardId, peer: ReplicaId) {
         self.catching_up.insert((shard, peer));
     }
 
     /// Releases logs that are no longer needed.
-    pub(crate) fn log_hold_tick(&mut self, host: &Host<E>, shards: &Shards) {
+    pub(crate) fn log_hold_tick(&mut self, host: &Host, shards: &Shards) {
         self.catching_up.retain(|(shard, peer)| {
             let leader = shards.get(*shard).filter(|replica| replica.is_leader());
             leader.is_some_and(|leader| {
@@ -66,7 +65,7 @@ impl<E: Engine> Snapshots<E> {
 
     /// The index up to which a shard's log may be cut if followers need the rest. `None` if none do, or if the log has
     /// grown beyond what held logs may take.
-    pub(crate) fn log_needed_from(&self, host: &Host<E>, shards: &Shards, at: usize) -> Option<Index> {
+    pub(crate) fn log_needed_from(&self, host: &Host, shards: &Shards, at: usize) -> Option<Index> {
         let held = self.held_from(shards);
         let shard = shards[at].descriptor().shard;
         let of_this = held.iter().filter(|(of, _)| *of == shard);
@@ -90,7 +89,7 @@ impl<E: Engine> Snapshots<E> {
     /// Whether the log exceeds the ordinary bounds by more than one `part`th of what it may while it is held.
     fn holds_more_than(
         &self,
-        host: &Host<E>,
+        host: &Host,
         shards: &Shards,
         at: usize,
         held: &[(ShardId, Index)],

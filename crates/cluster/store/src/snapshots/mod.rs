@@ -16,8 +16,6 @@ mod send;
 mod source;
 mod state;
 
-use quorate_storage::engine::Engine;
-
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::shards::Shards;
@@ -26,9 +24,9 @@ pub(crate) use log_hold::log_bounds;
 pub use log_hold::log_held_max;
 pub(crate) use state::Snapshots;
 
-impl<E: Engine> Snapshots<E> {
+impl Snapshots {
     /// Repeats lost messages, and gives up snapshots without progress.
-    pub(crate) fn tick(&mut self, host: &mut Host<E>, shards: &mut Shards) -> Result<(), StoreError> {
+    pub(crate) fn tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         self.sending_tick(host, shards)?;
         self.delegated_tick(host, shards)?;
         self.waiting_tick(host, shards)?;

@@ -12,7 +12,7 @@ use quorate_proto::{
 };
 use quorate_raft::{AppendWork, Message, MessageBody, Snapshot};
 use quorate_request::Span;
-use quorate_storage::engine::{Engine, Pair};
+use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
 
 use super::excerpt::Excerpt;
@@ -28,16 +28,16 @@ use crate::time::Times;
 /// Ticks without progress after which sender and receiver give a snapshot up. The core then starts another one.
 pub(super) const STALL_TICKS: u64 = 200;
 
-impl<E: Engine> Snapshots<E> {
+impl Snapshots {
     /// Gives up all snapshots of a shard whose replica was removed.
-    pub(crate) fn forget(&mut self, host: &mut Host<E>, shard: ShardId) {
+    pub(crate) fn forget(&mut self, host: &mut Host, shard: ShardId) {
         self.sending.retain(|(of, _), _| *of != shard);
         self.delegated.retain(|(of, _), _| *of != shard);
         self.waiting.retain(|(of, _), _| *of != shard);
         self.discard(host, shard);
     }
 
-    fn discard(&mut self, host: &mut Host<E>, shard: ShardId) {
+    fn discard(&mut self, host: &mut Host, shard: ShardId) {
         if let Some(receiving) = self.receiving.remove(&shard) {
             host.roster().lock().release(shard);
             let last = host.engine.last_batch();
@@ -46,7 +46,7 @@ impl<E: Engine> Snapshots<E> {
     }
 
     /// Discards snapshots that the sender has given up, or the core has refused.
-    pub(super) fn receiving_tick(&mut self, host: &mut Host<E>, shards: &mut Shards) {
+    pub(super) fn receiving_tick(&mut self, host: &mut Host, shards: &mut Shards) {
         let abandoned: Vec<_> = self
             .receiving
             .iter()
@@ -77,7 +77,7 @@ impl<E: Engine> Snapshots<E> {
     /// Takes a chunk of a snapshot for a replica here. Steps the snapshot into the core after the last one.
     pub(crate) fn chunk(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         times: Times,
         from: StoreId,
@@ -140,7 +140,7 @@ impl<E: Engine> Snapshots<E> {
         self.receiving.get(&shard).is_some_and(|r| r.complete)
     }
 
-    fn begin_staging(&mut self, host: &mut Host<E>, chunk: &SnapshotChunk) {
+    fn begin_staging(&mut self, host: &mut Host, chunk: &SnapshotChunk) {
         self.discard(host, chunk.shard);
         let receiving = Receiving {
             id: chunk.id,
@@ -156,7 +156,7 @@ impl<E: Engine> Snapshots<E> {
     }
 
     /// Stages a chunk if it is the next one. Returns the number of the next chunk, or `None` if the sender must start over.
-    fn stage(&mut self, host: &mut Host<E>, chunk: &SnapshotChunk) -> Result<Option<u32>, StoreError> {
+    fn stage(&mut self, host: &mut Host, chunk: &SnapshotChunk) -> Result<Option<u32>, StoreError> {
         let receiving = self.receiving.get_mut(&chunk.shard);
         let Some(receiving) = receiving.filter(|r| r.is_of(chunk) && r.header == chunk.header) else {
             return Ok(None);
@@ -188,7 +188,7 @@ impl<E: Engine> Snapshots<E> {
     /// reset once that is durable (P5).
     pub(crate) fn install(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         at: usize,
         work: AppendWork,
@@ -228,7 +228,7 @@ impl<E: Engine> Snapshots<E> {
 
 /// Whether a replica may take a snapshot with this span. A replica that has state takes its own range, or what splits
 /// have left of it. One that has none takes any range that no other replica of the store has.
-fn range_fits<E: Engine>(host: &Host<E>, replica: &Replica, span: &Span) -> bool {
+fn range_fits(host: &Host, replica: &Replica, span: &Span) -> bool {
     let descriptor = replica.descriptor();
     if replica.is_initialized() {
         return descriptor.span.covers(span);
@@ -236,7 +236,7 @@ fn range_fits<E: Engine>(host: &Host<E>, replica: &Replica, span: &Span) -> bool
     host.roster().lock().is_free(descriptor.shard, span)
 }
 
-fn acknowledge<E: Engine>(host: &mut Host<E>, to: StoreId, chunk: &SnapshotChunk, next: Option<u32>) {
+fn acknowledge(host: &mut Host, to: StoreId, chunk: &SnapshotChunk, next: Option<u32>) {
     let ack = SnapshotAck {
         shard: chunk.shard,
         from: chunk.to,
@@ -262,8 +262,8 @@ fn pairs_in(space: Space, chunk: &SnapshotChunk) -> Option<Vec<Pair>> {
 }
 
 /// Steps the snapshot's message into the core. Its data is staged.
-fn step_snapshot<E: Engine>(
-    host: &mut Host<E>,
+fn step_snapshot(
+    host: &mut Host,
     shards: &mut Shards,
     times: Times,
     at: usize,

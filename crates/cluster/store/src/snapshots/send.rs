@@ -10,7 +10,7 @@ use quorate_member::Chunks;
 use quorate_model_common::Budgeted;
 use quorate_proto::{PeerMessage, SnapshotAck, SnapshotChunk, SnapshotHeader, SnapshotState};
 use quorate_raft::{ReplicaId, Term};
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 use quorate_storage::{ShardId, StoreId};
 
 use super::cutting::{Cut, cut};
@@ -38,9 +38,9 @@ const ALIVE_TICKS: u64 = 40;
 const ALIVE: u32 = u32::MAX;
 
 /// The chunk behind a key; `None` while a job reads it, with some that follow.
-fn next_cut<E: Engine>(
-    host: &mut Host<E>,
-    sending: &mut Sending<E::Snapshot>,
+fn next_cut(
+    host: &mut Host,
+    sending: &mut Sending,
     after: Option<Bytes>,
     wake: Wake,
 ) -> Result<Option<Cut>, EngineError> {
@@ -57,23 +57,23 @@ fn next_cut<E: Engine>(
     }
     let (spaces, span) = (sending.spaces, sending.header.span.clone());
     let (rows, bytes) = (host.allowance.rows(), host.options.snapshot_chunk_bytes);
-    let view = Budgeted::new(&sending.view, rows);
+    let view = Budgeted::new(&*sending.view, rows);
     let cuts = cut(&view, (spaces, &span), after.clone(), (1, bytes));
     host.allowance.spend(rows - view.left());
     if !cuts.as_ref().is_err_and(EngineError::is_postponed) {
         return Ok(cuts?.pop());
     }
     let view = sending.view.clone();
-    let work = move || cut(&view, (spaces, &span), after, (WINDOW, bytes));
+    let work = move || cut(&*view, (spaces, &span), after, (WINDOW, bytes));
     sending.cutting = Search::of(host.begin_job(JobKind::Background, wake, work));
     Ok(None)
 }
 
-impl<E: Engine> Snapshots<E> {
+impl Snapshots {
     /// Begins to send a snapshot to `peer`, as the leader of `term` or for a leader that has requested it.
     pub(super) fn begin_sending(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         at: usize,
         (peer, to): (ReplicaId, StoreId),
@@ -123,7 +123,7 @@ impl<E: Engine> Snapshots<E> {
     /// Sends chunks as far as the window and the rate allow.
     pub(crate) fn pump(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shard: ShardId,
         peer: ReplicaId,
     ) -> Result<(), StoreError> {
@@ -168,7 +168,7 @@ impl<E: Engine> Snapshots<E> {
 
     pub(crate) fn ack(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         from: StoreId,
         ack: SnapshotAck,
@@ -198,7 +198,7 @@ impl<E: Engine> Snapshots<E> {
         }
     }
 
-    fn end_sending(&mut self, host: &mut Host<E>, shards: &mut Shards, key: (ShardId, ReplicaId), ok: bool) {
+    fn end_sending(&mut self, host: &mut Host, shards: &mut Shards, key: (ShardId, ReplicaId), ok: bool) {
         let requester = self.sending.remove(&key).and_then(|sending| sending.requester);
         if let Some(requester) = requester {
             host.counters.snapshots_fed += u64::from(ok);
@@ -221,14 +221,14 @@ impl<E: Engine> Snapshots<E> {
     }
 
     /// Sends chunks again that may have been lost with the last connection to a store.
-    pub(crate) fn resume(&mut self, host: &mut Host<E>, store: StoreId) -> Result<(), StoreError> {
+    pub(crate) fn resume(&mut self, host: &mut Host, store: StoreId) -> Result<(), StoreError> {
         self.send_again(host, |sending, _| sending.to == store)
     }
 
     fn send_again(
         &mut self,
-        host: &mut Host<E>,
-        which: impl Fn(&Sending<E::Snapshot>, u64) -> bool,
+        host: &mut Host,
+        which: impl Fn(&Sending, u64) -> bool,
     ) -> Result<(), StoreError> {
         let mut again = Vec::new();
         for (key, sending) in &mut self.sending {
@@ -246,7 +246,7 @@ impl<E: Engine> Snapshots<E> {
 
     /// Tells receivers that more will come. After a large chunk, the rate limit may delay the next one for longer than
     /// a receiver waits.
-    fn keep_receivers_waiting(&mut self, host: &mut Host<E>) {
+    fn keep_receivers_waiting(&mut self, host: &mut Host) {
         for ((shard, peer), sending) in &mut self.sending {
             let is_new = sending.chunks.next().is_some_and(|(seq, _)| seq == 0);
             if host.ticks() < sending.heard_at + ALIVE_TICKS || is_new || sending.chunks.is_done() {
@@ -269,7 +269,7 @@ impl<E: Engine> Snapshots<E> {
     }
 
     /// Renews the allowance, ends snapshots that are done or stalled, and sends lost chunks again.
-    pub(super) fn sending_tick(&mut self, host: &mut Host<E>, shards: &mut Shards) -> Result<(), StoreError> {
+    pub(super) fn sending_tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         let senders = 1 + host
             .team
             .others()

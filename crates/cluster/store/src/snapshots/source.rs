@@ -12,7 +12,6 @@ use std::cmp::Reverse;
 
 use quorate_proto::{PeerMessage, SnapshotReport, SnapshotRequest, SnapshotState};
 use quorate_raft::{ProgressState, ReplicaId, Term};
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use super::receive::STALL_TICKS;
@@ -34,11 +33,11 @@ enum Readiness {
     Never,
 }
 
-impl<E: Engine> Snapshots<E> {
+impl Snapshots {
     /// Has a snapshot sent to `peer`, which the core of a leader has asked for.
     pub(crate) fn send(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         at: usize,
         peer: ReplicaId,
@@ -88,7 +87,7 @@ impl<E: Engine> Snapshots<E> {
     /// send.
     fn sender_among_followers(
         &self,
-        host: &Host<E>,
+        host: &Host,
         shards: &Shards,
         at: usize,
         peer: ReplicaId,
@@ -116,7 +115,7 @@ impl<E: Engine> Snapshots<E> {
     /// Takes a follower's report on a snapshot that it was to send.
     pub(crate) fn report(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         from: StoreId,
         report: SnapshotReport,
@@ -143,7 +142,7 @@ impl<E: Engine> Snapshots<E> {
     /// Sends a snapshot from the leader, after a follower has failed to. Does nothing if it is no longer needed.
     fn send_from_here(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         key: (ShardId, ReplicaId),
     ) -> Result<(), StoreError> {
@@ -166,11 +165,7 @@ impl<E: Engine> Snapshots<E> {
     }
 
     /// Ends delegated snapshots that were installed, and sends those from here that a follower has given up.
-    pub(super) fn delegated_tick(
-        &mut self,
-        host: &mut Host<E>,
-        shards: &mut Shards,
-    ) -> Result<(), StoreError> {
+    pub(super) fn delegated_tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         let (mut arrived, mut lost, mut over) = (Vec::new(), Vec::new(), Vec::new());
         for (key, asked) in &self.delegated {
             let leader = shards
@@ -213,7 +208,7 @@ impl<E: Engine> Snapshots<E> {
     /// Takes a leader's request to send a snapshot to another follower.
     pub(crate) fn request(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         from: StoreId,
         request: SnapshotRequest,
@@ -236,7 +231,7 @@ impl<E: Engine> Snapshots<E> {
     }
 
     /// Begins requested snapshots once enough is applied, and refuses those that have waited too long.
-    pub(super) fn waiting_tick(&mut self, host: &mut Host<E>, shards: &mut Shards) -> Result<(), StoreError> {
+    pub(super) fn waiting_tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         let waiting: Vec<_> = self.waiting.keys().copied().collect();
         for key in waiting {
             self.send_if_ready(host, shards, key)?;
@@ -246,7 +241,7 @@ impl<E: Engine> Snapshots<E> {
 
     fn send_if_ready(
         &mut self,
-        host: &mut Host<E>,
+        host: &mut Host,
         shards: &mut Shards,
         key: (ShardId, ReplicaId),
     ) -> Result<(), StoreError> {
@@ -278,7 +273,7 @@ impl<E: Engine> Snapshots<E> {
     }
 }
 
-fn readiness<E: Engine>(host: &Host<E>, shards: &Shards, requester: Requester) -> Readiness {
+fn readiness(host: &Host, shards: &Shards, requester: Requester) -> Readiness {
     let request = requester.request;
     let Some(at) = shards.find(request.shard) else {
         return Readiness::Never;
@@ -315,7 +310,7 @@ pub(super) fn follows(shards: &Shards, requester: Requester) -> bool {
     })
 }
 
-pub(super) fn report<E: Engine>(host: &mut Host<E>, requester: Requester, state: SnapshotState) {
+pub(super) fn report(host: &mut Host, requester: Requester, state: SnapshotState) {
     let request = requester.request;
     let report = SnapshotReport {
         shard: request.shard,

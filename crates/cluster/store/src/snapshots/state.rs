@@ -7,7 +7,7 @@ use quorate_member::Chunks;
 use quorate_model_common::{Space, Spaces};
 use quorate_proto::{SnapshotChunk, SnapshotHeader, SnapshotRequest};
 use quorate_raft::{Index, ReplicaId};
-use quorate_storage::engine::Engine;
+use quorate_storage::engine::Snapshot;
 use quorate_storage::{ShardId, StoreId};
 
 use super::cutting::Cut;
@@ -18,8 +18,8 @@ use crate::pending::search::Search;
 type Receiver = (ShardId, ReplicaId);
 
 /// Snapshots that this store sends, receives, or has others send.
-pub(crate) struct Snapshots<E: Engine> {
-    pub(super) sending: BTreeMap<Receiver, Sending<E::Snapshot>>,
+pub(crate) struct Snapshots {
+    pub(super) sending: BTreeMap<Receiver, Sending>,
     pub(super) receiving: BTreeMap<ShardId, Receiving>,
     /// Snapshots that followers send for a leader here.
     pub(super) delegated: BTreeMap<Receiver, Delegated>,
@@ -34,7 +34,7 @@ pub(crate) struct Snapshots<E: Engine> {
     pub(super) ignores_rate: bool,
 }
 
-impl<E: Engine> Snapshots<E> {
+impl Snapshots {
     /// `first_id` must differ from that of earlier processes, because a receiver may have staged chunks of theirs.
     pub(crate) fn new(first_id: u64) -> Self {
         Self {
@@ -78,13 +78,13 @@ impl Receiving {
 }
 
 /// A snapshot on its way to a follower.
-pub(super) struct Sending<V> {
+pub(super) struct Sending {
     pub(super) id: u64,
     pub(super) to: StoreId,
     pub(super) from: ReplicaId,
     /// The leader that has requested it; `None` if this store leads.
     pub(super) requester: Option<Requester>,
-    pub(super) view: V,
+    pub(super) view: Snapshot,
     pub(super) spaces: Spaces,
     pub(super) header: SnapshotHeader,
     /// The chunks. Each begins behind a key, relative to the space.
@@ -98,7 +98,7 @@ pub(super) struct Sending<V> {
     pub(super) travel_ticks: u64,
 }
 
-impl<V> Sending<V> {
+impl Sending {
     /// The index of the snapshot.
     pub(super) fn index(&self) -> Index {
         self.header.meta.index

@@ -110,9 +110,9 @@ impl Bootstrap {
     /// Writes the first state into an empty engine. The caller makes it durable, then writes and syncs
     /// [`Bootstrap::log_batch`], and only then lets the store send messages (P4). `machine` is the controller's state
     /// machine before its first command.
-    pub fn write<E: Engine>(
+    pub fn write(
         &self,
-        engine: &mut E,
+        engine: &mut dyn Engine,
         store: StoreId,
         machine: &mut dyn StateMachine,
     ) -> Result<(), EngineError> {
@@ -121,9 +121,9 @@ impl Bootstrap {
 
     /// [`Bootstrap::write`] for a store that has lost its engine and still has these logs. Replicas that cannot be restored
     /// from them are quarantined (P3). The caller makes the engine durable, and leaves the logs as they are.
-    pub fn restore<E: Engine>(
+    pub fn restore(
         &self,
-        engine: &mut E,
+        engine: &mut dyn Engine,
         store: StoreId,
         machine: &mut dyn StateMachine,
         logs: &[&Recovered],

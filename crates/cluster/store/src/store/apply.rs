@@ -7,7 +7,7 @@ use quorate_model_common::Budgeted;
 use quorate_proto::ForwardBody;
 use quorate_raft::{Entry, Payload};
 use quorate_storage::ShardId;
-use quorate_storage::engine::{Engine, PreparedBatch, View};
+use quorate_storage::engine::{PreparedBatch, View};
 
 use super::Store;
 use crate::error::StoreError;
@@ -24,7 +24,7 @@ use crate::replica::execute::{Attempt, Executed, data_of};
 use crate::replica::fetched::Fetching;
 use crate::time::Times;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Ends a turn: applies committed entries, and answers the requests that waited for them.
     pub fn apply(&mut self, times: Times) -> Result<(), StoreError> {
         self.apply_observed(times, |_, _| {})
@@ -107,7 +107,7 @@ impl<E: Engine> Store<E> {
         };
         let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
         let limits = replica.limits(host.options.work_rows_max, share);
-        let view = Budgeted::new(&host.engine, 0);
+        let view = Budgeted::new(&*host.engine, 0);
         let fetching = fetched.as_ref().map(|rows| Fetching { view: &view, rows });
         let base = fetching.as_ref().map_or(&view as &dyn View, |fetching| fetching);
         let state = Applying::new(base, Some(self.control.machine()), key_events);

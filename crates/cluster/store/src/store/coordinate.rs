@@ -2,7 +2,6 @@
 
 use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query, UnknownReason};
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::error::StoreError;
@@ -14,7 +13,7 @@ use crate::pending::waiters::Waiter;
 use crate::requests::ForLeader;
 use crate::time::Times;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Tells the coordinator whether it leads. Returns the place of its replica if it does.
     pub(super) fn seat_coordinator(&mut self) -> Option<usize> {
         let at = self.shards.coordinator().filter(|at| self.shards[*at].serves());
@@ -143,7 +142,7 @@ impl<E: Engine> Store<E> {
             .shards
             .coordinator()
             .map(|at| self.shards[at].descriptor().sessions);
-        let kept = space.and_then(|space| decisions::kept((&self.host.engine, space)).ok());
+        let kept = space.and_then(|space| decisions::kept((&*self.host.engine, space)).ok());
         kept.map_or(0, |kept| kept.len())
     }
 }

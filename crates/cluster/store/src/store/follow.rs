@@ -10,7 +10,6 @@ use quorate_model_common::counts::KeyCounts;
 use quorate_model_common::panics::contain;
 use quorate_proto::{Answer, ForwardBody, Outcome, Query, ReadIndex};
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use super::follower_reads::{Batch, QUESTIONS};
@@ -37,7 +36,7 @@ impl Batch {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Answers the stale reads of this turn, and asks for the read indexes of the others.
     pub(super) fn begin_follower_reads(&mut self, times: Times) -> Result<(), StoreError> {
         let mut by_shard: BTreeMap<ShardId, Vec<FollowerRead>> = BTreeMap::new();
@@ -163,7 +162,7 @@ impl<E: Engine> Store<E> {
             return Ok(Served::Elsewhere);
         }
         let (rows, mut counts) = (self.host.allowance.rows(), KeyCounts::default());
-        let (view, applied) = (Budgeted::new(&self.host.engine, rows), replica.applied());
+        let (view, applied) = (Budgeted::new(&*self.host.engine, rows), replica.applied());
         let answer = contain(|| {
             model::serve_as_follower(&view, descriptor, applied, wall_ms, &read.query, &mut counts)
         });
@@ -171,7 +170,7 @@ impl<E: Engine> Store<E> {
         Ok(match answer {
             Err(error) if error.is_postponed() => {
                 let reading =
-                    model::reading_as_follower(&self.host.engine, descriptor, applied, wall_ms, &read.query);
+                    model::reading_as_follower(&*self.host.engine, descriptor, applied, wall_ms, &read.query);
                 Served::Job(reading, JobKind::after(&view))
             }
             Err(error) => self.host.fail_read(error)?,

@@ -1,13 +1,11 @@
 //! Takes the jobs that have ended to those who wait for them.
 
-use quorate_storage::engine::Engine;
-
 use super::Store;
 use crate::error::StoreError;
 use crate::pending::jobs::{JobDone, Wake};
 use crate::time::Times;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Takes what a job of [`Effects::jobs`](crate::Effects::jobs) has done.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use quorate_model_common::Budgeted;
 use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query, Session, SessionWrite};
 use quorate_raft::Index;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 
 use super::Store;
 use super::read_jobs::line_of;
@@ -19,16 +19,16 @@ use crate::pending::waiters::{Line, NewWrite, PendingRead, Waiter};
 use crate::requests::ForLeader;
 use crate::time::Times;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// A replica's model, and what it needs to serve a request.
     #[inline]
-    pub(super) fn lend(&mut self, times: Times, at: usize) -> (&mut Model, Context<'_, E>) {
+    pub(super) fn lend(&mut self, times: Times, at: usize) -> (&mut Model, Context<'_>) {
         let (model, shard) = self.shards[at].lend();
         let context = Context {
             shard,
             times,
             cluster_version: self.host.version.in_force(),
-            engine: &self.host.engine,
+            engine: &*self.host.engine,
             services: &mut self.services,
             machine: self.control.machine(),
         };
@@ -116,7 +116,7 @@ impl<E: Engine> Store<E> {
             fingerprint: model::fingerprint(&op),
         });
         if let Some(identity) = &session
-            && let Some(outcome) = replica.known_outcome(&host.engine, times, identity, &op)?
+            && let Some(outcome) = replica.known_outcome(&*host.engine, times, identity, &op)?
         {
             // E9: a replica that was elected in this turn has not yet sent the messages of the first attempt again.
             let (shard, term) = (replica.descriptor().shard, replica.raft.term());

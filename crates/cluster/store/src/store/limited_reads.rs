@@ -2,7 +2,6 @@
 //! thousand reads of the client may be under way.
 
 use quorate_proto::Outcome;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::api::{ClientRequest, Deferred, RequestId};
@@ -13,7 +12,7 @@ use crate::pending::routed::Room;
 use crate::pending::waiters::PendingRead;
 use crate::time::Times;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// As [`Input::Client`], but a read gets no answer of more than `bytes_max`. It is listed in
     /// [`Effects::deferred`](crate::Effects::deferred) instead, and later requests of its stream and target wait behind it.
     ///

@@ -3,7 +3,6 @@
 
 use quorate_proto::{EntryMark, Feature, Op, Outcome, ShardProgress, UnknownReason, Whole};
 use quorate_request::Span;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::host::Host;
@@ -12,11 +11,11 @@ use crate::pending::waiters::Waiter;
 use crate::replica::Replica;
 use crate::time::Times;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn with_pubsub<T>(
         &mut self,
         times: Times,
-        work: impl FnOnce(&mut PubSub, &mut Host<E>, &Here<'_>) -> T,
+        work: impl FnOnce(&mut PubSub, &mut Host, &Here<'_>) -> T,
     ) -> T {
         let result = self.lend_pubsub(times, work);
         self.host.has_subscribers = self.services.pubsub.keeps_order(&self.host);
@@ -27,7 +26,7 @@ impl<E: Engine> Store<E> {
     fn lend_pubsub<T>(
         &mut self,
         times: Times,
-        work: impl FnOnce(&mut PubSub, &mut Host<E>, &Here<'_>) -> T,
+        work: impl FnOnce(&mut PubSub, &mut Host, &Here<'_>) -> T,
     ) -> T {
         let has_order = self.host.knows(Feature::MessageOrder);
         let here = Here {

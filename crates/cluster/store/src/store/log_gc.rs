@@ -9,7 +9,7 @@
 
 use quorate_raft::Index;
 use quorate_storage::ShardId;
-use quorate_storage::engine::{BatchSeq, Engine};
+use quorate_storage::engine::BatchSeq;
 
 use super::Store;
 use crate::snapshots::log_bounds;
@@ -21,7 +21,7 @@ const IDLE_BYTES: u64 = 64 << 10;
 /// up together, and to free half of each at once holds up all commands for 25 ms.
 const STEP_ENTRIES: u64 = 2_048;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Has the driver make the engine durable, if anything waits for that.
     #[inline]
     pub(super) fn ask_for_durability(&mut self) {

@@ -6,14 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{MemberRole, ShardHeartbeat, ShardMember, StopReport};
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use super::Store;
 use crate::control::heartbeats::heartbeat_of;
 use crate::replica::members::keeps_up;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Adds this worker's part to the store's report for `asker`. It wakes no shard.
     pub fn report_for_stop(&self, asker: StoreId, report: &mut StopReport) {
         let host = &self.host;

@@ -68,7 +68,7 @@ use std::sync::Arc;
 use quorate_proto::{ControlCommand, KeyEvents, PeerMessage, UnknownReason};
 use quorate_raft::Buffers;
 use quorate_storage::ShardId;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 
 use crate::api::{ClientOutcome, Refusal, RequestId};
 use crate::control::Control;
@@ -105,18 +105,18 @@ use crate::workers::division::FIRST_WORKER;
 use crate::workers::notes::{Note, Path};
 
 /// All shards of one node, or those of one of its workers ([`Store::open_workers`]).
-pub struct Store<E: Engine> {
-    host: Host<E>,
+pub struct Store {
+    host: Host,
     shards: Shards,
     requests: Requests,
     follower_reads: FollowerReads,
     read_lines: ReadLines,
     inquiries: Inquiries,
-    snapshots: Snapshots<E>,
+    snapshots: Snapshots,
     control: Control,
     coordinator: Coordinator,
     users: UserCopy,
-    services: Services<E>,
+    services: Services,
     unknown_shards: UnknownShards,
     steady_clock: SteadyClock,
     survey: Survey,
@@ -127,7 +127,7 @@ pub struct Store<E: Engine> {
     buffers: Buffers,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Takes one input. The driver reads `times` after it has received the input.
     pub fn handle(&mut self, times: Times, input: Input) -> Result<(), StoreError> {
         match input {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{PeerMessage, Pulse};
 use quorate_raft::{Index, Term};
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::host::Host;
@@ -144,7 +143,7 @@ impl Naps {
     }
 
     /// Sends the pulses of this tick: news at once, and otherwise as often as leaders send heartbeats.
-    pub(super) fn send_pulses<E: Engine>(&mut self, host: &mut Host<E>) {
+    pub(super) fn send_pulses(&mut self, host: &mut Host) {
         let is_due = host.ticks().is_multiple_of(host.options.heartbeat_ticks.into());
         for (store, outgoing) in &mut self.outgoing {
             if !outgoing.news.is_empty() || is_due && outgoing.naps > 0 {

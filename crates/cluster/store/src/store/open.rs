@@ -41,14 +41,14 @@ use crate::workers::division::{WORKERS_MAX, Worker};
 use crate::workers::roster::Roster;
 use crate::workers::team::{Common, Team};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Whether an engine is empty: it was never formatted, or it was lost.
-    pub fn is_unformatted(engine: &E) -> Result<bool, StoreError> {
+    pub fn is_unformatted(engine: &dyn Engine) -> Result<bool, StoreError> {
         Ok(!descriptor::is_formatted(engine)?)
     }
 
     /// Formats an empty engine for a store without shards, which is to join a cluster. The caller makes it durable.
-    pub fn format(engine: &mut E) -> Result<(), StoreError> {
+    pub fn format(engine: &mut dyn Engine) -> Result<(), StoreError> {
         let mut txn = Txn::new(engine);
         let (key, value) = descriptor::formatted_record();
         txn.put(key, value);
@@ -66,7 +66,7 @@ impl<E: Engine> Store<E> {
         identity: Identity,
         process: u64,
         options: StoreOptions,
-        engine: E,
+        engine: impl Engine + 'static,
         recovered: Recovered,
         machine: Box<dyn StateMachine>,
         times: Times,
@@ -85,7 +85,7 @@ impl<E: Engine> Store<E> {
         identity: Identity,
         process: u64,
         mut options: StoreOptions,
-        parts: Vec<(E, Recovered, Box<dyn StateMachine>)>,
+        parts: Vec<(impl Engine + 'static, Recovered, Box<dyn StateMachine>)>,
         times: Times,
     ) -> Result<Vec<Self>, StoreError> {
         let count = parts.len();
@@ -94,14 +94,14 @@ impl<E: Engine> Store<E> {
         let mut garbage = garbage::unreferenced(&parts[0].0, &descriptors)?;
         let used = descriptors.iter().flat_map(|of| [of.space, of.sessions]);
         let left = garbage.iter().map(Garbage::space);
-        let (mut engines, rest): (Vec<E>, Vec<_>) = parts
+        let (mut engines, rest): (Vec<Box<dyn Engine>>, Vec<_>) = parts
             .into_iter()
-            .map(|(engine, recovered, machine)| (engine, (recovered, machine)))
+            .map(|(engine, recovered, machine)| (Box::new(engine) as _, (recovered, machine)))
             .unzip();
         let logs: Vec<&Recovered> = rest.iter().map(|(recovered, _)| recovered).collect();
         let mut roster = Roster::default();
-        losses::fill_roster(&mut roster, &engines[0], &descriptors, &logs)?;
-        losses::mark_lost_logs(&mut engines[0], &roster, &descriptors, &logs)?;
+        losses::fill_roster(&mut roster, &*engines[0], &descriptors, &logs)?;
+        losses::mark_lost_logs(&mut *engines[0], &roster, &descriptors, &logs)?;
         let common = Common {
             roster: Shared::new(roster),
             next_space: Shared::new(used.chain(left).max().map_or(1, |space| space.0 + 1)),
@@ -115,9 +115,9 @@ impl<E: Engine> Store<E> {
             let first = workers.first().map(|first| &first.services);
             let mut store = Self {
                 requests: Requests::new(process, options.seed, identity.store, worker),
-                users: UserCopy::load(&engine)?,
-                control: Control::new(machine, atomic::load(&engine)?),
-                services: Services::load(&engine, identity, number, first_id, first)?,
+                users: UserCopy::load(&*engine)?,
+                control: Control::new(machine, atomic::load(&*engine)?),
+                services: Services::load(&*engine, identity, number, first_id, first)?,
                 host: Host::new(
                     Process::new(identity, process, times.mono_us),
                     Team::new(worker, common.clone()),
@@ -183,7 +183,7 @@ impl<E: Engine> Store<E> {
             }
             self.shards.push(replica);
         }
-        for (shard, tombstone) in Tombstone::load_all(&self.host.engine)? {
+        for (shard, tombstone) in Tombstone::load_all(&*self.host.engine)? {
             self.shards.take_report(tombstone.info.clone());
             if !self.host.worker().has(shard) {
                 continue;
@@ -213,9 +213,9 @@ impl<E: Engine> Store<E> {
 
     fn open_replica(&mut self, descriptor: Descriptor, log: RecoveredShard) -> Result<Replica, StoreError> {
         let shard = descriptor.shard;
-        let applied = Applied::load(&self.host.engine, shard)?;
-        let sessions = sessions::totals(&self.host.engine, descriptor.sessions)?;
-        self.control.load(&self.host.engine, &descriptor)?;
+        let applied = Applied::load(&*self.host.engine, shard)?;
+        let sessions = sessions::totals(&*self.host.engine, descriptor.sessions)?;
+        self.control.load(&*self.host.engine, &descriptor)?;
         let is_removed = descriptor.membership.has_removed(descriptor.replica);
         if !is_removed && descriptor.store_of(descriptor.replica) != Some(self.host.id()) {
             return Err(StoreError::WrongEngine {
@@ -224,7 +224,7 @@ impl<E: Engine> Store<E> {
                 store: self.host.id(),
             });
         }
-        let mark = load_mark(&self.host.engine, shard)?;
+        let mark = load_mark(&*self.host.engine, shard)?;
         let mut log = self.write_missing_first_records(&descriptor, applied, mark, log);
         let at_applied = term_at(&log, applied.index);
         // If the log begins behind what the engine has applied, the engine has lost what it had made durable.
@@ -252,7 +252,7 @@ impl<E: Engine> Store<E> {
         hard_state.commit = hard_state.commit.min(last);
         hard_state.term = hard_state.term.max(applied.term);
         // The term of a forced configuration may not be in the log yet.
-        let forced = Forced::load(&self.host.engine, shard)?;
+        let forced = Forced::load(&*self.host.engine, shard)?;
         hard_state = forced.map_or(hard_state, |forced| forced.raise(hard_state));
         let raft = new_core(
             &self.host.options,

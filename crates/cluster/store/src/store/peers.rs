@@ -3,7 +3,6 @@
 use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, Wholes};
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::error::StoreError;
@@ -19,7 +18,7 @@ use crate::requests::ForLeader;
 use crate::time::Times;
 use crate::workers::notes::{Note, Path};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The driver reports a new connection, of which all workers must know.
     pub(super) fn connected(
         &mut self,
@@ -332,7 +331,7 @@ impl<E: Engine> Store<E> {
 }
 
 /// Whether a replica ignores a message.
-fn is_ignored<E: Engine>(host: &Host<E>, times: Times, replica: &Replica, body: &MessageBody) -> bool {
+fn is_ignored(host: &Host, times: Times, replica: &Replica, body: &MessageBody) -> bool {
     match body {
         // A5: the log would grow without bound. Heartbeats go on, and the leader sends these again.
         MessageBody::Append { .. } => replica.backlog.is_full(),

@@ -2,7 +2,6 @@
 
 use quorate_proto::{Answer, Finish, ForwardBody, Op, Query};
 use quorate_request::COORDINATOR_SLOT;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
@@ -14,7 +13,7 @@ use crate::time::Times;
 /// The gateway follows a change of the coordinator by itself, so this only matters if a message is lost.
 const TIMEOUT_MS: u32 = 2_000;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Asks about the batches that have been prepared for a tick.
     pub(super) fn ask_for_decisions(&mut self, times: Times) -> Result<(), StoreError> {
         for nth in 0..self.shards.awake_places().len() {
@@ -81,7 +80,7 @@ impl<E: Engine> Store<E> {
         let rows = self
             .shards
             .iter()
-            .map(|replica| model::prepared::load(&self.host.engine, replica.descriptor()));
+            .map(|replica| model::prepared::load(&*self.host.engine, replica.descriptor()));
         rows.filter(|row| !matches!(row, Ok(None))).count()
     }
 

@@ -7,7 +7,7 @@
 use quorate_model_common::Budgeted;
 use quorate_proto::{Feature, Outcome};
 use quorate_storage::ShardId;
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 
 use super::Store;
 use super::read_lines::{Leadership, Lined, Reader, State};
@@ -46,7 +46,7 @@ pub(super) fn line_of(shard: ShardId, read: &PendingRead) -> Line {
 }
 
 /// Reads that enter a line.
-impl<E: Engine> Store<E> {
+impl Store {
     /// Keeps a leader's read that was served just now.
     #[inline(never)]
     pub(super) fn line_up_at_leader(
@@ -165,7 +165,7 @@ impl<E: Engine> Store<E> {
 }
 
 /// Reads that go on.
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_job_ended(
         &mut self,
         times: Times,

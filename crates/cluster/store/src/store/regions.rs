@@ -2,12 +2,11 @@
 
 use quorate_proto::{KeySpace, OnDemand, Region};
 use quorate_request::Span;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::shards::router::Place;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Has a key space made, as soon as the cluster's version allows it. The first request for it does the same.
     pub fn want_key_space(&mut self, space: impl Into<OnDemand>) {
         self.control.key_spaces.want(space.into());

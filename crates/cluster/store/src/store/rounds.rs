@@ -1,7 +1,6 @@
 //! Takes the requests that a model has held back, and has the driver run its rounds (rules X).
 
 use quorate_proto::{Op, Outcome};
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::error::StoreError;
@@ -11,7 +10,7 @@ use crate::pending::waiters::QueuedWrite;
 use crate::replica::execute::ENTRY_BYTES_PER_ROW;
 use crate::time::Times;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Takes all that a replica's model lets go now.
     pub(super) fn release_held(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
         if !self.shards[at].serves() {

@@ -5,7 +5,6 @@
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{Answer, Op, PlainSet, Query};
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::api::{RequestId, Shortcut, Target};
@@ -16,7 +15,7 @@ use crate::time::Times;
 /// A read by the shortcut counts towards no turn's budget, so it must be small.
 const READ_ROWS_MAX: u64 = 64;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The place of the replica that leads a slot's shard, and takes requests now.
     #[inline]
     fn leader_of_slot(&self, slot: u16) -> Option<usize> {
@@ -29,7 +28,7 @@ impl<E: Engine> Store<E> {
     }
 }
 
-impl<E: Engine> Shortcut for Store<E> {
+impl Shortcut for Store {
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
         let at = self.leader_of_slot(slot)?;
         let (host, replica, target) = (&mut self.host, &mut self.shards[at], Target::Slot(slot));
@@ -37,7 +36,7 @@ impl<E: Engine> Shortcut for Store<E> {
         if !is_next || !replica.reads_at_once(host, times) || replica.stops_read(query) {
             return None;
         }
-        let view = Budgeted::new(&host.engine, READ_ROWS_MAX);
+        let view = Budgeted::new(&*host.engine, READ_ROWS_MAX);
         let (_, shard) = replica.lend();
         let answer = self.services.read_key(&view, &shard, times, query)?;
         replica.count_leased_read(host);

@@ -11,7 +11,6 @@
 
 use quorate_proto::{Feature, Pulse};
 use quorate_raft::{Index, Term};
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use super::Store;
@@ -24,7 +23,7 @@ use crate::time::Times;
 /// A leader must have had a whole tick since its last entry, to find the work that follows from it.
 const REST_TICKS_MIN: u64 = 2;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Decides which replicas get this tick.
     pub(super) fn sleep_tick(&mut self, times: Times, steady_ms: u64) -> Result<(), StoreError> {
         let patience = u64::from(self.host.options.election_ticks).saturating_sub(1);

@@ -84,7 +84,7 @@ fn stores_of(membership: &Membership) -> Vec<StoreId> {
     stores
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The ranges of slots and the stores that serve them, in slot order.
     #[must_use]
     pub fn routes(&self) -> Vec<ShardRoute> {
@@ -184,7 +184,7 @@ impl<E: Engine> Store<E> {
         let replica = &self.shards[at];
         Ok(Some((
             replica.applied(),
-            model::digest(&self.host.engine, replica.descriptor())?,
+            model::digest(&*self.host.engine, replica.descriptor())?,
         )))
     }
 
@@ -192,12 +192,12 @@ impl<E: Engine> Store<E> {
     pub fn digest_later(
         &self,
         shard: ShardId,
-    ) -> impl FnOnce() -> Result<Option<(Applied, u64)>, StoreError> + Send + use<E> {
+    ) -> impl FnOnce() -> Result<Option<(Applied, u64)>, StoreError> + Send + use<> {
         let replica = self.shards.get(shard);
         let state = replica.map(|replica| (replica.applied(), replica.descriptor().clone()));
         let view = self.host.engine.snapshot();
         move || match state {
-            Some((applied, descriptor)) => Ok(Some((applied, model::digest(&view, &descriptor)?))),
+            Some((applied, descriptor)) => Ok(Some((applied, model::digest(&*view, &descriptor)?))),
             None => Ok(None),
         }
     }
@@ -208,7 +208,7 @@ impl<E: Engine> Store<E> {
             return Ok(None);
         };
         let replica = &self.shards[at];
-        let counted = sessions::count(&self.host.engine, replica.descriptor().sessions)?;
+        let counted = sessions::count(&*self.host.engine, replica.descriptor().sessions)?;
         Ok(Some((replica.sessions(), counted)))
     }
 
@@ -247,8 +247,8 @@ impl<E: Engine> Store<E> {
     }
 
     /// The state engine.
-    pub fn engine(&self) -> &E {
-        &self.host.engine
+    pub fn engine(&self) -> &dyn Engine {
+        &*self.host.engine
     }
 
     /// Records a peer's incarnation at the first contact (P7). The caller makes the engine durable before it continues
@@ -261,7 +261,7 @@ impl<E: Engine> Store<E> {
 
     /// The recorded incarnations of peers (P7).
     pub fn bindings(&self) -> Result<BTreeMap<StoreId, Incarnation>, StoreError> {
-        Ok(descriptor::load_bindings(&self.host.engine)?)
+        Ok(descriptor::load_bindings(&*self.host.engine)?)
     }
 
     /// Rises whenever the leader or the range of a shard changes.
@@ -366,6 +366,6 @@ impl<E: Engine> Store<E> {
         let Some(of) = self.descriptor(CONTROLLER) else {
             return Ok(None);
         };
-        rows(&self.host.engine, of.sessions).map(Some)
+        rows(&*self.host.engine, of.sessions).map(Some)
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use quorate_proto::Epoch;
 use quorate_raft::{ReplicaId, Term};
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::host::Host;
@@ -33,21 +32,21 @@ pub(crate) struct Telling {
 }
 
 impl Telling {
-    pub(crate) fn condition<E: Engine>(&mut self, host: &mut Host<E>, condition: Condition) {
+    pub(crate) fn condition(&mut self, host: &mut Host, condition: Condition) {
         if std::mem::replace(&mut self.condition, condition) != condition {
             host.team.tell_all(Note::Condition(condition));
         }
     }
 
     /// For the first worker.
-    pub(crate) fn users<E: Engine>(&mut self, host: &mut Host<E>, users: &UserCopy) {
+    pub(crate) fn users(&mut self, host: &mut Host, users: &UserCopy) {
         if !self.users.as_ref().is_some_and(|told| users.is_as(told)) {
             let lease = self.users.insert(users.lease());
             host.team.tell_all(Note::Users(Box::new(lease.clone())));
         }
     }
 
-    pub(crate) fn replicas<E: Engine>(&mut self, host: &mut Host<E>, shards: &Shards) {
+    pub(crate) fn replicas(&mut self, host: &mut Host, shards: &Shards) {
         let now = (host.routes_version(), host.ticks());
         if self.looked.replace(now) == Some(now) {
             return;

@@ -2,7 +2,6 @@
 
 use quorate_proto::{Answer, ControlQuery};
 use quorate_request::KeySpace;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use crate::api::ClientRequest;
@@ -20,7 +19,7 @@ use crate::time::Times;
 /// Ticks between checks of the size of a shard's log.
 const GC_TICKS: u64 = 4;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn tick(&mut self, times: Times) -> Result<(), StoreError> {
         self.host.process.begin_tick();
         self.host.allowance.renew();

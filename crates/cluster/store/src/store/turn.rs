@@ -4,7 +4,6 @@ use quorate_member::{LogToken, LogWrites};
 use quorate_proto::{Feature, Outcome, PeerMessage, RaftEnvelope};
 use quorate_raft::{Message, MessageBody, Ready, Role};
 use quorate_storage::ShardId;
-use quorate_storage::engine::Engine;
 
 use super::Store;
 use super::listeners::progress;
@@ -12,7 +11,7 @@ use crate::error::StoreError;
 use crate::membership::split_checker::drop_split_plan;
 use crate::time::Times;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Ends a turn: collects the messages and log writes of all replicas.
     pub fn advance(&mut self, times: Times) -> Result<(), StoreError> {
         self.dispatch_ready(times)?;

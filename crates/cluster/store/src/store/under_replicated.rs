@@ -2,7 +2,6 @@
 
 use quorate_proto::{OnDemand, ShardInfo};
 use quorate_raft::ReplicaId;
-use quorate_storage::engine::Engine;
 use quorate_storage::{ShardId, StoreId};
 
 use super::Store;
@@ -49,7 +48,7 @@ fn reported_voters(info: &ShardInfo, counts: impl Fn(StoreId) -> bool) -> usize 
     members.filter(|(_, store)| counts(*store)).count()
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// How many replicas each shard should have; `None` until the controller has told this store.
     #[must_use]
     pub fn replicas(&self) -> Option<u8> {

@@ -1,7 +1,5 @@
 //! Messages between the workers of a store.
 
-use quorate_storage::engine::Engine;
-
 use super::Store;
 use crate::error::StoreError;
 use crate::host::errands::Instruction;
@@ -11,7 +9,7 @@ use crate::workers::division::{FIRST_WORKER, Worker};
 use crate::workers::neighbors::Change;
 use crate::workers::notes::{Condition, Note, WorkerMessage};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Which of its store's workers this is.
     #[must_use]
     pub fn worker(&self) -> Worker {

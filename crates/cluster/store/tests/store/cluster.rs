@@ -67,7 +67,7 @@ impl StateMachine for Versions {
 }
 
 pub(crate) struct Node {
-    pub(crate) store: Store<ModelEngine>,
+    pub(crate) store: Store,
     pub(crate) disk: ModelDisk,
     durability: Box<dyn Durability>,
     /// All operations that were written to its log.

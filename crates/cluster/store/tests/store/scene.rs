@@ -8,7 +8,6 @@ use quorate_proto::{
 use quorate_raft::{MessageBody, Payload, ReplicaId, Term};
 use quorate_request::Address;
 use quorate_storage::ShardId;
-use quorate_storage::engine::ModelEngine;
 use quorate_store::{
     ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, RouteMode, Store, StoreOptions, Target, kv,
 };
@@ -83,7 +82,7 @@ impl Scene {
         scene
     }
 
-    pub(super) fn store(&mut self) -> &mut Store<ModelEngine> {
+    pub(super) fn store(&mut self) -> &mut Store {
         &mut self.cluster.nodes[self.leader].store
     }
 

@@ -19,11 +19,12 @@ mod model;
 pub mod suite;
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 pub use self::lsm::{EngineFigures, LsmEngine, LsmOptions, LsmSnapshot, PreparedBatch};
-pub use self::model::{FailedWrite, ModelDisk, ModelDurability, ModelEngine, ModelSnapshot};
+pub use self::model::{FailedWrite, ModelDisk, ModelDurability, ModelEngine};
 
 /// The longest key.
 pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
@@ -166,10 +167,13 @@ pub trait Durability: Send {
     fn make_durable(&mut self) -> Result<(), EngineError>;
 }
 
+/// A consistent view of an engine that later writes do not change. Any thread can read it.
+pub type Snapshot = Arc<dyn View + Send + Sync>;
+
 /// A state engine. Reads through [`View`] see all batches written so far.
-pub trait Engine: View {
-    /// A consistent view that later writes do not change.
-    type Snapshot: View + Clone + Send + Sync + 'static;
+///
+/// The store holds it as a trait object, so that the store is compiled once for the server and the simulator.
+pub trait Engine: View + Send {
     /// Applies a batch. Not durable on return. An empty batch takes a number too.
     fn write(&mut self, batch: WriteBatch) -> Result<BatchSeq, EngineError>;
     /// Applies `prepared` and then `rest`, as one batch. On a node, the time does not depend on the size of `prepared`.
@@ -183,7 +187,7 @@ pub trait Engine: View {
         BatchSeq(0)
     }
     /// A consistent view of this moment.
-    fn snapshot(&self) -> Self::Snapshot;
+    fn snapshot(&self) -> Snapshot;
     /// Removes at most `limit` keys of `[start, end)`, and returns whether any may be left. For ranges that nothing
     /// refers to any more. The removal is neither atomic nor ordered with batches, and may go on on another thread. So
     /// the caller repeats this until nothing is left, and writes nothing to the range before that. Several ranges may
@@ -218,6 +222,24 @@ pub trait Engine: View {
     /// Tells the engine whether writes are refused for lack of space. If so, it frees what it can, even where that
     /// would not be worth its cost at other times.
     fn is_short_of_space(&self, _is_short: bool) {}
+    /// Lets merges compress the lower levels with LZ4, until the engine is closed. Releases from before cluster version 11
+    /// cannot open the directory afterwards.
+    fn allow_compression(&self) {}
+    /// Reserves free bytes of the disk for others, so that merges leave them.
+    fn reserve(&self, _bytes: u64) {}
+    /// Free bytes of the engine's disk, if they are known.
+    fn available_bytes(&self) -> Option<u64> {
+        None
+    }
+    /// Sizes and counters for metrics.
+    fn figures(&self) -> EngineFigures {
+        EngineFigures::default()
+    }
+    /// How many reads of the engine and of its snapshots could have waited for the disk. Only the simulator's engine counts
+    /// them, to check that the reactor makes none.
+    fn waiting_reads(&self) -> u64 {
+        0
+    }
 }
 
 /// Refuses keys outside of the contract, so that all engines fail alike.

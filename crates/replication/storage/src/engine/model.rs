@@ -323,11 +323,6 @@ impl ModelEngine {
         })
     }
 
-    /// How many reads of it and of its snapshots could not have been postponed. On a node, each may wait for the disk.
-    pub fn waiting_reads(&self) -> u64 {
-        self.disk.lock().waiting_reads
-    }
-
     fn content(&self) -> MutexGuard<'_, Content> {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -424,8 +419,6 @@ impl View for ModelEngine {
 }
 
 impl Engine for ModelEngine {
-    type Snapshot = ModelSnapshot;
-
     fn write(&mut self, batch: WriteBatch) -> Result<BatchSeq, EngineError> {
         for (key, _) in &batch.changes {
             check_key("write", key)?;
@@ -440,11 +433,15 @@ impl Engine for ModelEngine {
         self.content().last
     }
 
-    fn snapshot(&self) -> ModelSnapshot {
-        ModelSnapshot {
+    fn snapshot(&self) -> super::Snapshot {
+        Arc::new(ModelSnapshot {
             disk: self.disk.clone(),
             map: Arc::clone(&self.content().map),
-        }
+        })
+    }
+
+    fn waiting_reads(&self) -> u64 {
+        self.disk.lock().waiting_reads
     }
 
     fn drop_range(&mut self, start: &[u8], end: &[u8], limit: usize) -> Result<bool, EngineError> {
@@ -489,7 +486,7 @@ impl Engine for ModelEngine {
 
 /// The state of a [`ModelEngine`] at one moment. Survives the engine and its disk's crashes.
 #[derive(Clone, Debug)]
-pub struct ModelSnapshot {
+struct ModelSnapshot {
     disk: ModelDisk,
     map: Arc<Map>,
 }

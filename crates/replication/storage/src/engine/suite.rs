@@ -131,14 +131,14 @@ impl Script {
     }
 
     /// The number of the last batch that a view shows, 0 if none.
-    pub fn position(view: &impl View) -> u64 {
+    pub fn position(view: &dyn View) -> u64 {
         let position = view.get(SCRIPT_POSITION).unwrap();
         position.map_or(0, |bytes| u64::from_be_bytes(bytes.as_ref().try_into().unwrap()))
     }
 }
 
 /// Everything that a view shows.
-pub fn contents(view: &impl View) -> Contents {
+pub fn contents(view: &dyn View) -> Contents {
     view.scan(b"", b"").map(|pair| pair.unwrap()).collect()
 }
 
@@ -184,7 +184,7 @@ fn show(pairs: impl Iterator<Item = Result<Pair, EngineError>>) -> String {
     pairs.map(show_pair).collect::<Vec<_>>().join(" ")
 }
 
-fn show_all(view: &impl View) -> String {
+fn show_all(view: &dyn View) -> String {
     show(view.scan(b"", b""))
 }
 
@@ -310,7 +310,7 @@ fn scan_bounds<F: Factory>(factory: &mut F) {
             changes: vec![(Bytes::from_static(b"\xff\xff"), Some(bytes("6")))],
         })
         .unwrap();
-    fn check(view: &impl View) {
+    fn check(view: &dyn View) {
         let cases: [(&[u8], &[u8], &str); 10] = [
             (b"b", b"d", "b=2 ba=3"),
             (b"a", b"b", "a=1"),
@@ -345,7 +345,7 @@ fn scan_bounds<F: Factory>(factory: &mut F) {
         assert_eq!(count(b"\xff\xff\0"), (0, 0));
     }
     check(&engine);
-    check(&engine.snapshot());
+    check(&*engine.snapshot());
     factory.kill(engine);
 }
 
@@ -403,8 +403,8 @@ fn snapshot_ignores_later_writes<F: Factory>(factory: &mut F) {
     assert_eq!(show(backwards), "c=1 b=1 a=1", "while iterating backwards");
     assert_eq!(before.get(b"bb").unwrap(), None);
     assert_eq!(before.get(b"a").unwrap(), Some(bytes("1")));
-    assert_eq!(show_all(&before), "a=1 b=1 c=1 d=1");
-    assert_eq!(show_all(&between), "b=2 bb=2 d=2 e=1");
+    assert_eq!(show_all(&*before), "a=1 b=1 c=1 d=1");
+    assert_eq!(show_all(&*between), "b=2 bb=2 d=2 e=1");
     assert_eq!(show_all(&engine), "d=2 e=1");
     drop((before, between));
     factory.kill(engine);

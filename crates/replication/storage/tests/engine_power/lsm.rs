@@ -61,7 +61,7 @@ fn what_was_deleted_or_overwritten_gives_its_space_back_while_the_engine_rests()
 }
 
 /// What a view shows of a range, forwards and backwards, against what it should.
-fn check_range(view: &impl View, expected: &Contents, start: &[u8], end: &[u8], what: &str) {
+fn check_range(view: &dyn View, expected: &Contents, start: &[u8], end: &[u8], what: &str) {
     let upper = if end.is_empty() {
         Bound::Unbounded
     } else {
@@ -87,7 +87,7 @@ fn random_calls(seed: u64, calls: u64) {
     let mut dice = SplitMix64::new(seed);
     let mut engine = factory.open();
     let mut expected = Contents::new();
-    let mut views: Vec<(<LsmEngine as Engine>::Snapshot, Contents)> = Vec::new();
+    let mut views: Vec<(quorate_storage::engine::LsmSnapshot, Contents)> = Vec::new();
     let keys = 30 + dice.below(2_000);
     let key = |dice: &mut SplitMix64| {
         let n = dice.below(keys);

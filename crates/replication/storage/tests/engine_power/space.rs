@@ -34,7 +34,7 @@ fn put(engine: &mut impl Engine, changes: Vec<(Bytes, Option<Bytes>)>) {
 }
 
 /// How many keys the spaces have.
-fn counts<const N: usize>(view: &impl View, spaces: [char; N]) -> [usize; N] {
+fn counts<const N: usize>(view: &dyn View, spaces: [char; N]) -> [usize; N] {
     spaces.map(|space| view.scan(space.to_string().as_bytes(), &end(space)).count())
 }
 
@@ -109,7 +109,7 @@ pub fn dropped_range(factory: &mut impl OnDisk) {
         }
         factory.make_durable(&engine);
         assert_eq!(counts(&engine, SPACES), [1_000, 0, 2_000]);
-        assert_eq!(counts(&snapshot, SPACES), COUNTS, "a view does not change");
+        assert_eq!(counts(&*snapshot, SPACES), COUNTS, "a view does not change");
         drop(snapshot);
         let after = engine.size_bytes();
         assert!(
@@ -162,7 +162,7 @@ pub fn dropped_ranges_at_rest(factory: &mut impl OnDisk) {
         for space in &SPACES[..2] {
             drop_space(&mut engine, *space);
         }
-        assert_eq!(counts(&view, SPACES), [COUNT; 8], "a view does not change");
+        assert_eq!(counts(&*view, SPACES), [COUNT; 8], "a view does not change");
         assert!(tables_bytes(&factory.path()) > 3 * SPACE_BYTES);
         drop(view);
         for (left, space) in (0..6).rev().zip(&SPACES[2..]) {

@@ -124,7 +124,7 @@ impl Disks {
     }
 
     /// Bytes that are free; `u64::MAX`: no bound. On a small disk the log has what the state engine leaves.
-    pub(crate) fn available(&self, sim: &Sim, engine: &impl Engine) -> u64 {
+    pub(crate) fn available(&self, sim: &Sim, engine: &dyn Engine) -> u64 {
         let disk_bytes = sim.plan.bulk.disk_bytes;
         if disk_bytes > 0 && !sim.is_healing && sim.now_us >= self.full_until_us {
             self.log

@@ -37,7 +37,7 @@ fn open_failed(disk: &SimDisk, error: &OpenError) -> Stop {
 }
 
 /// See [`Process::knows`].
-fn knows(store: &mut Store<ModelEngine>, peer: Identity, disk: &ModelDisk) -> Result<bool, Stop> {
+fn knows(store: &mut Store, peer: Identity, disk: &ModelDisk) -> Result<bool, Stop> {
     if let Some(known) = store.bindings()?.get(&peer.store) {
         return Ok(*known == peer.incarnation);
     }
@@ -174,7 +174,7 @@ impl Process {
     }
 
     /// The worker that speaks for the store, and has the controller's shard.
-    pub(crate) fn first(&self) -> &Store<ModelEngine> {
+    pub(crate) fn first(&self) -> &Store {
         &self.workers[0].store
     }
 
@@ -184,11 +184,11 @@ impl Process {
     }
 
     /// The worker that has a shard, if this node does.
-    pub(crate) fn store_of(&self, shard: ShardId) -> &Store<ModelEngine> {
+    pub(crate) fn store_of(&self, shard: ShardId) -> &Store {
         &self.workers[worker_of(shard, self.workers.len())].store
     }
 
-    pub(crate) fn stores(&self) -> impl Iterator<Item = &Store<ModelEngine>> {
+    pub(crate) fn stores(&self) -> impl Iterator<Item = &Store> {
         self.workers.iter().map(|worker| &worker.store)
     }
 

@@ -9,7 +9,6 @@ use quorate_resp::client::{
     ClientContext, ClientLimits, ClientSession, NodeView, Numbering, Sentinel, StoreInfo,
 };
 use quorate_resp::system::{CpuTimes, System};
-use quorate_storage::engine::ModelEngine;
 use quorate_storage::{Identity, StoreId};
 use quorate_store::{ClientOutcome, ClientRequest, Deferred, RequestId, RouteMode, Shortcut, Store, Times};
 
@@ -20,7 +19,7 @@ const CALLS_MAX: usize = 100_000;
 
 /// What a session needs of its worker.
 pub(super) trait Driver: Shortcut + 'static {
-    fn store(&mut self) -> &mut Store<ModelEngine>;
+    fn store(&mut self) -> &mut Store;
     /// Hands a request to the store. A read whose answer has more than `room` bytes is deferred.
     fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop>;
 }

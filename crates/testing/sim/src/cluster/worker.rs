@@ -11,7 +11,7 @@ use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_raft::Entry;
 use quorate_storage::ShardId;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
-use quorate_storage::engine::{BatchSeq, Engine, ModelDisk, ModelEngine};
+use quorate_storage::engine::{BatchSeq, Engine, ModelDisk};
 use quorate_storage::log::RaftLog;
 use quorate_store::{
     ClientOutcome, ClientRequest, Input, LogToken, ReadFrom, RequestId, Shortcut, Store, Target, Times,
@@ -40,7 +40,7 @@ fn has_no_room(id: RequestId) -> bool {
 }
 
 pub(crate) struct Worker {
-    pub(crate) store: Store<ModelEngine>,
+    pub(crate) store: Store,
     log: RaftLog<PrefixedDisk<SimDisk>>,
     queue: LogQueue,
     /// What the sync under way will report.
@@ -64,7 +64,7 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(super) fn new(
-        store: Store<ModelEngine>,
+        store: Store,
         log: RaftLog<PrefixedDisk<SimDisk>>,
         queue: LogQueue,
         sessions: Sessions,
@@ -363,7 +363,7 @@ impl Shortcut for Worker {
 }
 
 impl Driver for Worker {
-    fn store(&mut self) -> &mut Store<ModelEngine> {
+    fn store(&mut self) -> &mut Store {
         &mut self.store
     }
 

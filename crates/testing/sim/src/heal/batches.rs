@@ -1,6 +1,5 @@
 //! Transactions over shards have left nothing behind.
 
-use quorate_storage::engine::ModelEngine;
 use quorate_store::Store;
 
 use crate::cluster::Cluster;
@@ -19,7 +18,7 @@ pub(super) fn decided(cluster: &Cluster) -> Option<String> {
     first(cluster, "keeps a decision", |store| store.kept_decisions() > 0)
 }
 
-fn first(cluster: &Cluster, what: &str, is_so: fn(&Store<ModelEngine>) -> bool) -> Option<String> {
+fn first(cluster: &Cluster, what: &str, is_so: fn(&Store) -> bool) -> Option<String> {
     let mut processes = cluster.nodes.iter().map(|node| node.process.as_ref());
     let node = processes.position(|process| process.is_some_and(|process| process.stores().any(is_so)))?;
     Some(format!("node {} {what}", node + 1))

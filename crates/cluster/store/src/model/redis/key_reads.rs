@@ -3,13 +3,13 @@
 use quorate_model_common::panics::contain;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, Query};
-use quorate_storage::engine::{Engine, View};
+use quorate_storage::engine::View;
 
 use crate::model::context::ShardState;
 use crate::model::services::Services;
 use crate::time::Times;
 
-impl<E: Engine> Services<E> {
+impl Services {
     /// `None` for any other read, for a key that must be removed first (T2), and if the read fails or panics. The ordinary way then
     /// meets the same, and knows what to do.
     #[inline]

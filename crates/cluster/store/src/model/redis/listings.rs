@@ -14,8 +14,9 @@ use quorate_raft::Term;
 use quorate_storage::ShardId;
 use quorate_storage::engine::Engine;
 
-use crate::model::reading::{Found, Reading, SharedView, Step};
+use crate::model::reading::{Found, Reading, Step};
 use crate::model::verdicts::Served;
+use quorate_storage::engine::Snapshot;
 
 /// The most that are kept at a time. Others have to wait.
 const KEPT_MAX: usize = 64;
@@ -36,7 +37,7 @@ pub(crate) struct Listings {
 }
 
 struct Kept {
-    view: SharedView,
+    view: Snapshot,
     state: (Spaces, ReadTime),
     asked_us: u64,
 }
@@ -52,7 +53,7 @@ impl Listings {
     /// Takes the view of a shard whose slots are all held.
     pub(crate) fn open(
         &mut self,
-        engine: &impl Engine,
+        engine: &dyn Engine,
         part: Part,
         state: (Spaces, ReadTime),
         slots: Range<u16>,
@@ -64,7 +65,7 @@ impl Listings {
                 part,
                 (
                     Kept {
-                        view: Arc::new(engine.snapshot()),
+                        view: engine.snapshot(),
                         state,
                         asked_us: now_us,
                     },
@@ -91,7 +92,7 @@ impl Listings {
     /// Serves a [`Query::Listing`].
     pub(crate) fn page(
         &mut self,
-        engine: &impl Engine,
+        engine: &dyn Engine,
         state: (Spaces, ReadTime),
         part: Part,
         page: &ScanIn,
@@ -107,7 +108,7 @@ impl Listings {
             Entry::Vacant(_) if page.from != ScanPosition::default() => return Served::answer(Answer::Nil),
             Entry::Vacant(_) if is_full => return Served::Elsewhere,
             Entry::Vacant(place) => place.insert(Kept {
-                view: Arc::new(engine.snapshot()),
+                view: engine.snapshot(),
                 state,
                 asked_us: now_us,
             }),

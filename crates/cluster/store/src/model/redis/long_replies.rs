@@ -8,10 +8,11 @@ use quorate_model_common::Spaces;
 use quorate_model_redis::{self as kv, KeyCounts, Part, ReadTime};
 use quorate_proto::{Answer, Outcome, Query, Rest};
 
-use crate::model::reading::{Found, Reading, SharedView, Step};
+use crate::model::reading::{Found, Reading, Step};
 use crate::model::verdicts::Served;
 use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::Descriptor;
+use quorate_storage::engine::Snapshot;
 
 /// The most that are kept at a time. Others have to wait.
 const KEPT_MAX: usize = 64;
@@ -25,7 +26,7 @@ pub(crate) struct LongReplies {
 }
 
 struct Kept {
-    view: SharedView,
+    view: Snapshot,
     spaces: Spaces,
     time: ReadTime,
     query: Query,
@@ -44,7 +45,7 @@ impl LongReplies {
     /// Answers a read with its first part. `view` gives the view from which that was read.
     pub(crate) fn begin(
         &mut self,
-        (part, view): (Part, impl FnOnce() -> SharedView),
+        (part, view): (Part, impl FnOnce() -> Snapshot),
         (spaces, time): (Spaces, ReadTime),
         (read, shard): (&PendingRead, &Descriptor),
         now_us: u64,

@@ -199,7 +199,7 @@ fn bytes_of(link: &Link) -> usize {
 }
 
 impl PubSub {
-    pub(crate) fn load(view: &impl View) -> Result<Self, EngineError> {
+    pub(crate) fn load(view: &dyn View) -> Result<Self, EngineError> {
         let mut pubsub = Self::default();
         if let Some(row) = view.get(ROW)? {
             let Some((set_ms, &[low, high])) = row.split_first_chunk() else {

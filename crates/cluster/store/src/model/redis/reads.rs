@@ -8,19 +8,20 @@ use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime, watches};
 use quorate_proto::{Answer, BackupQuery, Look, Query, ScanPosition};
 use quorate_request::Address;
 use quorate_storage::ShardId;
-use quorate_storage::engine::{Engine, EngineError, View};
+use quorate_storage::engine::{EngineError, View};
 
 use super::Redis;
 use super::watching::origin_of;
 use crate::model::backup_views::Place;
 use crate::model::context::{Context, ShardState};
-use crate::model::reading::{Found, Reading, SharedView, Step};
+use crate::model::reading::{Found, Reading, Step};
 use crate::model::verdicts::Served;
 use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::Descriptor;
+use quorate_storage::engine::Snapshot;
 
 #[inline]
-fn time_of<E: Engine>(context: &Context<'_, E>, read: &PendingRead) -> ReadTime {
+fn time_of(context: &Context<'_>, read: &PendingRead) -> ReadTime {
     ReadTime {
         shard_ms: context.shard.applied.stamp_ms,
         wall_ms: context.times.wall_ms.min(read.wall_ms_max),
@@ -29,9 +30,9 @@ fn time_of<E: Engine>(context: &Context<'_, E>, read: &PendingRead) -> ReadTime 
 
 impl Redis {
     #[inline]
-    pub(crate) fn serve<E: Engine>(
+    pub(crate) fn serve(
         &mut self,
-        context: &mut Context<'_, E>,
+        context: &mut Context<'_>,
         view: &dyn View,
         read: &PendingRead,
     ) -> Result<Served, EngineError> {
@@ -60,7 +61,7 @@ impl Redis {
             Query::SecondLook(ref look) => return Ok(Served::answer(self.looks.second(shard, look))),
             Query::Run(_) | Query::RunIn(_) => {
                 if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
-                    let first = (part, || -> SharedView { Arc::new(engine.snapshot()) });
+                    let first = (part, || -> Snapshot { engine.snapshot() });
                     let (replies, counts) = (
                         &mut context.services.long_replies,
                         &mut context.services.key_counts,
@@ -89,11 +90,7 @@ impl Redis {
     }
 
     /// The same for a job, of the reads that `serve` does by itself.
-    pub(crate) fn reading<E: Engine>(
-        &mut self,
-        context: &Context<'_, E>,
-        read: &PendingRead,
-    ) -> Box<Reading> {
+    pub(crate) fn reading(&mut self, context: &Context<'_>, read: &PendingRead) -> Box<Reading> {
         let (shard, descriptor) = (&context.shard, context.shard.descriptor);
         let (spaces, time) = (descriptor.spaces(), time_of(context, read));
         let part = own_part(descriptor, &read.query);
@@ -130,9 +127,9 @@ impl Redis {
         })
     }
 
-    pub(crate) fn conclude<E: Engine>(
+    pub(crate) fn conclude(
         &mut self,
-        context: &mut Context<'_, E>,
+        context: &mut Context<'_>,
         read: &PendingRead,
         reading: &Reading,
         found: Found,
@@ -169,9 +166,9 @@ impl Redis {
     }
 
     #[inline(never)]
-    fn serve_look<E: Engine>(
+    fn serve_look(
         &mut self,
-        context: &Context<'_, E>,
+        context: &Context<'_>,
         time: ReadTime,
         read: &PendingRead,
         look: &Look,
@@ -217,7 +214,7 @@ impl Redis {
 }
 
 /// Answers a step of a backup.
-fn serve_backup<E: Engine>(context: &Context<'_, E>, time: ReadTime, query: BackupQuery) -> Served {
+fn serve_backup(context: &Context<'_>, time: ReadTime, query: BackupQuery) -> Served {
     let first = Place::Slots(
         (context.shard.descriptor.spaces(), time),
         kv::backup::Cursor::first(query.slot),

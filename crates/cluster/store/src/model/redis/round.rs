@@ -10,7 +10,7 @@ use quorate_model_redis::scripts::{self, Runner, Setting};
 use quorate_model_redis::{self as kv, EntryTime, Generations, KeyCounts};
 use quorate_proto::{Answer, Command, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
 use quorate_storage::ShardId;
-use quorate_storage::engine::{EngineError, View};
+use quorate_storage::engine::{EngineError, Snapshot};
 
 use super::audience::Audience;
 use crate::model::verdicts::Encoded;
@@ -23,7 +23,7 @@ pub(crate) struct Round {
     pub(crate) shard: ShardId,
     /// No other round of this process has it.
     pub(super) number: u64,
-    pub(super) view: Box<dyn View + Send>,
+    pub(super) view: Snapshot,
     pub(super) spaces: Spaces,
     pub(super) sessions: SessionTotals,
     pub(super) time: EntryTime,

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use quorate_model_redis as kv;
 use quorate_model_redis::scripts::scripted;
 use quorate_proto::{Answer, Op};
-use quorate_storage::engine::{Engine, EngineError};
+use quorate_storage::engine::EngineError;
 
 use super::Redis;
 use super::queue::Running;
@@ -73,12 +73,7 @@ impl Redis {
         Some(self.let_go(shard, queued))
     }
 
-    pub(crate) fn begin_round<E: Engine>(
-        &mut self,
-        context: &Context<'_, E>,
-        number: u64,
-        cluster_version: u16,
-    ) -> Round {
+    pub(crate) fn begin_round(&mut self, context: &Context<'_>, number: u64, cluster_version: u16) -> Round {
         let (shard, times, pubsub) = (&context.shard, context.times, &context.services.pubsub);
         let fits = |queued: &&QueuedWrite| fits_round(&queued.op) && belongs_to(shard, &queued.op);
         let fitting = self.queue.writes.iter().take(WRITES_MAX).take_while(fits);
@@ -98,7 +93,7 @@ impl Redis {
         let round = Round {
             shard: shard.descriptor.shard,
             number,
-            view: Box::new(context.engine.snapshot()),
+            view: context.engine.snapshot(),
             spaces: shard.descriptor.spaces(),
             sessions: *shard.sessions,
             time: shard.next_time(times),

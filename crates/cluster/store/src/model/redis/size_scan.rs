@@ -80,7 +80,7 @@ impl Sizes {
     /// Counts the next slice of each part. Returns whether all are complete.
     pub(crate) fn slice(
         &mut self,
-        view: &impl View,
+        view: &dyn View,
         descriptor: &Descriptor,
         may_sample: bool,
     ) -> Result<bool, EngineError> {

@@ -222,33 +222,10 @@ impl LsmEngine {
         Ok(threads.into())
     }
 
-    /// Free bytes of the engine's disk, if they are known.
+    /// [`Engine::snapshot`] with its concrete type.
     #[must_use]
-    pub fn available_bytes(&self) -> Option<u64> {
-        self.shared.room.available()
-    }
-
-    /// Lets merges compress the lower levels with LZ4, until the engine is closed. Releases from before cluster version 11
-    /// cannot open the directory afterwards.
-    pub fn allow_compression(&self) {
-        self.shared.tree.allow_compression();
-    }
-
-    /// For metrics.
-    #[must_use]
-    pub fn figures(&self) -> EngineFigures {
-        let stack = &self.shared.current(self.handle).stack;
-        EngineFigures {
-            unflushed_bytes: stack.unflushed_bytes() as u64,
-            table_bytes: stack.tables.bytes(),
-            is_congested: self.is_congested(),
-            ..self.shared.tree.figures()
-        }
-    }
-
-    /// Reserves free bytes of the disk for others, so that merges leave them.
-    pub fn reserve(&self, bytes: u64) {
-        self.shared.room.reserve(bytes);
+    pub fn snapshot(&self) -> LsmSnapshot {
+        self.shared.current(self.handle).snapshot()
     }
 }
 
@@ -348,8 +325,6 @@ impl View for LsmEngine {
 }
 
 impl Engine for LsmEngine {
-    type Snapshot = LsmSnapshot;
-
     fn write(&mut self, batch: WriteBatch) -> Result<BatchSeq, EngineError> {
         let mut layers = self.shared.layers_to_change("write", batch.checked_bytes()?)?;
         layers.write(batch.rows());
@@ -379,8 +354,30 @@ impl Engine for LsmEngine {
         self.shared.durable_batch()
     }
 
-    fn snapshot(&self) -> LsmSnapshot {
-        self.shared.current(self.handle).snapshot()
+    fn snapshot(&self) -> super::Snapshot {
+        Arc::new(LsmEngine::snapshot(self))
+    }
+
+    fn reserve(&self, bytes: u64) {
+        self.shared.room.reserve(bytes);
+    }
+
+    fn available_bytes(&self) -> Option<u64> {
+        self.shared.room.available()
+    }
+
+    fn allow_compression(&self) {
+        self.shared.tree.allow_compression();
+    }
+
+    fn figures(&self) -> EngineFigures {
+        let stack = &self.shared.current(self.handle).stack;
+        EngineFigures {
+            unflushed_bytes: stack.unflushed_bytes() as u64,
+            table_bytes: stack.tables.bytes(),
+            is_congested: self.is_congested(),
+            ..self.shared.tree.figures()
+        }
     }
 
     fn drop_range(&mut self, start: &[u8], end: &[u8], limit: usize) -> Result<bool, EngineError> {

@@ -6,7 +6,6 @@ use quorate_model_redis::ReadTime;
 use quorate_model_redis::backup::Cursor;
 use quorate_model_redis::batches::Fetcher;
 use quorate_proto::{Answer, Feature, Held, Hold, Outcome, TimedHeld};
-use quorate_storage::engine::Engine;
 
 use super::holds::{Phase, ticket_of};
 use super::prepared::standing;
@@ -22,9 +21,9 @@ const SILENCE_US_LIMIT: u64 = 30_000_000;
 
 impl Redis {
     #[inline(never)]
-    pub(crate) fn serve_hold<E: Engine>(
+    pub(crate) fn serve_hold(
         &mut self,
-        context: &mut Context<'_, E>,
+        context: &mut Context<'_>,
         time: ReadTime,
         hold: &Hold,
         deadline_us: u64,
@@ -61,12 +60,7 @@ impl Redis {
     }
 
     /// The rows for a Hold were read. Returns them, unless the hold has ended meanwhile.
-    pub(crate) fn fetched<E: Engine>(
-        &mut self,
-        context: &Context<'_, E>,
-        hold: &Hold,
-        held: Answer,
-    ) -> Answer {
+    pub(crate) fn fetched(&mut self, context: &Context<'_>, hold: &Hold, held: Answer) -> Answer {
         let shard = &context.shard;
         let Some(batch) = self.holds.unbroken(shard, hold.batch, ticket_of(shard)) else {
             return Answer::Nil;
@@ -77,7 +71,7 @@ impl Redis {
         held
     }
 
-    fn fetch<E: Engine>(&mut self, context: &Context<'_, E>, time: ReadTime, hold: &Hold) -> Box<Reading> {
+    fn fetch(&mut self, context: &Context<'_>, time: ReadTime, hold: &Hold) -> Box<Reading> {
         let (shard, without_rows) = (&context.shard, self.held_without_rows(context, time, hold));
         let (descriptor, hold, generations) =
             (shard.descriptor.clone(), hold.clone(), self.generations.clone());
@@ -118,12 +112,7 @@ impl Redis {
     }
 
     /// The part of the answer that the leader has in memory.
-    fn held_without_rows<E: Engine>(
-        &mut self,
-        context: &Context<'_, E>,
-        time: ReadTime,
-        hold: &Hold,
-    ) -> Held {
+    fn held_without_rows(&mut self, context: &Context<'_>, time: ReadTime, hold: &Hold) -> Held {
         let (shard, descriptor) = (&context.shard, context.shard.descriptor);
         // V2: no entry that is under way writes these keys, so they need not wait to be judged.
         let watches = self.own_watches(shard);

@@ -35,7 +35,7 @@ impl Looks {
     /// Serves a first look. Writes are noted from the moment of its view on.
     pub(crate) fn first(
         &mut self,
-        engine: &impl Engine,
+        engine: &dyn Engine,
         shard: &ShardState<'_>,
         time: ReadTime,
         look: &Look,

@@ -156,7 +156,7 @@ impl<E: Engine> Replay<E> {
     fn flush_slots(&mut self, ranges: &[(i64, i64)]) -> Done {
         let view = self.engine.snapshot();
         for (database, generation) in self.databases.clone() {
-            for found in keys_under(&view, generation) {
+            for found in keys_under(&*view, generation) {
                 let (key, _) = found?;
                 let slot = i64::from(slot_of(&key));
                 if ranges
