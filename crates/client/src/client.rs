@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_client_core::{
-    AttemptEnd, Effect, Errand, Machine, Moment, Once, Route, Settings, Step, unexpected,
+    AttemptEnd, BackgroundCall, Effect, Machine, Moment, Once, Route, Settings, Step, unexpected,
 };
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep_until, timeout_at};
@@ -20,7 +20,7 @@ use crate::options::Options;
 use crate::resp::{self, Reply};
 use crate::slots::{DATABASES_SLOT, slot_of};
 use crate::{Endpoint, Error, Reason, SessionId, WriteId};
-use running::{Running, RunningErrand};
+use running::{Running, RunningBackgroundCall};
 
 /// A client of a cluster. It is cheap to clone, and clones share connections, sessions and the map of shards.
 ///
@@ -300,25 +300,25 @@ impl Client {
         }
     }
 
-    /// Lets the machine decide something, and begins the errands that follow.
+    /// Lets the machine decide something, and begins the background calls that follow.
     fn decide<T>(&self, decide: impl FnOnce(&mut Machine, Moment) -> T) -> T {
-        let (decided, errands) = {
+        let (decided, background_calls) = {
             let mut machine = self.shared.machine();
             let decided = decide(&mut machine, self.shared.now());
-            (decided, machine.take_errands())
+            (decided, machine.take_background_calls())
         };
-        for errand in errands {
-            self.spawn_errand(errand);
+        for background_call in background_calls {
+            self.spawn_background_call(background_call);
         }
         decided
     }
 
     /// Runs a read of the client's own. It takes no permit, because commands that have one may wait for it.
-    fn spawn_errand(&self, errand: Errand) {
+    fn spawn_background_call(&self, background_call: BackgroundCall) {
         let client = self.clone();
         let deadline = self.shared.now() + self.deadline;
-        let mut own = RunningErrand {
-            errand,
+        let mut own = RunningBackgroundCall {
+            background_call,
             running: Running::new(&self.shared, Effect::Read, None, deadline),
             reply: None,
         };
@@ -328,7 +328,7 @@ impl Client {
                 .repeat(
                     &mut own.running,
                     Via::Shared(&Frame::default()),
-                    errand.args(),
+                    background_call.args(),
                     attempts,
                 )
                 .await;

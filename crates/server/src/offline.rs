@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_proto::Wholes;
+use quorate_proto::UnsplittableSet;
 use quorate_storage::Identity;
 use quorate_storage::disk::OverlayDisk;
 use quorate_storage::engine::{Engine as _, EngineError, LsmEngine, WriteBatch};
@@ -139,7 +139,7 @@ impl Offline {
         &mut self,
         reports: &[&ShardReport],
         others: &BTreeMap<ShardId, Vec<Standing>>,
-        apart: Wholes,
+        apart: UnsplittableSet,
     ) -> Result<(), OfflineError> {
         let mut all = WriteBatch::default();
         for report in reports {

@@ -8,7 +8,7 @@ use quorate_raft::Role;
 use quorate_resp::client::NodeView;
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReplicaStatus, Standing, Store, Times};
-use quorate_transport::{Circuits, Peers, Strands};
+use quorate_transport::{Circuits, Peers, WorkerLinks};
 
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::Connections;
@@ -57,7 +57,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) log: &'a LogWriter,
     pub(crate) peers: Option<&'a Peers>,
     pub(crate) circuits: Option<&'a Circuits>,
-    pub(crate) strands: &'a Strands,
+    pub(crate) worker_links: &'a WorkerLinks,
     pub(crate) latencies: &'a Latencies,
 }
 
@@ -293,7 +293,7 @@ fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaSta
     if from.store.worker().is_first() {
         counters.error_replies = quorate_resp::error_replies();
     }
-    (counters.peer_read_bytes, counters.peer_written_bytes) = from.strands.bytes();
+    (counters.peer_read_bytes, counters.peer_written_bytes) = from.worker_links.bytes();
     if let Some(peers) = from.peers.map(Peers::stats) {
         counters.peer_read_bytes += peers.bytes_in;
         counters.peer_written_bytes += peers.bytes_out;

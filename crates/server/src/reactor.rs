@@ -19,10 +19,10 @@ mod ports;
 mod settings;
 mod slice;
 mod stop;
-mod strands;
 mod trackers;
 mod tracking;
 mod users;
+mod worker_links;
 mod workers;
 
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use bytes::Bytes;
 use mio::{Events, Poll, Token};
 use quorate_resp::client::LatencyEvent;
 use quorate_store::{Input, Registration, Store, StoreError, Times};
-use quorate_transport::Strands;
+use quorate_transport::WorkerLinks;
 
 use self::client_lists::ClientLists;
 pub(crate) use self::disk::Disk;
@@ -69,7 +69,7 @@ const FIRST_CLIENT_TOKEN: usize = 2;
 /// Tokens from here on are the transport's.
 pub(crate) const FIRST_PEER_TOKEN: usize = 1 << 24;
 /// And from here on those of the worker's own connections to peers.
-pub(crate) const FIRST_STRAND_TOKEN: usize = usize::MAX / 2;
+pub(crate) const FIRST_WORKER_LINK_TOKEN: usize = usize::MAX / 2;
 /// How often [`Reactor::gather`] polls before a sync, and how many log operations must wait for the sync.
 const GATHER_ROUNDS: usize = 4;
 const GATHER_ENTRIES: usize = 2;
@@ -87,7 +87,7 @@ pub(crate) struct Parts {
     pub(crate) ports: Ports,
     pub(crate) calls: Calls,
     pub(crate) links: Option<Links>,
-    pub(crate) strands: Strands,
+    pub(crate) worker_links: WorkerLinks,
     pub(crate) users: Users,
     pub(crate) store: Store,
     pub(crate) disk: Disk,
@@ -113,7 +113,7 @@ pub(crate) struct Reactor {
     jobs: Jobs,
     scripts: ScriptWorkers,
     links: Option<Links>,
-    strands: Strands,
+    worker_links: WorkerLinks,
     company: Company,
 
     // The clients.
@@ -148,7 +148,7 @@ impl Reactor {
             jobs: parts.jobs,
             scripts: parts.scripts,
             links: parts.links,
-            strands: parts.strands,
+            worker_links: parts.worker_links,
             company: Company::new(worker, parts.post),
             ports: parts.ports,
             connections: Connections::new(FIRST_CLIENT_TOKEN, clients_bytes_max, worker),
@@ -214,7 +214,7 @@ impl Reactor {
             || self.store.has_work()
             || !self.store.effects().is_empty()
             || self.links.as_ref().is_some_and(Links::has_events)
-            || !self.strands.events().is_empty()
+            || !self.worker_links.events().is_empty()
             || self.exchange.has_postponed()
             || self.exchange.has_unsubmitted()
     }
@@ -226,8 +226,8 @@ impl Reactor {
             match event.token() {
                 WAKE => is_woken = true,
                 LISTENER => self.ports.note_arrival(),
-                Token(FIRST_STRAND_TOKEN..) => self.strands.on_event(event, self.times.mono_us),
-                Token(FIRST_PEER_TOKEN..FIRST_STRAND_TOKEN) => {
+                Token(FIRST_WORKER_LINK_TOKEN..) => self.worker_links.on_event(event, self.times.mono_us),
+                Token(FIRST_PEER_TOKEN..FIRST_WORKER_LINK_TOKEN) => {
                     if let Some(links) = &mut self.links {
                         links.on_event(event, self.times.mono_us);
                     }
@@ -251,7 +251,7 @@ impl Reactor {
         self.take_letters()?;
         self.end_answered(self.times.mono_us);
         self.disk.take_completed(&mut self.store, self.times)?;
-        self.take_strand_events()?;
+        self.take_worker_link_events()?;
         self.take_peer_events()?;
         // The other workers go on with that while this one serves its clients.
         self.post();
@@ -346,7 +346,7 @@ impl Reactor {
                 }
                 Ended::Reply(id, reply) => {
                     let reply = reply?;
-                    self.end_errand(id, move |writer| reply.write(writer))?;
+                    self.end_pending_action(id, move |writer| reply.write(writer))?;
                     self.submit_requests()?;
                 }
             }
@@ -417,7 +417,7 @@ impl Reactor {
             log: self.disk.log(),
             peers: self.links.as_ref().map(Links::peers),
             circuits: self.links.as_ref().map(Links::circuits),
-            strands: &self.strands,
+            worker_links: &self.worker_links,
             latencies: self.exchange.latencies(),
         };
         if let Some(account) = self.publisher.account(&sources, &mut self.counters) {
@@ -433,7 +433,7 @@ impl Reactor {
         if self.poller.is_tidy_due(self.times.mono_us) {
             self.connections.free_buffers();
             self.links.iter_mut().for_each(Links::free_buffers);
-            self.strands.free_buffers();
+            self.worker_links.free_buffers();
             self.company.free_buffers();
             self.store.free_buffers();
             self.exchange.free_buffers();
@@ -453,7 +453,7 @@ impl Reactor {
             links.on_timer(self.times.mono_us);
         }
         self.take_peer_events()?;
-        self.strands
+        self.worker_links
             .on_timer(self.times.mono_us, |store| self.store.link(store));
         self.begin_shutdown()?;
         self.disk.check_space(&mut self.store, &self.config, self.times)?;

@@ -6,10 +6,9 @@ use std::sync::atomic::AtomicBool;
 use mio::{Poll, Waker};
 use quorate_controller::Controller;
 use quorate_storage::Identity;
-use quorate_storage::engine::Engine;
 use quorate_store::Store;
 use quorate_store::rsm::StateMachine;
-use quorate_transport::{Circuits, PeerConfig, Peers, Strands};
+use quorate_transport::{Circuits, PeerConfig, Peers, WorkerLinks};
 
 use crate::address_book::AddressBook;
 use crate::calls::Calls;
@@ -19,7 +18,7 @@ use crate::engine_worker::EngineWorker;
 use crate::job_threads::{JobThreads, Jobs};
 use crate::log_writer::LogWriter;
 use crate::post::Post;
-use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, FIRST_STRAND_TOKEN, Links, Parts, Ports, WAKE};
+use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, FIRST_WORKER_LINK_TOKEN, Links, Parts, Ports, WAKE};
 use crate::run::{Opened, RunError, random_u128};
 use crate::script_workers::{ScriptThreads, ScriptWorkers};
 use crate::status::Shared;
@@ -124,7 +123,7 @@ impl Node {
                 ports: Ports::none(Arc::clone(&self.certificates)),
                 calls,
                 links: None,
-                strands: Strands::new(registry, FIRST_STRAND_TOKEN),
+                worker_links: WorkerLinks::new(registry, FIRST_WORKER_LINK_TOKEN),
                 grpc_map: None,
                 users,
                 disk: Disk::new(log, engine),

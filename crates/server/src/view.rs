@@ -270,7 +270,7 @@ impl ViewKeeper {
         self.routes_version = store.routes_version();
         let (view, regions) = (&mut self.view, KeySpace::ALL.map(|space| store.regions(space)));
         view.routes = store.routes();
-        view.regions = store.whole_routes();
+        view.regions = store.unsplittable_routes();
         view.regions
             .extend(regions.iter().flatten().map(ShardRoute::from));
         view.leaders.follow(&view.routes, crate::clock::now().wall_ms);

@@ -37,7 +37,7 @@ pub use call::{AttemptEnd, Effect};
 pub use error::{
     BadSessionId, Error, Outcome, Reason, ServerError, SessionId, TransactionId, WriteId, invalid, unexpected,
 };
-pub use machine::{Command, Errand, Machine, Once, Settings, Step};
+pub use machine::{BackgroundCall, Command, Machine, Once, Settings, Step};
 pub use quorate_request::{Identity, raw_session};
 pub use routes::{Mode, Route};
 pub use usage::{FOREVER, Usage};

@@ -36,14 +36,14 @@ impl Default for Settings {
 
 /// A command of the client's own, which the driver runs beside the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Errand {
+pub enum BackgroundCall {
     /// The map of slots is out of date.
     ReadMap,
     /// Writes need another session.
     OpenSession,
 }
 
-impl Errand {
+impl BackgroundCall {
     /// The command's words.
     #[must_use]
     pub fn args(self) -> &'static [&'static [u8]] {
@@ -102,7 +102,7 @@ pub struct Machine {
     routes: Routes,
     sessions: Sessions,
     rng: SplitMix64,
-    errands: Vec<Errand>,
+    background_calls: Vec<BackgroundCall>,
 }
 
 impl Machine {
@@ -114,7 +114,7 @@ impl Machine {
             routes: Routes::new(nodes, first),
             sessions: Sessions::new(settings.reopen),
             rng: SplitMix64::new(seed),
-            errands: Vec::new(),
+            background_calls: Vec::new(),
             settings,
         }
     }
@@ -204,7 +204,7 @@ impl Machine {
             self.sessions.assign(now_ms)
         };
         if assigned.must_open {
-            self.errands.push(Errand::OpenSession);
+            self.background_calls.push(BackgroundCall::OpenSession);
         }
         assigned.identity
     }
@@ -215,7 +215,7 @@ impl Machine {
         command.call.attempt_ended(end, &route, now, routes, rng);
         command.asked = route;
         if self.routes.take_stale(now) {
-            self.errands.push(Errand::ReadMap);
+            self.background_calls.push(BackgroundCall::ReadMap);
         }
     }
 
@@ -232,24 +232,24 @@ impl Machine {
         true
     }
 
-    /// The errands that came up. The driver begins each as a [`Effect::Read`] without a slot, and reports its end.
-    pub fn take_errands(&mut self) -> Vec<Errand> {
-        std::mem::take(&mut self.errands)
+    /// The background calls that came up. The driver begins each as a [`Effect::Read`] without a slot, and reports its end.
+    pub fn take_background_calls(&mut self) -> Vec<BackgroundCall> {
+        std::mem::take(&mut self.background_calls)
     }
 
-    /// Handles the end of an errand, with its reply if there was one. Returns whether a session was opened.
-    pub fn errand_ended(
+    /// Handles the end of a background call, with its reply if there was one. Returns whether a session was opened.
+    pub fn background_call_ended(
         &mut self,
-        errand: Errand,
+        background_call: BackgroundCall,
         command: &Command,
         reply: Option<&Reply>,
         now: Moment,
     ) -> bool {
-        match (errand, reply) {
-            (Errand::ReadMap, Some(reply)) => self.routes.read(reply, &command.asked.addr),
+        match (background_call, reply) {
+            (BackgroundCall::ReadMap, Some(reply)) => self.routes.read(reply, &command.asked.addr),
             // The map stays stale, and a later command has it read again.
-            (Errand::ReadMap, None) => {}
-            (Errand::OpenSession, reply) => {
+            (BackgroundCall::ReadMap, None) => {}
+            (BackgroundCall::OpenSession, reply) => {
                 let id = reply.and_then(session_in);
                 self.sessions.opened(id, now.as_millis() as u64);
                 return id.is_some();
@@ -291,11 +291,16 @@ mod tests {
     }
 
     fn opened(machine: &mut Machine, id: u128) {
-        let errands = machine.take_errands();
-        assert_eq!(errands, [Errand::OpenSession]);
-        let errand = machine.begin(Effect::Read, None, LATER);
+        let background_calls = machine.take_background_calls();
+        assert_eq!(background_calls, [BackgroundCall::OpenSession]);
+        let background_call = machine.begin(Effect::Read, None, LATER);
         let reply = Reply::Bulk(SessionId(id).to_string().into_bytes());
-        assert!(machine.errand_ended(Errand::OpenSession, &errand, Some(&reply), Moment::ZERO));
+        assert!(machine.background_call_ended(
+            BackgroundCall::OpenSession,
+            &background_call,
+            Some(&reply),
+            Moment::ZERO
+        ));
     }
 
     /// Sends an attempt that ends so; returns its identity.
@@ -347,7 +352,7 @@ mod tests {
         opened(&mut machine, 7);
         let identity = |machine: &mut Machine, command: &mut Command| {
             let once = attempt(machine, command, AttemptEnd::Reply(Reply::Nil)).unwrap();
-            machine.errands.clear();
+            machine.background_calls.clear();
             (once.write.session, once.write.seq, once.lowest)
         };
         let [mut first, mut second, mut third] = [0; 3].map(|_| blocking(&machine));
@@ -403,7 +408,9 @@ mod tests {
             machine.next(&mut write, Moment::ZERO),
             Step::AwaitSession(_)
         ));
-        machine.errands.retain(|errand| *errand == Errand::OpenSession);
+        machine
+            .background_calls
+            .retain(|background_call| *background_call == BackgroundCall::OpenSession);
         opened(&mut machine, 8);
         let again = attempt(&mut machine, &mut write, AttemptEnd::Reply(Reply::Nil));
         assert_eq!(

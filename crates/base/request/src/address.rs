@@ -10,7 +10,7 @@ use crate::slots::slot_of;
 
 /// A position in a key space: where a key lies, or where a [`Span`](crate::Span) begins or ends.
 ///
-/// It is one of Redis's slots, the slot of a [`Whole`](crate::Whole) key space, or lies in an ordered [`KeySpace`]. All
+/// It is one of Redis's slots, the slot of a [`Unsplittable`](crate::Unsplittable) key space, or lies in an ordered [`KeySpace`]. All
 /// addresses are in that order. Code that routes, splits and places shards only compares them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {

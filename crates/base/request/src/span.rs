@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::address::Address;
 use crate::key_space::KeySpace;
 use crate::slots::SLOTS;
-use crate::whole::{OnDemand, Whole};
+use crate::unsplittable::{OnDemand, Unsplittable};
 
 /// The addresses `[start, end)` of one key space. Spans are ordered by their start, then by their end.
 ///
@@ -227,15 +227,15 @@ impl Span {
     /// The key space of one shard that it is.
     #[inline]
     #[must_use]
-    pub fn as_whole(&self) -> Option<Whole> {
-        Whole::at(self.first_slot())
+    pub fn as_unsplittable(&self) -> Option<Unsplittable> {
+        Unsplittable::at(self.first_slot())
     }
 
     /// The database whose own shard has it.
     #[inline]
     #[must_use]
     pub fn database(&self) -> Option<u8> {
-        Whole::database_at(self.first_slot())
+        Unsplittable::database_at(self.first_slot())
     }
 
     /// Whether it has any of the slots that keys hash to.
@@ -276,7 +276,7 @@ impl Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(whole) = self.as_whole() {
+        if let Some(whole) = self.as_unsplittable() {
             return write!(f, "{whole}");
         }
         let Some(space) = self.key_space() else {

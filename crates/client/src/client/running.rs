@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_client_core::{Command, Effect, Errand, Moment};
+use quorate_client_core::{BackgroundCall, Command, Effect, Moment};
 
 use super::Shared;
 use crate::Error;
@@ -33,24 +33,26 @@ impl Drop for Running {
     }
 }
 
-/// An errand that is under way. Dropping this reports how it ended, also when the runtime stops.
-pub(super) struct RunningErrand {
-    pub(super) errand: Errand,
+/// A background call that is under way. Dropping this reports how it ended, also when the runtime stops.
+pub(super) struct RunningBackgroundCall {
+    pub(super) background_call: BackgroundCall,
     pub(super) running: Running,
     pub(super) reply: Option<Reply>,
 }
 
-impl RunningErrand {
+impl RunningBackgroundCall {
     pub(super) fn ended(&mut self, result: Result<Reply, Error>) {
         self.reply = result.ok();
     }
 }
 
-impl Drop for RunningErrand {
+impl Drop for RunningBackgroundCall {
     fn drop(&mut self) {
         let Running { shared, command } = &self.running;
         let (reply, now) = (self.reply.as_ref(), shared.now());
-        let has_opened = shared.machine().errand_ended(self.errand, command, reply, now);
+        let has_opened = shared
+            .machine()
+            .background_call_ended(self.background_call, command, reply, now);
         if has_opened {
             count(&shared.counting.sessions_opened);
         }

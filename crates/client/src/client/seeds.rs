@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_client_core::{AttemptEnd, Errand, Mode, Route};
+use quorate_client_core::{AttemptEnd, BackgroundCall, Mode, Route};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -34,7 +34,7 @@ impl Client {
             if let Some((index, route)) = unasked.next() {
                 let shared = shared.clone();
                 attempts.spawn(async move {
-                    let frame = frame(&Frame::default(), Errand::ReadMap.args(), None);
+                    let frame = frame(&Frame::default(), BackgroundCall::ReadMap.args(), None);
                     (index, shared.pool.ask_patiently(&route, frame, until).await)
                 });
             }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
     Answer, CommandError, Delta, Epoch, Left, LossRow, MemberRole, RECOVERY_STRIDE, Recovery, Service,
-    ShardHeartbeat, ShardMember, StoreState, Survivor, Wholes,
+    ShardHeartbeat, ShardMember, StoreState, Survivor, UnsplittableSet,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_request::{Address, Span};
@@ -469,12 +469,14 @@ impl Controller {
     }
 
     /// The key spaces with a shard of their own, by the config, the leaders' heartbeats and the survivors' reports.
-    pub(crate) fn wholes_known(&self, overview: &Overview) -> Wholes {
+    pub(crate) fn unsplittables_known(&self, overview: &Overview) -> UnsplittableSet {
         let placed = self.history.newest().shards.values().map(|place| &place.span);
         let mapped = overview.map.all().map(|known| &known.last.span);
         let survivors = overview.survivors.0.values().flat_map(BTreeMap::values);
         let spans = placed.chain(mapped).chain(survivors.map(|(_, of)| &of.span));
-        spans.filter_map(Span::as_whole).fold(Wholes::NONE, Wholes::with)
+        spans
+            .filter_map(Span::as_unsplittable)
+            .fold(UnsplittableSet::NONE, UnsplittableSet::with)
     }
 
     /// Recoveries that a store still has to carry out.

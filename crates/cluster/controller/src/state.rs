@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Delta, Epoch, FirstRegion,
     FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery, SafePoint, SafePointCommand,
-    Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, Users, Wholes, encode_config, encode_losses,
-    encode_moves, encode_plan, encode_shards, encode_store_rows,
+    Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, UnsplittableSet, Users, encode_config,
+    encode_losses, encode_moves, encode_plan, encode_shards, encode_store_rows,
 };
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
@@ -365,9 +365,11 @@ impl StateMachine for Controller {
         overview.map_or(Vec::new(), |overview| self.recoveries_on(overview, store))
     }
 
-    fn own_shards(&self, leadership: Leadership) -> Wholes {
+    fn own_shards(&self, leadership: Leadership) -> UnsplittableSet {
         let overview = self.heard_in(leadership);
-        overview.map_or(Wholes::NONE, |overview| self.wholes_known(overview))
+        overview.map_or(UnsplittableSet::NONE, |overview| {
+            self.unsplittables_known(overview)
+        })
     }
 
     fn first_regions(&self, leadership: Leadership, store: StoreId) -> Vec<FirstRegion> {

@@ -34,7 +34,7 @@ pub enum Target {
         /// The key space.
         space: KeySpace,
         /// A hash of the key. Requests for other keys need not keep their order.
-        lane: u64,
+        ordering_queue: u64,
     },
 }
 
@@ -83,7 +83,7 @@ pub struct ClientRequest {
 
 /// What a driver may try before it makes a [`ClientRequest`] without a session for a key of `slot`. The store must have got
 /// the earlier requests of that stream and slot, and `times` must have been read after the command was received.
-pub trait Shortcut {
+pub trait FastPath {
     /// The answer, if the leader is here and has it at once.
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer>;
     /// Returns whether the write is taken. Then it ends like a request with this id.
@@ -98,9 +98,9 @@ pub trait Shortcut {
     ) -> bool;
 }
 
-impl std::fmt::Debug for dyn Shortcut {
+impl std::fmt::Debug for dyn FastPath {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Shortcut")
+        f.write_str("FastPath")
     }
 }
 

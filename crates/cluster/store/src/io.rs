@@ -37,10 +37,10 @@ pub enum Input {
         message: PeerMessage,
     },
     /// A worker of a peer sent a message on its own connection. Any worker may get these.
-    Strand {
+    WorkerLink {
         /// The peer.
         from: StoreId,
-        /// The [link](crate::Store::link) that the strand has begun with.
+        /// The [link](crate::Store::link) that the worker link has begun with.
         link: u64,
         /// The number of the sending worker.
         number: usize,
@@ -56,7 +56,7 @@ pub enum Input {
         /// The peer's timing. Older versions do not tell it, and are taken to have this store's.
         timing: Option<LeaseTiming>,
     },
-    /// As [`Input::PeerUp`], for a connection through a third store. It has no strands, so the first worker sends for all.
+    /// As [`Input::PeerUp`], for a connection through a third store. It has no worker links, so the first worker sends for all.
     RelayedPeerUp {
         /// The peer.
         store: StoreId,

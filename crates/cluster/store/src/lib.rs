@@ -49,8 +49,8 @@ mod users;
 mod workers;
 
 pub use api::{
-    ClientOutcome, ClientRequest, Deferred, Notice, ReadFrom, Refusal, RequestId, RouteMode, ShardRoute,
-    Shortcut, Target,
+    ClientOutcome, ClientRequest, Deferred, FastPath, Notice, ReadFrom, Refusal, RequestId, RouteMode,
+    ShardRoute, Target,
 };
 pub use counters::{Counter, Counters};
 pub use error::StoreError;

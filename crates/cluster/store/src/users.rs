@@ -70,7 +70,7 @@ pub struct UserCopy {
     users: Users,
     durable: Edition,
     peers: BTreeMap<StoreId, Peer>,
-    /// The workers of peers that have said on their strands that they have users.
+    /// The workers of peers that have said on their worker links that they have users.
     vouched: BTreeSet<(StoreId, usize)>,
     lease_end_us: u64,
     /// Since when newer users are known to exist.
@@ -167,7 +167,7 @@ impl UserCopy {
             && self.peers.get(&store).is_none_or(|peer| peer.has.change == 0)
     }
 
-    /// U3 on a strand, which keeps no order with the first worker's connection. So its own worker says there that it has
+    /// U3 on a worker link, which keeps no order with the first worker's connection. So its own worker says there that it has
     /// users, by a question that is not answered.
     pub(crate) fn admits(&mut self, sender: (StoreId, usize), message: &PeerMessage, now_us: u64) -> bool {
         if matches!(message, PeerMessage::Users(_)) {
@@ -177,11 +177,15 @@ impl UserCopy {
         self.are_none() || now_us < self.grace_end_us || self.vouched.contains(&sender)
     }
 
-    /// Says that on this worker's strands: as soon as it is so, and as often as the first worker asks.
+    /// Says that on this worker's worker links: as soon as it is so, and as often as the first worker asks.
     pub(crate) fn vouch(&mut self, host: &mut Host, now_us: u64) {
         if !self.are_none() && now_us >= self.next_ask_us {
             self.next_ask_us = now_us + ASK_EVERY_US;
-            for store in Vec::from_iter(host.peers.all_up().filter(|store| host.peers.has_strands(*store))) {
+            for store in Vec::from_iter(
+                host.peers
+                    .all_up()
+                    .filter(|store| host.peers.has_worker_links(*store)),
+            ) {
                 self.ask(host, store, now_us);
             }
         }

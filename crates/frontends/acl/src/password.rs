@@ -38,7 +38,7 @@ impl SlowHash {
     /// hash however many passwords the user has, and as long if there is no such user.
     #[must_use]
     pub fn of(cluster: u128, user: &[u8], password: Digest) -> Self {
-        // Stored hashes depend on these: 19 MiB, two passes, one lane.
+        // Stored hashes depend on these: 19 MiB, two passes, one ordering queue.
         let params = Params::new(19 << 10, 2, 1, None).expect("valid parameters");
         let salt = Digest::of(&[&cluster.to_le_bytes(), user].concat());
         let mut hash = [0; 32];

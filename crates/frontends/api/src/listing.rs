@@ -103,7 +103,7 @@ fn of_shard(shard: ShardId, span: &Span, rest: impl IntoIterator<Item = (&'stati
         ]);
     }
     row.extend(
-        span.as_whole()
+        span.as_unsplittable()
             .map(|whole| ("key-space", Field::Text(whole.to_string().into()))),
     );
     row.extend(rest);

@@ -3,12 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
 mod acl;
-mod across;
 mod client_flow;
 mod client_once;
 mod client_session;
 mod client_support;
+mod cross_shard;
 mod diagnosis;
+mod fast_path;
 mod full_disk;
 mod newer_commands;
 mod ordered;
@@ -17,6 +18,5 @@ mod resp_parity;
 mod resp_parity_random;
 mod resp_parity_types;
 mod session_streams;
-mod shortcut;
 mod stale_reads;
 mod tracking;

@@ -4,7 +4,7 @@
 //! still names that slot, and its database says which of the two it is for.
 
 use bytes::Bytes;
-use quorate_proto::{Op, Query, RunIn, Whole, Wholes};
+use quorate_proto::{Op, Query, RunIn, Unsplittable, UnsplittableSet};
 use quorate_storage::engine::{EngineError, View};
 
 use crate::commands::{self, functions::is_on_libraries};
@@ -18,35 +18,35 @@ pub const REFUSAL: &str = "ERR one of the databases has a shard of its own, so n
 
 /// The database from 1 on that a write follows.
 #[must_use]
-pub fn whole_of_op(op: &Op) -> Option<Whole> {
+pub fn unsplittable_of_op(op: &Op) -> Option<Unsplittable> {
     match op {
-        Op::RunIn(run_in) => whole_of_run(run_in),
-        Op::SettleAt(address) => Whole::at(address.slot()),
+        Op::RunIn(run_in) => unsplittable_of_run(run_in),
+        Op::SettleAt(address) => Unsplittable::at(address.slot()),
         // A record begins with its database.
-        Op::Load { records, .. } => whole_of(*records.first()?),
+        Op::Load { records, .. } => unsplittable_of(*records.first()?),
         _ => None,
     }
 }
 
 /// The database from 1 on that a read follows.
 #[must_use]
-pub fn whole_of_query(query: &Query) -> Option<Whole> {
+pub fn unsplittable_of_query(query: &Query) -> Option<Unsplittable> {
     match query {
-        Query::RunIn(run_in) => whole_of_run(run_in),
-        Query::ScanIn(page) | Query::Listing { page, .. } => whole_of(page.database),
-        Query::Wait(wait) => whole_of(wait.database),
-        Query::Leave { slot, .. } => Whole::at(*slot),
+        Query::RunIn(run_in) => unsplittable_of_run(run_in),
+        Query::ScanIn(page) | Query::Listing { page, .. } => unsplittable_of(page.database),
+        Query::Wait(wait) => unsplittable_of(wait.database),
+        Query::Leave { slot, .. } => Unsplittable::at(*slot),
         _ => None,
     }
 }
 
-fn whole_of(database: u8) -> Option<Whole> {
-    (database > 0).then_some(Whole::Database(database))
+fn unsplittable_of(database: u8) -> Option<Unsplittable> {
+    (database > 0).then_some(Unsplittable::Database(database))
 }
 
-fn whole_of_run(RunIn { database, run }: &RunIn) -> Option<Whole> {
+fn unsplittable_of_run(RunIn { database, run }: &RunIn) -> Option<Unsplittable> {
     let stays = run.watched.is_empty() && run.commands.iter().all(|command| is_common(command));
-    whole_of(*database).filter(|_| !stays)
+    unsplittable_of(*database).filter(|_| !stays)
 }
 
 /// Whether a command is on what all databases share, whichever is selected.
@@ -73,7 +73,7 @@ pub fn is_empty(view: &dyn View, space: Space, database: u8) -> Result<bool, Eng
 /// # Errors
 ///
 /// The engine's, and damage found in it.
-pub fn given_away(view: &dyn View, space: Space) -> Result<Wholes, EngineError> {
+pub fn given_away(view: &dyn View, space: Space) -> Result<UnsplittableSet, EngineError> {
     Ok(Databases::load(&Txn::new(view), space)?.given_away())
 }
 

@@ -5,17 +5,17 @@ mod numbers;
 mod strings;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, CommandError, Expiry, Op, Run, RunIn, SetCondition, SetExpiry, Wholes};
+use quorate_proto::{Answer, CommandError, Expiry, Op, Run, RunIn, SetCondition, SetExpiry, UnsplittableSet};
 use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 
-use crate::census::Index;
 use crate::collections::{Generations, sweep_buried};
 use crate::commands::{self, Stop};
 use crate::databases;
 use crate::forms::Walk;
 use crate::home::Home;
 use crate::key_events::Class;
+use crate::key_stats::Index;
 use crate::keys::Keys;
 use crate::layout::Space;
 use crate::times::EntryTime;
@@ -78,7 +78,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::Ordered(_)
         | Op::Prepare(_)
         | Op::Finish(_)
-        | Op::Across(_)
+        | Op::CrossShard(_)
         | Op::Decide(_)
         | Op::DecideAndPublish { .. }
         | Op::Overdue(_)
@@ -207,7 +207,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             Ok(Answer::Int(swept as i64))
         }
         // Its sender has not heard of a database that has left.
-        Op::FlushDatabases if shard.databases()?.given_away() != Wholes::NONE => {
+        Op::FlushDatabases if shard.databases()?.given_away() != UnsplittableSet::NONE => {
             Ok(Answer::Error(CommandError::ShardChanged))
         }
         Op::FlushDatabases => {
@@ -244,7 +244,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::Ordered(_)
         | Op::Prepare(_)
         | Op::Finish(_)
-        | Op::Across(_)
+        | Op::CrossShard(_)
         | Op::Decide(_)
         | Op::DecideAndPublish { .. }
         | Op::Overdue(_)

@@ -7,8 +7,8 @@ use quorate_proto::{FetchedRange, RowRange};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
-use crate::census::Question;
 use crate::home;
+use crate::key_stats::Question;
 use crate::layout::{
     BURIED, COUNT, DATA, DATABASES_SLOT, ELEMENT, EXPIRY, HEADER_BYTES, PREPARED, Space, Spaces, prefix_of,
     range_of, slot_of,

@@ -6,15 +6,15 @@
 //! large collections.
 
 use bytes::Bytes;
-use quorate_proto::{Op, Whole, Wholes};
+use quorate_proto::{Op, Unsplittable, UnsplittableSet};
 pub use quorate_request::DATABASES;
 use quorate_storage::engine::{EngineError, Pair, View};
 
-use crate::census::Index;
 use crate::collections::{Generations, ROWS_SWEPT, generations_of, remove_marked};
 use crate::field_expiry::FIELDS_SWEPT;
 use crate::frontier::Frontier;
 use crate::home::{self, Home};
+use crate::key_stats::Index;
 use crate::keys::Keys;
 use crate::layout::{HEADER_BYTES, Space, range_of};
 use crate::txn::{Order, Txn};
@@ -86,9 +86,10 @@ impl Databases {
     }
 
     /// Those that have left this shard.
-    pub(crate) fn given_away(&self) -> Wholes {
+    pub(crate) fn given_away(&self) -> UnsplittableSet {
         let gone = (1..DATABASES).filter(|database| self.generations[place(*database)] == GIVEN_AWAY);
-        gone.map(Whole::Database).fold(Wholes::NONE, Wholes::with)
+        gone.map(Unsplittable::Database)
+            .fold(UnsplittableSet::NONE, UnsplittableSet::with)
     }
 
     /// Marks a database as gone to another shard. Keys that it has here are swept like those of a flush.

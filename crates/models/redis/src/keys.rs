@@ -6,10 +6,10 @@ use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
-use crate::across::TransactionClock;
 use crate::collections::{Collection, Generations, generations_of};
 use crate::commands::{Failure, Stop};
 use crate::counts::KeyCounts;
+use crate::cross_shard::TransactionClock;
 use crate::databases::Databases;
 use crate::home::Home;
 use crate::key_events::KeyEvents;

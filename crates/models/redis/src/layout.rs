@@ -42,7 +42,7 @@ pub(super) fn own_range(spaces: &Spaces, kind: u8) -> (Vec<u8>, Vec<u8>) {
 #[must_use]
 pub fn longest_key(body: &ForwardBody) -> usize {
     match body {
-        ForwardBody::Write(Op::Across(across)) | ForwardBody::Read(Query::Across(across)) => {
+        ForwardBody::Write(Op::CrossShard(across)) | ForwardBody::Read(Query::CrossShard(across)) => {
             across.work.keys().map(Bytes::len).max().unwrap_or(0)
         }
         ForwardBody::Write(op) => op.keys().map(Bytes::len).max().unwrap_or(0),
@@ -51,7 +51,7 @@ pub fn longest_key(body: &ForwardBody) -> usize {
             run.keys.iter().map(Bytes::len).max().unwrap_or(0)
         }
         ForwardBody::Read(Query::Wait(wait)) => wait.run.keys.iter().map(Bytes::len).max().unwrap_or(0),
-        ForwardBody::Read(Query::Look(look)) => look.keys.iter().map(Bytes::len).max().unwrap_or(0),
+        ForwardBody::Read(Query::OptimisticRead(look)) => look.keys.iter().map(Bytes::len).max().unwrap_or(0),
         ForwardBody::Read(query) => key_of_query(query).map_or(0, Bytes::len),
     }
 }
@@ -106,7 +106,7 @@ pub fn slot_of_query(query: &Query) -> Option<u16> {
         Query::Wait(wait) if wait.database > 0 => Some(DATABASES_SLOT),
         Query::Leave { slot, .. } => Some(*slot),
         Query::Backup(backup) => Some(backup.slot),
-        Query::SecondLook(look) => look.slots.first().copied(),
+        Query::ValidateRead(look) => look.slots.first().copied(),
         query => key_of_query(query).map(|key| slot_of(key)),
     }
 }
@@ -122,7 +122,7 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         Query::Run(run) => run.keys.first(),
         Query::RunIn(run_in) => run_in.run.keys.first(),
         Query::Wait(wait) => wait.run.keys.first(),
-        Query::Look(look) => look.keys.first(),
+        Query::OptimisticRead(look) => look.keys.first(),
         Query::Scan { .. }
         | Query::ScanIn(_)
         | Query::Listing { .. }
@@ -133,11 +133,11 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Control(_)
         | Query::Timestamps { .. }
         | Query::TxnTimestamps { .. }
-        | Query::Hold(_)
+        | Query::LockSlots(_)
         | Query::Release(_)
         | Query::Decision(_)
-        | Query::Across(_)
-        | Query::SecondLook(_)
+        | Query::CrossShard(_)
+        | Query::ValidateRead(_)
         | Query::Leave { .. }
         | Query::Replicas { .. }
         | Query::KillScript

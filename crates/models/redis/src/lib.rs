@@ -43,15 +43,14 @@
 //! The index may also have stale entries: a plain SET reads nothing, so it leaves the entry of a deadline
 //! that it has overwritten. So the sweep checks the key's own deadline before it removes anything.
 
-pub mod across;
 pub mod apart;
 mod apply;
 pub mod backup;
 pub mod batches;
-pub mod census;
 mod changed_keys;
 mod collections;
 pub mod commands;
+pub mod cross_shard;
 mod databases;
 mod decimal;
 mod digest;
@@ -63,6 +62,7 @@ mod glob;
 mod home;
 mod integer;
 mod key_events;
+pub mod key_stats;
 mod keys;
 mod layout;
 mod query;

@@ -118,12 +118,12 @@ pub fn query_counting(
         Query::Ordered(_) | Query::RawBackup { .. } => Ok(Read::Answer(Answer::Nil)),
         // The leader answers these from what it keeps in memory.
         Query::Wait(_)
-        | Query::Hold(_)
+        | Query::LockSlots(_)
         | Query::Release(_)
         | Query::Decision(_)
-        | Query::Across(_)
-        | Query::Look(_)
-        | Query::SecondLook(_)
+        | Query::CrossShard(_)
+        | Query::OptimisticRead(_)
+        | Query::ValidateRead(_)
         | Query::Leave { .. }
         | Query::Replicas { .. }
         | Query::KillScript

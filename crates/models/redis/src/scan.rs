@@ -7,10 +7,10 @@ use quorate_proto::{Answer, ScanIn, ScanPosition, Tally};
 use quorate_storage::engine::{EngineError, Pairs, View};
 
 use super::{
-    census,
     databases::Databases,
     glob::{glob_match, match_rows},
     home::Home,
+    key_stats,
     layout::Spaces,
     times::ReadTime,
     txn::Txn,
@@ -36,7 +36,7 @@ pub(super) fn scan(
     }
     let counts_all =
         asked.count_only && asked.from.hash == 0 && asked.kind.is_none() && asked.pattern.is_none();
-    if counts_all && let Some(live) = census::live(view, spaces.sessions, home, slots, time)? {
+    if counts_all && let Some(live) = key_stats::live(view, spaces.sessions, home, slots, time)? {
         let page = Page {
             keys: Vec::new(),
             count: live.keys as u64,
@@ -44,7 +44,7 @@ pub(super) fn scan(
         };
         return Ok(page.into_answer(None));
     }
-    match census::sparse_rows(view, spaces.sessions, home, asked.from, asked.end_slot)? {
+    match key_stats::sparse_rows(view, spaces.sessions, home, asked.from, asked.end_slot)? {
         Some(rows) => page_of(view, rows, home, |_| time, asked),
         None => scan_home(view, home, |_| time, asked),
     }

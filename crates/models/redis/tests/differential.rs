@@ -181,7 +181,7 @@ impl Model {
             | Op::Ordered(_)
             | Op::Prepare(_)
             | Op::Finish(_)
-            | Op::Across(_)
+            | Op::CrossShard(_)
             | Op::Sets { .. }
             | Op::Decide(_)
             | Op::DecideAndPublish { .. }

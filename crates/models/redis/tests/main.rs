@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
-mod across;
-mod census;
 mod costs;
+mod cross_shard;
 mod differential;
 mod effects;
 mod key_events;
+mod key_stats;
 mod long_strings;
 mod model;
 mod ops;

@@ -10,7 +10,7 @@ use quorate_client::Command;
 use quorate_client::resp::Reply;
 use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
-use quorate_request::{DATABASES_SLOT, SLOTS, Whole};
+use quorate_request::{DATABASES_SLOT, SLOTS, Unsplittable};
 use quorate_store::kv::backup::slot_of_record;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -243,7 +243,7 @@ async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
     for database in apart.databases() {
         let (command, again) = (
             with(forget(DATABASES_SLOT), "DATABASE", Some(database)),
-            Whole::Database(database).slot(),
+            Unsplittable::Database(database).slot(),
         );
         while cluster.ask(&command).await? == Reply::Int(again.into()) {}
     }

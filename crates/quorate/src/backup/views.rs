@@ -2,7 +2,7 @@
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;
-use quorate_proto::{Moment, Wholes, decode_moment};
+use quorate_proto::{Moment, UnsplittableSet, decode_moment};
 use quorate_request::DATABASES_SLOT;
 
 use super::cluster::Cluster;
@@ -13,7 +13,7 @@ pub(super) struct View {
     pub(super) number: i64,
     pub(super) moment: Moment,
     /// The databases that had left the shard for shards of their own.
-    pub(super) apart: Wholes,
+    pub(super) apart: UnsplittableSet,
     /// The store that keeps it, if that is known. Otherwise it is looked for at the shard's leader.
     store: Option<i64>,
 }
@@ -36,7 +36,7 @@ impl View {
         Ok(Self {
             number: *number,
             moment,
-            apart: Wholes(apart),
+            apart: UnsplittableSet(apart),
             store,
         })
     }

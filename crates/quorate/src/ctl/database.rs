@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_request::Whole;
+use quorate_request::Unsplittable;
 use quorate_store::kv::{DATABASES, DATABASES_SLOT};
 use serde_json::{Map, Value, json};
 
@@ -26,7 +26,7 @@ pub(super) fn set_apart(target: &Target, database: u8, format: Format) -> Result
 }
 
 fn own_shard(shards: &[Row], database: u8) -> Option<&Row> {
-    let name = Whole::Database(database).to_string();
+    let name = Unsplittable::Database(database).to_string();
     shards.iter().find(|row| row.text("key-space") == name)
 }
 

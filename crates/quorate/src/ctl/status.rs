@@ -137,7 +137,7 @@ impl Seen {
     }
 
     fn data_shards(&self) -> usize {
-        let coordinator = quorate_request::Whole::Coordinator.to_string();
+        let coordinator = quorate_request::Unsplittable::Coordinator.to_string();
         self.shards
             .iter()
             .filter_map(rows::range)

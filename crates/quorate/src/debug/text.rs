@@ -360,7 +360,7 @@ fn op(of: &Op) -> String {
             let sets: Vec<String> = sets.iter().map(|set| op(&set.to_op())).collect();
             sets.join("; ")
         }
-        Op::Across(_) => "transaction".into(),
+        Op::CrossShard(_) => "transaction".into(),
         Op::Decide(decide) => match &decide.commits {
             Some((batch, _)) => format!("decide {batch}"),
             None => format!("forget {} decisions", decide.forgets.len()),

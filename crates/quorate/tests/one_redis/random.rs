@@ -7,7 +7,7 @@ mod beside;
 #[path = "../../../frontends/resp/tests/resp_parity_types/generator.rs"]
 #[allow(dead_code, reason = "other test programs use the rest")]
 mod generator;
-#[path = "../../../models/redis/tests/across/generator.rs"]
+#[path = "../../../models/redis/tests/cross_shard/generator.rs"]
 mod large;
 #[path = "../../../frontends/resp/tests/resp_parity_types/mix.rs"]
 mod mix;

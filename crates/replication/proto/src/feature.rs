@@ -62,7 +62,7 @@ pub enum Feature {
     /// A forwarded read that panics is answered with an error of its own.
     InternalErrors,
     /// Each worker has connections of its own. It holds between two stores that know it, also before the switch.
-    Strands,
+    WorkerLinks,
     /// A forced recovery names the databases that have left the shard. It holds between two stores that know it, also before
     /// the switch.
     RepairAfterChanges,
@@ -83,7 +83,7 @@ impl Feature {
     pub const fn of_key_space(space: OnDemand) -> Self {
         match space {
             OnDemand::Ordered(_) => Self::OrderedKeys,
-            OnDemand::Whole(_) => Self::CrossShard,
+            OnDemand::Unsplittable(_) => Self::CrossShard,
         }
     }
 
@@ -109,7 +109,7 @@ impl Feature {
             | Feature::LimitedReads => 8,
             Feature::OrderedKeys | Feature::FollowerReads | Feature::NamedGroups | Feature::ScriptReads => 9,
             Feature::CrossShard => 10,
-            Feature::LargeKeys | Feature::Sleep | Feature::Strands => 11,
+            Feature::LargeKeys | Feature::Sleep | Feature::WorkerLinks => 11,
             Feature::InternalErrors
             | Feature::RepairAfterChanges
             | Feature::ReplicaHealth

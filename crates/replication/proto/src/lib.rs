@@ -7,19 +7,20 @@
 //! Decoding borrows: every `Bytes` in a decoded value is a slice of the input, so whoever keeps one for long keeps the whole
 //! input alive and should copy it instead.
 
-mod across;
 mod answer;
 mod backup;
 mod clients;
+mod coalesced_heartbeat;
 mod codec;
 mod command;
 mod control;
 mod controller_answers;
+mod cross_shard;
 mod feature;
 mod heartbeat;
-mod holds;
 mod key_events;
 mod library;
+mod locks;
 mod membership;
 mod messages;
 mod node;
@@ -29,7 +30,6 @@ mod peer;
 mod placement;
 mod probes;
 mod pubsub;
-mod pulse;
 mod query;
 mod recovery;
 mod region;
@@ -44,12 +44,12 @@ mod sets;
 mod stored;
 mod users;
 
-pub use across::{Across, Decide, Work};
 pub use answer::{Answer, CommandError, ReadIndex};
 pub use backup::{BACKUP_MAGIC, BackupQuery, BackupStep, Content, Field, Moment, PAGE_ROWS_MAX, Record};
 pub use clients::{
     ClientFilter, ClientsMessage, ClientsQuery, HotKey, SAMPLED_ONE_IN, Seen, SlowCommand, Subject,
 };
+pub use coalesced_heartbeat::CoalescedHeartbeat;
 pub use codec::{DecodeError, DecodeProblem};
 pub use command::{COMMAND_VERSION, Command, feature_of, is_split};
 pub use control::{
@@ -60,17 +60,18 @@ pub use controller_answers::{
     decode_stores, encode_losses, encode_moves, encode_plan, encode_registered, encode_shards,
     encode_store_rows, encode_stores,
 };
+pub use cross_shard::{CrossShard, Decide, Work};
 pub use feature::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, RedisVersion};
 pub use heartbeat::{
     HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, Order, ShardHeartbeat, ShardRow,
     StopReport, StoreCounts, StoreHeartbeat, StoreRow, StoreState,
 };
-pub use holds::{
-    BatchId, FetchedRange, Finish, Held, Hold, HoldTicket, Look, LookMark, Looked, Prepare, PreparedAnswer,
-    Release, RowRange, SecondLook, TimedHeld, WatchedKey,
-};
 pub use key_events::KeyEvents;
 pub use library::{Library, LibraryFunction};
+pub use locks::{
+    BatchId, FetchedRange, Finish, LockSlots, LockToken, LockedSlots, OptimisticAnswer, OptimisticRead,
+    Prepare, PreparedAnswer, ReadVersion, Release, RowRange, TimedLockedSlots, ValidateRead, WatchedKey,
+};
 pub use membership::{Epoch, Manage, MemberRole, Membership, ShardInfo, ShardMember, SplitIds};
 pub use messages::{
     NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, encode_element, encode_pair,
@@ -87,9 +88,8 @@ pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};
 pub use pubsub::{
     KeyEventsSetting, PubSubMessage, Publication, Published, Receipt, ReceiptRequest, Topic, TopicKind,
 };
-pub use pulse::Pulse;
 pub use query::{Query, Rest, ScanIn, ScanPosition, Tally, Wait};
-pub use quorate_request::{COORDINATOR_SLOT, KeySpace, OnDemand, Whole, Wholes};
+pub use quorate_request::{COORDINATOR_SLOT, KeySpace, OnDemand, Unsplittable, UnsplittableSet};
 pub use recovery::{Left, LossRow, RECOVERY_STRIDE, RUNS_MAX, Recovery, SURVIVORS_MAX, Survivor};
 pub use region::{FirstRegion, Region};
 pub use registration::{

@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 use quorate_raft::ReplicaId;
-use quorate_request::{Address, Whole};
+use quorate_request::{Address, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
-use crate::holds::{Finish, Prepare};
+use crate::locks::{Finish, Prepare};
 use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
 use crate::sets::{self, Sets};
 use crate::{
-    Across, ControlCommand, Decide, Epoch, Expiry, Feature, ForwardBody, Publication, Query, Reply,
+    ControlCommand, CrossShard, Decide, Epoch, Expiry, Feature, ForwardBody, Publication, Query, Reply,
     SetCondition, SetExpiry,
 };
 
@@ -202,7 +202,7 @@ wire! {
         /// Writes or discards what a batch has prepared, if that is still there. Answers Ok.
         Finish(Box<Finish>) = 65,
         /// A transaction for the coordinator. It never goes into a log.
-        Across(Box<Across>) = 72,
+        CrossShard(Box<CrossShard>) = 72,
         /// Commits a batch, or forgets decisions. Answers Ok. Proposed by the coordinator only.
         Decide(Box<Decide>) = 73,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
@@ -355,11 +355,11 @@ impl Op {
             Op::Sets { .. } => Some(Feature::LargeKeys),
             Op::Ran(_) => Some(Feature::Queues),
             Op::Walked { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
-            Op::Prepare(_) | Op::Finish(_) | Op::Across(_) | Op::Decide(_) => Some(Feature::CrossShard),
+            Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Feature::MessageOrder),
             Op::Control(command) => command.feature(),
-            Op::Split(split) if Whole::at(split.border.slot()).is_some() => Some(Feature::CrossShard),
-            Op::SettleAt(address) if Whole::at(address.slot()).is_some() => Some(Feature::CrossShard),
+            Op::Split(split) if Unsplittable::at(split.border.slot()).is_some() => Some(Feature::CrossShard),
+            Op::SettleAt(address) if Unsplittable::at(address.slot()).is_some() => Some(Feature::CrossShard),
             Op::Split(split) => split.border.key_space().map(|_| Feature::OrderedKeys),
             Op::SettleAt(_) | Op::ForgetSessionsAt(_) => Some(Feature::OrderedKeys),
             _ => None,
@@ -408,7 +408,7 @@ impl Op {
             | Op::ForgetSessionsAt(_)
             | Op::Prepare(_)
             | Op::Finish(_)
-            | Op::Across(_)
+            | Op::CrossShard(_)
             | Op::Decide(_)
             | Op::DecideAndPublish { .. }
             | Op::Overdue(_)

@@ -9,8 +9,8 @@ use crate::clients::ClientsMessage;
 use crate::codec::{AtMost, Fixed, wire};
 use crate::relay::CircuitMessage;
 use crate::{
-    Answer, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage, Membership, Op, PubSubMessage, Pulse,
-    Query, Recovery, SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
+    Answer, CoalescedHeartbeat, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage, Membership, Op,
+    PubSubMessage, Query, Recovery, SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
 };
 
 wire! {
@@ -58,7 +58,7 @@ wire! {
         RecoverWithout {
             /// The recovery.
             recovery: Box<Recovery>,
-            /// The bits of the [`Wholes`](crate::Wholes) that have shards of their own.
+            /// The bits of the [`UnsplittableSet`](crate::UnsplittableSet) that have shards of their own.
             databases: u16,
         } = 140,
         /// The controller's leader tells the receiver to create its replica of a new key space.
@@ -79,7 +79,7 @@ wire! {
         /// About the connections of clients.
         Clients(Box<ClientsMessage>) = 20,
         /// Stands in for the heartbeats of shards that sleep.
-        Pulse(Pulse) = 110,
+        CoalescedHeartbeat(CoalescedHeartbeat) = 110,
         /// Of a connection between two stores through a third one. The transport takes it, so no store gets it.
         Circuit(Box<CircuitMessage>) = 160,
     }

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use quorate_request::Address;
 
 use crate::codec::{Fixed, wire};
-use crate::holds::{BatchId, Hold, Look, Release, SecondLook};
+use crate::locks::{BatchId, LockSlots, OptimisticRead, Release, ValidateRead};
 use crate::ordered::OrderedRead;
-use crate::{Across, BackupQuery, BackupStep, ControlQuery, Feature, Run, RunIn, Session};
+use crate::{BackupQuery, BackupStep, ControlQuery, CrossShard, Feature, Run, RunIn, Session};
 
 wire! {
     /// A read.
@@ -115,18 +115,18 @@ wire! {
             /// The page.
             page: Box<ScanIn>,
         } = 17,
-        /// Holds slots for a batch. Answers with a [`Held`](crate::Held), or Nil if the hold is broken.
-        Hold(Box<Hold>) = 64,
+        /// Holds slots for a batch. Answers with a [`LockedSlots`](crate::LockedSlots), or Nil if the hold is broken.
+        LockSlots(Box<LockSlots>) = 64,
         /// Ends a hold. Answers Ok, or Nil if it was broken.
         Release(Box<Release>) = 65,
         /// Asks a coordinator about a batch. Answers 1 if it is committed, 0 if it never will be, and otherwise Nil.
         Decision(BatchId) = 66,
-        /// Reads keys from one state. Answers with a [`Looked`](crate::Looked).
-        Look(Box<Look>) = 67,
+        /// Reads keys from one state. Answers with a [`OptimisticAnswer`](crate::OptimisticAnswer).
+        OptimisticRead(Box<OptimisticRead>) = 67,
         /// Answers Ok if slots are unchanged, and Nil if they may have changed.
-        SecondLook(Box<SecondLook>) = 68,
+        ValidateRead(Box<ValidateRead>) = 68,
         /// A transaction for the coordinator that only reads.
-        Across(Box<Across>) = 72,
+        CrossShard(Box<CrossShard>) = 72,
         /// Reads nothing, but confirms that the shard answers, for barriers. Answers Ok.
         Barrier = 7,
         /// Asks what a follower must apply before it serves the reads that it has now. Answers with a
@@ -206,12 +206,12 @@ impl Query {
             Query::Listing { .. } => Some(Feature::Corrections),
             Query::ReadIndex => Some(Feature::FollowerReads),
             Query::Backup(_) => Some(Feature::Backups),
-            Query::Hold(_)
+            Query::LockSlots(_)
             | Query::Release(_)
             | Query::Decision(_)
-            | Query::Across(_)
-            | Query::Look(_)
-            | Query::SecondLook(_) => Some(Feature::CrossShard),
+            | Query::CrossShard(_)
+            | Query::OptimisticRead(_)
+            | Query::ValidateRead(_) => Some(Feature::CrossShard),
             Query::Wait(_) | Query::Leave { .. } | Query::Replicas { .. } | Query::KillScript => {
                 Some(Feature::Queues)
             }

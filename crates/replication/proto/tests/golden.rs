@@ -399,9 +399,9 @@ fn health() {
 }
 
 #[test]
-fn pulses() {
+fn coalesced_heartbeats() {
     let asleep = Some((quorate_raft::Term(5), quorate_raft::Index(6)));
-    let pulse = PeerMessage::Pulse(Pulse {
+    let coalesced_heartbeat = PeerMessage::CoalescedHeartbeat(CoalescedHeartbeat {
         process: 1,
         worker: 2,
         number: 3,
@@ -410,8 +410,8 @@ fn pulses() {
             .into(),
     });
     check(
-        "pulse.hex",
-        &peer_cases([("pulse".to_owned(), pulse)].into_iter()),
+        "coalesced_heartbeat.hex",
+        &peer_cases([("coalesced_heartbeat".to_owned(), coalesced_heartbeat)].into_iter()),
         decode_peer,
     );
 }

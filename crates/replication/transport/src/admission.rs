@@ -141,7 +141,7 @@ mod tests {
             peer_address: String::new(),
             settings: String::new(),
             workers: 1,
-            strand: 0,
+            worker_link: 0,
         }
     }
 

@@ -133,7 +133,7 @@ pub enum PeerEvent<M = PeerMessage> {
         version: u16,
         /// What it [tells of its settings](crate::Peers::tell_settings).
         settings: String,
-        /// The store in between, if this is a [circuit](crate::Circuits). A circuit has no strands.
+        /// The store in between, if this is a [circuit](crate::Circuits). A circuit has no worker links.
         relay: Option<StoreId>,
     },
     /// The Raft channel to a store broke. Messages in flight may or may not have arrived. Follows an [`PeerEvent::Up`]

@@ -29,5 +29,5 @@ pub(crate) enum Close {
     #[error("this node has other settings to tell")]
     Outdated,
     #[error("on the connection of a worker: {0}")]
-    Strand(String),
+    WorkerLink(String),
 }

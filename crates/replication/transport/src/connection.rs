@@ -47,9 +47,9 @@ pub(crate) enum Phase {
     AwaitHello,
     /// The dialing side's hello was answered. Waits for its accept: then both sides know that both agree.
     AwaitAccept(Box<Hello>),
-    /// The dialing side has the other's hello and versions. It accepts once all strands rest.
-    AwaitStrands(Box<Hello>, (u16, u16)),
-    /// A strand on which both sides have said hello. It is not read until its channel is up.
+    /// The dialing side has the other's hello and versions. It accepts once all worker links rest.
+    AwaitWorkerLinks(Box<Hello>, (u16, u16)),
+    /// A worker link on which both sides have said hello. It is not read until its channel is up.
     Resting,
     /// Frames go both ways.
     Up {
@@ -74,10 +74,10 @@ pub(crate) struct Connection {
     /// The store that this side dialed; `None` if the other side dialed.
     pub(crate) dialed: Option<(StoreId, Channel)>,
     pub(crate) phase: Phase,
-    /// If it is a strand: the token of its channel, and its number.
-    pub(crate) strand_of: Option<(usize, u8)>,
-    /// If it is a channel that is not up yet: the strands that rest, by number.
-    pub(crate) strands: BTreeMap<u8, Box<Connection>>,
+    /// If it is a worker link: the token of its channel, and its number.
+    pub(crate) worker_link_of: Option<(usize, u8)>,
+    /// If it is a channel that is not up yet: the worker links that rest, by number.
+    pub(crate) worker_links: BTreeMap<u8, Box<Connection>>,
     pub(crate) inbox: Inbox,
     /// Long messages that are coming in.
     pub(crate) incoming: Incoming,
@@ -112,8 +112,8 @@ impl Connection {
             token,
             dialed,
             phase,
-            strand_of: None,
-            strands: BTreeMap::new(),
+            worker_link_of: None,
+            worker_links: BTreeMap::new(),
             inbox: Inbox::default(),
             incoming: Incoming::default(),
             outbox: Outbox::default(),

@@ -67,8 +67,8 @@ pub(crate) struct Hello {
     pub(crate) settings: String,
     /// How many workers the sender has.
     pub(crate) workers: u8,
-    /// The number of the [`Strand`](crate::Strand) that this connection is to be; 0 on a channel itself.
-    pub(crate) strand: u8,
+    /// The number of the [`WorkerLink`](crate::WorkerLink) that this connection is to be; 0 on a channel itself.
+    pub(crate) worker_link: u8,
 }
 
 /// Why one side refuses the other.
@@ -207,8 +207,8 @@ impl Hello {
         put_text(out, &self.http_address);
         put_text(out, &self.peer_address);
         put_text(out, &self.settings);
-        if (self.workers, self.strand) != (1, 0) {
-            out.put_slice(&[self.workers, self.strand]);
+        if (self.workers, self.worker_link) != (1, 0) {
+            out.put_slice(&[self.workers, self.worker_link]);
         }
     }
 
@@ -227,7 +227,7 @@ impl Hello {
             peer_address: get_appended_text(body)?,
             settings: get_appended_text(body)?,
             workers: body.try_get_u8().unwrap_or(1),
-            strand: body.try_get_u8().unwrap_or(0),
+            worker_link: body.try_get_u8().unwrap_or(0),
         })
     }
 }
@@ -327,7 +327,7 @@ mod tests {
             peer_address: "host:7".into(),
             settings: "tick_ms=8".into(),
             workers: 4,
-            strand: 3,
+            worker_link: 3,
         };
         let refusal = Refusal {
             code: RefusalCode::Incarnation,
@@ -381,7 +381,7 @@ mod tests {
         };
         hello.peer_address.clear();
         hello.settings.clear();
-        (hello.workers, hello.strand) = (1, 0);
+        (hello.workers, hello.worker_link) = (1, 0);
         let mut bytes = vec![];
         greeting.encode(&mut bytes);
         // Without the lengths of the last two texts.

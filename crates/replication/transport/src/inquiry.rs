@@ -79,7 +79,7 @@ pub fn inquire_with(
         peer_address: String::new(),
         settings: String::new(),
         workers: 1,
-        strand: 0,
+        worker_link: 0,
     };
     let mut bytes = vec![];
     let greeting = Greeting {

@@ -12,7 +12,7 @@
 //! Only a message whose [`Order`] asks for it waits for the long one. Peers of protocol version 1 get a long message in
 //! one frame.
 //!
-//! A node with several workers also has a [`Strand`] to each peer for each further worker, which drives it as [`Strands`].
+//! A node with several workers also has a [`WorkerLink`] to each peer for each further worker, which drives it as [`WorkerLinks`].
 //!
 //! While the link between two stores is cut, [`Circuits`] connects them through a third one.
 //!
@@ -39,7 +39,7 @@ mod peers;
 mod pieces;
 mod repeats;
 mod resolve;
-mod strands;
+mod worker_links;
 
 pub use api::{Channel, FRAME_BYTES_MAX_DEFAULT, PeerCodec, PeerConfig, PeerEvent, PeerStats};
 pub use circuits::{Circuits, DirectLinks};
@@ -48,4 +48,4 @@ pub use inquiry::{Inquiry, inquire, inquire_with};
 pub use order::Order;
 pub use peers::Peers;
 pub use resolve::{Resolve, SystemResolver};
-pub use strands::{Strand, StrandEvent, Strands};
+pub use worker_links::{WorkerLink, WorkerLinkEvent, WorkerLinks};

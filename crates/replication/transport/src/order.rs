@@ -41,7 +41,7 @@ pub(crate) fn order_of_peer(message: &PeerMessage) -> Order {
             Order::Behind(u64::MAX - 1)
         }
         // One that is overtaken counts as lost, which wakes shards.
-        PeerMessage::Pulse(_) => Order::Behind(u64::MAX - 2),
+        PeerMessage::CoalescedHeartbeat(_) => Order::Behind(u64::MAX - 2),
         PeerMessage::Circuit(message) => match message.body {
             CircuitBody::Data { order, .. } => order,
             _ => Order::Free,

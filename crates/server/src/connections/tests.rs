@@ -94,7 +94,7 @@ impl Node {
     fn process(&mut self, at: usize) {
         if let Some(connection) = self.connections.get(at) {
             let mut context = ClientContext {
-                shortcut: None,
+                fast_path: None,
                 node: &self.view,
                 wall_ms: 0,
                 requests: &mut self.requests,
@@ -155,7 +155,7 @@ impl Node {
                 .place_of(ClientSession::connection_of(request.id))
                 .unwrap();
             let mut context = ClientContext {
-                shortcut: None,
+                fast_path: None,
                 node: &self.view,
                 wall_ms: 0,
                 requests: &mut self.requests,
@@ -427,7 +427,7 @@ fn a_large_reply_is_written_a_slice_at_a_time() {
     const BYTES: usize = 20 << 20;
     let value = Bytes::from(vec![b'x'; BYTES]);
     let mut context = ClientContext {
-        shortcut: None,
+        fast_path: None,
         node: &node.view,
         wall_ms: 0,
         requests: &mut node.requests,

@@ -62,7 +62,7 @@ fn does_without(query: &ClientsQuery) -> bool {
 }
 
 impl Reactor {
-    /// Begins an errand of a session or a call of this worker.
+    /// Begins a pending action of a session or a call of this worker.
     pub(super) fn ask_about_clients(
         &mut self,
         id: RequestId,
@@ -100,7 +100,7 @@ impl Reactor {
         if self.client_lists.open.len() >= OPEN_MAX {
             // Its worker asks for the feeds soon in any case.
             if *query == ClientsQuery::Monitor {
-                return self.end_errand(id, |writer| writer.ok());
+                return self.end_pending_action(id, |writer| writer.ok());
             }
             let text = "ERR too many questions about the clients of all nodes are under way; try again";
             return self.end_question(id, Err(Fault::Refused.because(text)));
@@ -264,7 +264,7 @@ impl Reactor {
             return Ok(());
         };
         let Some(lines) = lines.filter(|lines| held + lines.len() <= BYTES_MAX) else {
-            return self.end_errand(question.id, |writer| {
+            return self.end_pending_action(question.id, |writer| {
                 writer.error(b"ERR the lists of clients are longer than 32 MiB; ask by TYPE or ID")
             });
         };
@@ -287,7 +287,7 @@ impl Reactor {
             ..
         } = question;
         let ClientsQuery::Survey(subject) = query else {
-            return self.end_errand(id, move |writer| reply_about_clients(&query, &lines, writer));
+            return self.end_pending_action(id, move |writer| reply_about_clients(&query, &lines, writer));
         };
         let view = self.view.view();
         if query == RESERVE_STOP && survey.allows_stop(view.store) {
@@ -310,7 +310,7 @@ impl Reactor {
                 worker.calls.surveyed(id, outcome.map(Done::Listed));
                 Ok(())
             }),
-            None => self.end_errand(id, move |writer| match outcome {
+            None => self.end_pending_action(id, move |writer| match outcome {
                 Ok(listed) => write_field(listed, writer),
                 Err(failed) => writer.error(failed.text.as_bytes()),
             }),

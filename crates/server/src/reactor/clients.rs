@@ -127,18 +127,18 @@ impl Reactor {
     pub(super) fn submit_requests(&mut self) -> Result<(), RunError> {
         loop {
             // A PUBLISH counts the subscriptions before it in its pipeline.
-            if self.exchange.has_errands() {
-                for errand in self.exchange.take_subscriptions() {
-                    self.run_errand(errand)?;
+            if self.exchange.has_pending_actions() {
+                for pending_action in self.exchange.take_subscriptions() {
+                    self.run_pending_action(pending_action)?;
                 }
             }
             self.exchange
                 .submit(&mut self.store, &mut self.connections, self.times)?;
-            if !self.exchange.has_errands() && !self.exchange.has_node_commands() {
+            if !self.exchange.has_pending_actions() && !self.exchange.has_node_commands() {
                 return Ok(());
             }
-            for errand in self.exchange.take_errands() {
-                self.run_errand(errand)?;
+            for pending_action in self.exchange.take_pending_actions() {
+                self.run_pending_action(pending_action)?;
             }
             for command in self.exchange.take_node_commands() {
                 self.run_node_command(&command)?;
@@ -170,7 +170,7 @@ impl Reactor {
                 })
             }
             Ok(Question::Status) => self.on_worker(0, move |first| first.gather_status(id, Vec::new())),
-            Err(text) => self.end_errand(id, |writer| RespValue::Error(text).write(writer)),
+            Err(text) => self.end_pending_action(id, |writer| RespValue::Error(text).write(writer)),
         }
     }
 
@@ -182,7 +182,7 @@ impl Reactor {
             return self.on_worker(next, move |next| next.gather_status(id, replicas));
         }
         replicas.sort_by_key(|replica| replica.shard);
-        self.end_errand(id, move |writer| node_command::status(&replicas).write(writer))
+        self.end_pending_action(id, move |writer| node_command::status(&replicas).write(writer))
     }
 
     /// Adds this worker's totals, and passes them to the next. The last one brings them to the session.
@@ -228,14 +228,14 @@ impl Reactor {
     }
 
     /// Replies to a command that the session has left to the node, on whichever worker the session is.
-    pub(super) fn end_errand(
+    pub(super) fn end_pending_action(
         &mut self,
         id: RequestId,
         write: impl FnOnce(&mut Writer<'_>) + Send + 'static,
     ) -> Result<(), RunError> {
         self.on_worker(self.worker_of(id), move |worker| {
             worker.complete(id, |session, context| {
-                session.complete_errand(id, write);
+                session.complete_pending_action(id, write);
                 session.process(context);
             });
             Ok(())

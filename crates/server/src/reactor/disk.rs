@@ -1,7 +1,6 @@
 //! Writes the log, and watches how much space the disks have left.
 
 use quorate_proto::Feature;
-use quorate_storage::engine::Engine as _;
 use quorate_store::{Effects, Input, LogToken, Store, StoreError, Times};
 
 use crate::clock::Every;

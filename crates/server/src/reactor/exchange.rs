@@ -2,7 +2,7 @@
 
 use quorate_proto::ForwardBody;
 use quorate_resp::client::{
-    ClientContext, ClientSession, Diagnosis, Errand, LatencyEvent, NodeCommand, NodeView,
+    ClientContext, ClientSession, Diagnosis, LatencyEvent, NodeCommand, NodeView, PendingAction,
 };
 use quorate_resp::latency::{Answered, Latencies, Throttle};
 use quorate_store::{ClientOutcome, ClientRequest, Effects, Input, RequestId, Store, StoreError, Times};
@@ -22,7 +22,7 @@ pub(super) struct Exchange {
     // Buffers that keep their allocations. They are empty between turns.
     requests: Vec<ClientRequest>,
     node_commands: Vec<NodeCommand>,
-    errands: Vec<Errand>,
+    pending_actions: Vec<PendingAction>,
     replies: Replies,
     queued: Vec<usize>,
 }
@@ -54,7 +54,7 @@ impl Exchange {
             wall_ms: times.wall_ms,
             requests: &mut self.requests,
             node_commands: &mut self.node_commands,
-            shortcut: Some(store),
+            fast_path: Some(store),
         };
         session.set_time(times.mono_us);
         work(session, &mut context);
@@ -62,8 +62,8 @@ impl Exchange {
             store.resume(read, bytes_max);
         }
         self.answered.take(session.answered());
-        if !session.errands().is_empty() {
-            self.errands.append(session.errands());
+        if !session.pending_actions().is_empty() {
+            self.pending_actions.append(session.pending_actions());
         }
     }
 
@@ -90,20 +90,21 @@ impl Exchange {
     /// Whether sessions have left anything that the store or the node has not been given yet.
     #[inline]
     pub(super) fn has_unsubmitted(&self) -> bool {
-        !self.requests.is_empty() || self.has_errands() || self.has_node_commands()
+        !self.requests.is_empty() || self.has_pending_actions() || self.has_node_commands()
     }
 
-    pub(super) fn has_errands(&self) -> bool {
-        !self.errands.is_empty()
+    pub(super) fn has_pending_actions(&self) -> bool {
+        !self.pending_actions.is_empty()
     }
 
-    pub(super) fn take_subscriptions(&mut self) -> Vec<Errand> {
-        let is_subscription = |errand: &mut Errand| matches!(errand, Errand::Subscription { .. });
-        self.errands.extract_if(.., is_subscription).collect()
+    pub(super) fn take_subscriptions(&mut self) -> Vec<PendingAction> {
+        let is_subscription =
+            |pending_action: &mut PendingAction| matches!(pending_action, PendingAction::Subscription { .. });
+        self.pending_actions.extract_if(.., is_subscription).collect()
     }
 
-    pub(super) fn take_errands(&mut self) -> Vec<Errand> {
-        std::mem::take(&mut self.errands)
+    pub(super) fn take_pending_actions(&mut self) -> Vec<PendingAction> {
+        std::mem::take(&mut self.pending_actions)
     }
 
     pub(super) fn has_node_commands(&self) -> bool {
@@ -163,7 +164,7 @@ impl Exchange {
         self.answered.free_buffer();
         self.postponed.shrink_to_fit();
         self.requests.shrink_to_fit();
-        self.errands.shrink_to_fit();
+        self.pending_actions.shrink_to_fit();
         self.replies.shrink_to_fit();
     }
 }

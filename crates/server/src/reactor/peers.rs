@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use mio::event::Event;
 use quorate_proto::{CLUSTER_VERSION_MIN, ClientsMessage, Outcome, PeerMessage, Response};
 use quorate_storage::StoreId;
-use quorate_storage::engine::Engine;
 use quorate_store::{BULK_ANSWER_BYTES_MIN, Input};
 use quorate_tls::node::NodeTls;
-use quorate_transport::{Channel, Circuits, PeerEvent, Peers, Strand};
+use quorate_transport::{Channel, Circuits, PeerEvent, Peers, WorkerLink};
 
 use super::Reactor;
 use super::settings::Comparison;
@@ -25,7 +24,7 @@ const FEED_PATIENCE_US: u64 = 1_000_000;
 /// waiting is closed, and many clients would lose their answers with it.
 const BULK_BYTES_WAITING_MAX: usize = 64 << 20;
 
-/// The connections to the other nodes. The first worker has them, and gives the others their strands.
+/// The connections to the other nodes. The first worker has them, and gives the others their worker links.
 pub(crate) struct Links {
     peers: Peers,
     circuits: Circuits,
@@ -39,8 +38,8 @@ pub(crate) struct Links {
     events: Vec<PeerEvent>,
     /// The events of new peers, which wait until their bindings are durable (P7). A peer that gets no answers sends little.
     unbound: BTreeMap<StoreId, Vec<PeerEvent>>,
-    /// The strands of each [`PeerEvent::Up`] that has waited there.
-    held_strands: BTreeMap<StoreId, VecDeque<Vec<Strand>>>,
+    /// The worker links of each [`PeerEvent::Up`] that has waited there.
+    held_worker_links: BTreeMap<StoreId, VecDeque<Vec<WorkerLink>>>,
     /// Responses with large values that wait until their peer has taken earlier ones, each with the time when its
     /// request expires.
     bulk_responses: Vec<(u64, StoreId, PeerMessage)>,
@@ -111,9 +110,9 @@ impl Reactor {
                     )?;
                     if let Some(link) = self.store.link(store) {
                         self.company.hand_out(
-                            links.take_strands(store),
+                            links.take_worker_links(store),
                             link,
-                            &mut self.strands,
+                            &mut self.worker_links,
                             self.times.mono_us,
                         );
                     }
@@ -205,7 +204,8 @@ impl Reactor {
             );
         } else if !self.store.effects().sends.is_empty() {
             let number = self.worker().number;
-            self.strands.send(number, self.store.effects().sends.drain(..));
+            self.worker_links
+                .send(number, self.store.effects().sends.drain(..));
         }
     }
 }
@@ -228,7 +228,7 @@ impl Links {
             direct_events: Vec::new(),
             events: Vec::new(),
             unbound: BTreeMap::new(),
-            held_strands: BTreeMap::new(),
+            held_worker_links: BTreeMap::new(),
             bulk_responses: Vec::new(),
         }
     }
@@ -236,10 +236,10 @@ impl Links {
     #[cold]
     fn hold(&mut self, store: StoreId, event: PeerEvent) {
         if matches!(event, PeerEvent::Up { relay: None, .. }) {
-            self.held_strands
+            self.held_worker_links
                 .entry(store)
                 .or_default()
-                .push_back(self.peers.take_strands());
+                .push_back(self.peers.take_worker_links());
         }
         self.unbound.entry(store).or_default().push(event);
     }
@@ -250,9 +250,12 @@ impl Links {
             .splice(..0, self.unbound.remove(&store).unwrap_or_default());
     }
 
-    fn take_strands(&mut self, store: StoreId) -> Vec<Strand> {
-        let held = self.held_strands.get_mut(&store).and_then(VecDeque::pop_front);
-        held.unwrap_or_else(|| self.peers.take_strands())
+    fn take_worker_links(&mut self, store: StoreId) -> Vec<WorkerLink> {
+        let held = self
+            .held_worker_links
+            .get_mut(&store)
+            .and_then(VecDeque::pop_front);
+        held.unwrap_or_else(|| self.peers.take_worker_links())
     }
 
     pub(super) fn peers(&self) -> &Peers {
@@ -385,7 +388,7 @@ impl Links {
                 | PeerMessage::PubSub(_)
                 | PeerMessage::FirstRegion(_)
                 | PeerMessage::Atomic(_)
-                | PeerMessage::Pulse(_)
+                | PeerMessage::CoalescedHeartbeat(_)
                 | PeerMessage::RecoverWithout { .. }
                 | PeerMessage::Circuit(_)
                 | PeerMessage::Recover(_) => send(Channel::Raft),

@@ -12,7 +12,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_storage::engine::Engine;
 use quorate_store::{Input, StoreError};
 
 use super::Reactor;

@@ -1,24 +1,27 @@
 //! Brings invalidations to the clients that track keys.
 
 use bytes::Bytes;
-use quorate_resp::client::{ClientContext, ClientSession, Invalidation, Redirect, TrackingErrand};
+use quorate_resp::client::{ClientContext, ClientSession, Invalidation, Redirect, TrackingPendingAction};
 use quorate_store::{Input, RequestId};
 
 use super::Reactor;
 use crate::run::RunError;
 
 impl Reactor {
-    pub(super) fn run_tracking_errand(&mut self, errand: TrackingErrand) -> Result<(), RunError> {
-        match errand {
-            TrackingErrand::Find { id, client } => {
+    pub(super) fn run_tracking_pending_action(
+        &mut self,
+        pending_action: TrackingPendingAction,
+    ) -> Result<(), RunError> {
+        match pending_action {
+            TrackingPendingAction::Find { id, client } => {
                 self.on_worker(0, move |first| first.find_target(id, client))
             }
-            TrackingErrand::Begin { id, wants_all } => {
+            TrackingPendingAction::Begin { id, wants_all } => {
                 self.trackers.add(ClientSession::connection_of(id), wants_all);
                 self.store.handle(self.times, Input::Tracking(true))?;
                 self.confirm(id)
             }
-            TrackingErrand::Read { connection, keys } => {
+            TrackingPendingAction::Read { connection, keys } => {
                 for key in keys {
                     if let Some(largest) = self.trackers.read(connection, &key) {
                         self.invalidate(largest, None);
@@ -26,7 +29,7 @@ impl Reactor {
                 }
                 Ok(())
             }
-            TrackingErrand::Pass {
+            TrackingPendingAction::Pass {
                 connection,
                 to,
                 invalidation,
@@ -36,7 +39,7 @@ impl Reactor {
                     worker.pass_invalidation(connection, to, &invalidation)
                 })
             }
-            TrackingErrand::End { connection } => self.end_tracking(connection),
+            TrackingPendingAction::End { connection } => self.end_tracking(connection),
         }
     }
 
@@ -45,7 +48,7 @@ impl Reactor {
         let place = self.connections.place_of_number(client);
         match place.and_then(|at| self.connections.get(at)?.session.as_target()) {
             Some(Redirect { connection, .. }) => {
-                self.run_tracking_errand(TrackingErrand::Read { connection, keys })
+                self.run_tracking_pending_action(TrackingPendingAction::Read { connection, keys })
             }
             None => Ok(()),
         }

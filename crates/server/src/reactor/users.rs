@@ -1,10 +1,10 @@
-//! Keeps the sessions to the store's users, and runs their errands.
+//! Keeps the sessions to the store's users, and runs their pending actions.
 
 use std::sync::Arc;
 
 use quorate_acl::SlowHash;
 use quorate_proto::Feature;
-use quorate_resp::client::{ClientSession, Errand, Refusal, describe_audience};
+use quorate_resp::client::{ClientSession, PendingAction, Refusal, describe_audience};
 use quorate_store::{Input, RequestId, Standing};
 
 use super::Reactor;
@@ -58,20 +58,20 @@ impl Reactor {
     }
 
     /// Does what a session has asked for.
-    pub(super) fn run_errand(&mut self, errand: Errand) -> Result<(), RunError> {
+    pub(super) fn run_pending_action(&mut self, pending_action: PendingAction) -> Result<(), RunError> {
         let (now_us, wall_ms) = (self.times.mono_us, self.times.wall_ms);
-        match errand {
+        match pending_action {
             // The list of refusals is the whole node's.
-            Errand::ResetLog | Errand::Log { .. } if !self.worker().is_first() => {
-                self.ask(0, |first| first.run_errand(errand))
+            PendingAction::ResetLog | PendingAction::Log { .. } if !self.worker().is_first() => {
+                self.ask(0, |first| first.run_pending_action(pending_action))
             }
-            Errand::Login {
+            PendingAction::Login {
                 id,
                 host,
                 user,
                 password,
             } => self.check_password(id, host, (user, password))?,
-            Errand::Change { id, change, by } => {
+            PendingAction::Change { id, change, by } => {
                 let deadline_us = now_us + u64::from(self.config.request_timeout_ms) * 1000;
                 self.users.begin_change(Wish {
                     change,
@@ -80,36 +80,36 @@ impl Reactor {
                     by,
                 });
             }
-            Errand::Refused { refusal, peer } => self.note_refusal(refusal, peer)?,
-            Errand::ResetLog => self.users.forget_refusals(),
-            Errand::Log { id, most } => {
+            PendingAction::Refused { refusal, peer } => self.note_refusal(refusal, peer)?,
+            PendingAction::ResetLog => self.users.forget_refusals(),
+            PendingAction::Log { id, most } => {
                 let refusals = self.users.refusals().clone();
-                self.end_errand(id, move |writer| refusals.write(most, wall_ms, writer))?;
+                self.end_pending_action(id, move |writer| refusals.write(most, wall_ms, writer))?;
             }
-            Errand::Clients {
+            PendingAction::Clients {
                 id,
                 query,
                 is_for_all_nodes,
             } => self.ask_about_clients(id, query, is_for_all_nodes)?,
-            Errand::Totals { id } => {
+            PendingAction::Totals { id } => {
                 self.on_worker(0, move |first| first.gather_totals(id, &Default::default()))?
             }
-            Errand::Subscription {
+            PendingAction::Subscription {
                 connection,
                 topic,
                 is_on,
             } => self.subscribe(connection, topic, is_on)?,
-            Errand::Audience { id, args } => {
+            PendingAction::Audience { id, args } => {
                 let audience = Arc::clone(self.store.audience());
-                self.end_errand(id, move |writer| describe_audience(&audience, &args, writer))?;
+                self.end_pending_action(id, move |writer| describe_audience(&audience, &args, writer))?;
             }
-            Errand::KeyEvents { id, events } => {
+            PendingAction::KeyEvents { id, events } => {
                 self.store.handle(self.times, Input::KeyEvents(events))?;
                 self.view.update_routes(&self.store);
                 self.confirm(id)?;
             }
-            Errand::Confirm { id } => self.confirm(id)?,
-            Errand::Tracking(errand) => self.run_tracking_errand(errand)?,
+            PendingAction::Confirm { id } => self.confirm(id)?,
+            PendingAction::Tracking(pending_action) => self.run_tracking_pending_action(pending_action)?,
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_store::{Worker, WorkerMessage};
-use quorate_transport::{Strand, Strands};
+use quorate_transport::{WorkerLink, WorkerLinks};
 
 use super::{Parts, Reactor};
 use crate::clock;
@@ -28,7 +28,7 @@ pub(crate) enum Letter {
     Store(WorkerMessage),
     Task(Task),
     /// With its link. It is no task, because it must be there before the store's first message for it is sent.
-    Strand(Strand, u64),
+    WorkerLink(WorkerLink, u64),
 }
 
 /// A worker's end of the queues.
@@ -63,12 +63,18 @@ impl Company {
         self.post.assign(own, most)
     }
 
-    /// Gives each strand of a new link to the worker that reads it. `own` are those of this one.
-    pub(super) fn hand_out(&mut self, strands: Vec<Strand>, link: u64, own: &mut Strands, now_us: u64) {
-        for strand in strands {
-            match strand.number() % self.worker.count {
-                worker if worker == self.worker.number => own.adopt(strand, link, now_us),
-                worker => self.asked.push((worker, Letter::Strand(strand, link))),
+    /// Gives each worker link of a new link to the worker that reads it. `own` are those of this one.
+    pub(super) fn hand_out(
+        &mut self,
+        worker_links: Vec<WorkerLink>,
+        link: u64,
+        own: &mut WorkerLinks,
+        now_us: u64,
+    ) {
+        for worker_link in worker_links {
+            match worker_link.number() % self.worker.count {
+                worker if worker == self.worker.number => own.adopt(worker_link, link, now_us),
+                worker => self.asked.push((worker, Letter::WorkerLink(worker_link, link))),
             }
         }
     }
@@ -140,13 +146,13 @@ impl Reactor {
         self.company.worker
     }
 
-    /// The others hear of a failure before this one waits for its log's and engine's threads. Its strands stay open
+    /// The others hear of a failure before this one waits for its log's and engine's threads. Its worker links stay open
     /// until the first worker has ended: with one of them, a peer would close all.
-    fn run_or_end_all(mut self) -> Result<Strands, RunError> {
+    fn run_or_end_all(mut self) -> Result<WorkerLinks, RunError> {
         let mut alarm = Alarm(Some(Arc::clone(&self.company.post)));
         self.run()?;
         alarm.0 = None;
-        Ok(self.strands)
+        Ok(self.worker_links)
     }
 
     /// Has another worker do something.
@@ -213,7 +219,9 @@ impl Reactor {
             match letter {
                 Letter::Store(message) => self.store.receive(self.times, message)?,
                 Letter::Task(task) => company.tasks.push(task),
-                Letter::Strand(strand, link) => self.strands.adopt(strand, link, self.times.mono_us),
+                Letter::WorkerLink(worker_link, link) => {
+                    self.worker_links.adopt(worker_link, link, self.times.mono_us)
+                }
             }
         }
         self.update_view();

@@ -65,7 +65,7 @@ fn pass_mail(from: &mut Store, to: &mut Store) {
 pub(crate) fn send_late() {
     let up = Input::PeerUp {
         store: PEER,
-        version: Feature::Strands.since() - 1,
+        version: Feature::WorkerLinks.since() - 1,
         timing: None,
     };
     for reconnects in [false, true] {
@@ -89,9 +89,9 @@ pub(crate) fn send_late() {
     }
 }
 
-/// K3. A question comes on a strand that the second worker or another reads. The connection is replaced before it is
+/// K3. A question comes on a worker link that the second worker or another reads. The connection is replaced before it is
 /// read, before the second worker has it, before that has sent its answer, or never.
-pub(crate) fn use_an_old_strand() {
+pub(crate) fn use_an_old_worker_link() {
     let up = Input::PeerUp {
         store: PEER,
         version: CLUSTER_VERSION_MAX,
@@ -102,7 +102,7 @@ pub(crate) fn use_an_old_strand() {
         first.handle(TIMES, up.clone()).unwrap();
         pass_mail(&mut first, &mut second);
         let message = PeerMessage::ShardQuery { shard: ShardId(1) };
-        let question = Input::Strand {
+        let question = Input::WorkerLink {
             from: PEER,
             link: first.link(PEER).unwrap(),
             number,
@@ -128,14 +128,14 @@ pub(crate) fn use_an_old_strand() {
         let is_answered = sent.any(|(_, message)| matches!(message, PeerMessage::ShardInfo(_)));
         assert!(
             is_answered == (replaced_at == 2),
-            "a strand ends with its connection: {number}, {replaced_at}"
+            "a worker link ends with its connection: {number}, {replaced_at}"
         );
     }
 }
 
 #[test]
-fn nothing_passes_from_the_strands_of_one_connection_to_the_next() {
-    use_an_old_strand();
+fn nothing_passes_from_the_worker_links_of_one_connection_to_the_next() {
+    use_an_old_worker_link();
 }
 
 #[test]

@@ -10,7 +10,7 @@ use quorate_storage::engine::EngineError;
 
 use super::state::Control;
 use crate::host::Host;
-use crate::host::errands::Purpose;
+use crate::host::pending_actions::Purpose;
 use crate::model::rsm::CONTROLLER;
 use crate::records::atomic;
 use crate::shards::Shards;
@@ -33,7 +33,7 @@ impl Control {
                     is_on: self.is_atomic(),
                     is_default: true,
                 };
-                host.errands.ask_controller(command, Purpose::Record);
+                host.pending_actions.ask_controller(command, Purpose::Record);
             }
             None => {}
         }

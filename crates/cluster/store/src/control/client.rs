@@ -15,7 +15,7 @@ use quorate_proto::{
 use crate::api::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode, Target};
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::errands::Purpose;
+use crate::host::pending_actions::Purpose;
 use crate::io::Registration;
 use crate::model::rsm::CONTROLLER;
 use crate::requests::own_sessions::OwnSessions;
@@ -158,7 +158,8 @@ impl ControllerClient {
             roles: of.roles,
         };
         let command = ControlCommand::Register(record);
-        host.errands.ask_controller(command, Purpose::Registration);
+        host.pending_actions
+            .ask_controller(command, Purpose::Registration);
     }
 
     /// Handles the answer to a registration.

@@ -12,17 +12,17 @@
 
 use quorate_proto::{
     Feature, HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX,
-    ShardHeartbeat, StoreHeartbeat, Survivor, Wholes,
+    ShardHeartbeat, StoreHeartbeat, Survivor, UnsplittableSet,
 };
 use quorate_storage::StoreId;
 
 use super::sent::SentHeartbeat;
 use super::state::Control;
 use crate::host::Host;
-use crate::host::errands::Instruction;
+use crate::host::pending_actions::Instruction;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::rsm::{CONTROLLER, Leadership};
-use crate::model::wholes;
+use crate::model::unsplittables;
 use crate::repair::recovery::{reports_after_ms, survivors};
 use crate::replica::Replica;
 use crate::replica::members::members_of;
@@ -146,7 +146,7 @@ impl Control {
         self.heartbeats.seq += 1;
         let seq = self.heartbeats.seq;
         let health = host.health_status();
-        let replicas = host.roster().lock().len() as u32;
+        let replicas = host.registry().lock().len() as u32;
         let beat = Heartbeat {
             seq,
             store: StoreHeartbeat {
@@ -204,7 +204,7 @@ impl Control {
         }
         self.led.acknowledge(&sent.shards);
         let orders = answer.orders.into_iter().take(ORDERS_MAX);
-        orders.for_each(|order| host.errands.instruct(Instruction::Order(order)));
+        orders.for_each(|order| host.pending_actions.instruct(Instruction::Order(order)));
         if has_more {
             self.send_heartbeat(host, shards, times, false);
         }
@@ -285,18 +285,20 @@ impl Control {
         };
         for first in self.machine.first_regions(leadership, store) {
             if store == host.id() {
-                host.errands.instruct(Instruction::FirstRegion(Box::new(first)));
+                host.pending_actions
+                    .instruct(Instruction::FirstRegion(Box::new(first)));
             } else {
                 host.send((store, PeerMessage::FirstRegion(Box::new(first))));
             }
         }
         for recovery in self.machine.recoveries(leadership, store) {
-            let apart = wholes::taken_from(&recovery.span, self.machine.own_shards(leadership));
+            let apart = unsplittables::taken_from(&recovery.span, self.machine.own_shards(leadership));
             let knows_of_them = host.peers.version(store) >= Some(Feature::RepairAfterChanges.since());
             let recovery = Box::new(recovery);
             if store == host.id() {
-                host.errands.instruct(Instruction::Recover(recovery, apart));
-            } else if apart != Wholes::NONE && knows_of_them {
+                host.pending_actions
+                    .instruct(Instruction::Recover(recovery, apart));
+            } else if apart != UnsplittableSet::NONE && knows_of_them {
                 let databases = apart.0;
                 host.send((store, PeerMessage::RecoverWithout { recovery, databases }));
             } else {

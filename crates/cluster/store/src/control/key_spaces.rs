@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_proto::{ControlCommand, Feature, OnDemand};
 
 use crate::host::Host;
-use crate::host::errands::Purpose;
+use crate::host::pending_actions::Purpose;
 use crate::shards::Shards;
 
 /// Ticks between an answer and the next command. The controller refuses until it has heard of the cluster.
@@ -31,7 +31,8 @@ impl WantedKeySpaces {
                     space,
                     stores: Vec::new(),
                 };
-                host.errands.ask_controller(command, Purpose::KeySpace(space));
+                host.pending_actions
+                    .ask_controller(command, Purpose::KeySpace(space));
             }
         }
     }

@@ -8,7 +8,7 @@ use super::heartbeats::leadership;
 use super::state::Control;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::errands::Purpose;
+use crate::host::pending_actions::Purpose;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::membership::manage::manage;
 use crate::model::rsm::Leadership;
@@ -45,7 +45,7 @@ impl Control {
         if let Some(leadership) = leadership(shards, times) {
             let due: Vec<ControlCommand> = self.machine.commands_due(leadership);
             for command in due.into_iter().take(RECORDS_MAX) {
-                host.errands.ask_controller(command, Purpose::Record);
+                host.pending_actions.ask_controller(command, Purpose::Record);
             }
         }
     }

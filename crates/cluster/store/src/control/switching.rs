@@ -7,7 +7,7 @@ use super::heartbeats::leadership;
 use super::state::Control;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::errands::Purpose;
+use crate::host::pending_actions::Purpose;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::rsm::CONTROLLER;
 use crate::shards::Shards;
@@ -53,7 +53,7 @@ impl Control {
             self.machine.version_switch(&|store| version_of(host, store))
         };
         if let Some(command) = command {
-            host.errands.ask_controller(command, Purpose::Record);
+            host.pending_actions.ask_controller(command, Purpose::Record);
         }
     }
 }

@@ -5,7 +5,7 @@
 //! | `process` | the store's identity, and the time in ticks |
 //! | `peers` | the connections to other stores |
 //! | `turn` | the replicas and log records that wait for the end of the turn |
-//! | `errands` | work that one part leaves for another |
+//! | `pending_actions` | work that one part leaves for another |
 //! | `jobs` | work for other threads |
 //! | `durability` | steps that wait until something is durable |
 //! | `spaces` | fresh spaces, and the removal of data that nothing refers to |
@@ -13,11 +13,11 @@
 //! | `post` | the way by which a model reaches other stores |
 
 pub(crate) mod durability;
-pub(crate) mod errands;
 pub(crate) mod health;
 mod jobs;
 mod panics;
 mod peers;
+pub(crate) mod pending_actions;
 mod post;
 pub(crate) mod process;
 pub(crate) mod spaces;
@@ -34,9 +34,9 @@ use quorate_storage::log::LogOp;
 use quorate_storage::{ShardId, StoreId};
 
 use self::durability::{Durability, Next};
-use self::errands::{Errands, RequestEvent};
 use self::health::Health;
 use self::peers::PeerTable;
+use self::pending_actions::{PendingActions, RequestEvent};
 use self::process::Process;
 use self::spaces::SpaceList;
 use self::turn::Turn;
@@ -55,7 +55,7 @@ use crate::shared::Shared;
 use crate::time::Times;
 use crate::workers::division::{FIRST_WORKER, Worker, is_relayed};
 use crate::workers::notes::Note;
-use crate::workers::roster::Roster;
+use crate::workers::registry::Registry;
 use crate::workers::team::Team;
 
 /// Its parts keep their fields to themselves. Only the options, the counters and the effects are plain data.
@@ -64,7 +64,7 @@ pub(crate) struct Host {
     pub(crate) team: Team,
     pub(crate) turn: Turn,
     pub(crate) allowance: Allowance,
-    pub(crate) errands: Errands,
+    pub(crate) pending_actions: PendingActions,
     pub(crate) options: StoreOptions,
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) peers: PeerTable,
@@ -97,7 +97,7 @@ impl Host {
             team,
             options,
             engine,
-            errands: Errands::default(),
+            pending_actions: PendingActions::default(),
             peers: PeerTable::default(),
             health: Health::default(),
             deadlines: Deadlines::default(),
@@ -117,8 +117,8 @@ impl Host {
         self.process.ticks()
     }
 
-    pub(crate) fn roster(&self) -> &Shared<Roster> {
-        &self.team.common().roster
+    pub(crate) fn registry(&self) -> &Shared<Registry> {
+        &self.team.common().registry
     }
 
     pub(crate) fn routes_version(&self) -> u64 {
@@ -147,7 +147,7 @@ impl Host {
     }
 
     pub(crate) fn send(&mut self, (to, message): (StoreId, PeerMessage)) {
-        if self.worker().is_first() || self.peers.has_strands(to) && !is_relayed(&message) {
+        if self.worker().is_first() || self.peers.has_worker_links(to) && !is_relayed(&message) {
             self.out.sends.push((to, message));
         } else if let Some(link) = self.peers.link(to) {
             self.team.tell(FIRST_WORKER, Note::Send { to, link, message });
@@ -208,7 +208,7 @@ impl Host {
     }
 
     pub(crate) fn free_buffers(&mut self) {
-        self.errands.free_buffers();
+        self.pending_actions.free_buffers();
         self.out.sends.shrink_to_fit();
         self.out.replies.shrink_to_fit();
         self.team.mail().shrink_to_fit();
@@ -240,14 +240,14 @@ impl Host {
                 self.pass(store, PeerMessage::Response(Response { id, outcome }));
             }
             waiter => self
-                .errands
+                .pending_actions
                 .tell_requests(RequestEvent::AttemptEnded(waiter, outcome)),
         }
     }
 
     /// Ends a client's request that a leader here had taken.
     pub(crate) fn finish(&mut self, ticket: Ticket, outcome: ClientOutcome) {
-        self.errands
+        self.pending_actions
             .tell_requests(RequestEvent::Finished(ticket, outcome));
     }
 

@@ -79,9 +79,9 @@ impl PeerTable {
     }
 
     /// Whether a peer is connected, and each worker has a connection of its own to it.
-    pub(crate) fn has_strands(&self, store: StoreId) -> bool {
+    pub(crate) fn has_worker_links(&self, store: StoreId) -> bool {
         let link = self.up.get(&store);
-        link.is_some_and(|link| link.path == Path::Direct && link.version >= Feature::Strands.since())
+        link.is_some_and(|link| link.path == Path::Direct && link.version >= Feature::WorkerLinks.since())
     }
 
     /// The protocol version of a peer's connection; `None` if it is not connected.

@@ -3,7 +3,7 @@
 //! Each of its stores writes the same empty state, as for the new shard of a split (P4). A store that misses the instruction
 //! gets its replica from the leader, by a snapshot. The instruction may come again at any later time.
 
-use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals, Wholes};
+use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals, UnsplittableSet};
 use quorate_raft::ConfState;
 
 use super::split::take_birth;
@@ -23,10 +23,11 @@ pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) 
         return Ok(());
     };
     let (shard, replica, span) = (first.shard, first.members[nth].0, first.space.span());
-    let roster = host.roster().clone();
-    let mut roster = roster.lock();
+    let registry = host.registry().clone();
+    let mut registry = registry.lock();
     // A replica that began a second time would have forgotten its votes and entries.
-    let has_begun = roster.knows(shard) || roster.was_here(shard, replica) || !roster.is_free(shard, &span);
+    let has_begun =
+        registry.knows(shard) || registry.was_here(shard, replica) || !registry.is_free(shard, &span);
     let is_outdated = shards.reported(shard).is_some_and(|info| info.epoch != EPOCH);
     if has_begun || is_outdated || host.is_stopping() {
         return Ok(());
@@ -47,7 +48,7 @@ pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) 
         sessions: space,
         is_shared: false,
         is_new: true,
-        given_away: Wholes::NONE,
+        given_away: UnsplittableSet::NONE,
     };
     let applied = Applied {
         index: FIRST.0,
@@ -56,8 +57,8 @@ pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) 
     };
     let records = [descriptor.record(), applied.record(shard)];
     let batch = host.write(records.map(|(key, value)| (key, Some(value))).into())?;
-    roster.written(&descriptor);
-    drop(roster);
+    registry.written(&descriptor);
+    drop(registry);
     host.counters.replicas_created += 1;
     let birth = Birth {
         descriptor,

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    Epoch, Membership, Outcome, RaftEnvelope, SessionTotals, ShardInfo, UnknownReason, Wholes,
+    Epoch, Membership, Outcome, RaftEnvelope, SessionTotals, ShardInfo, UnknownReason, UnsplittableSet,
 };
 use quorate_raft::{ConfState, HardState, Index, MessageBody, ReplicaId, Term};
 use quorate_request::Span;
@@ -32,7 +32,7 @@ use crate::replica::Replica;
 use crate::replica::consensus::new_core;
 use crate::replica::stage::Stage;
 use crate::shards::Shards;
-use crate::workers::roster::Roster;
+use crate::workers::registry::Registry;
 
 /// The most shards that [`UnknownShards`] remembers.
 const CANDIDATES_MAX: usize = 10_000;
@@ -55,13 +55,13 @@ impl UnknownShards {
         envelope: &RaftEnvelope,
     ) -> Result<(), StoreError> {
         let (shard, to) = (envelope.shard, envelope.message.to);
-        let roster = host.roster().clone();
-        let mut roster = roster.lock();
-        if roster.is_removed(shard, to) {
+        let registry = host.registry().clone();
+        let mut registry = registry.lock();
+        if registry.is_removed(shard, to) {
             shards.tell(host, from, shard);
             return Ok(());
         }
-        let must_wait = roster.is_being_born(shard) || host.durability.is_erasing(shard);
+        let must_wait = registry.is_being_born(shard) || host.durability.is_erasing(shard);
         if must_wait || host.is_stopping() {
             return Ok(());
         }
@@ -72,7 +72,7 @@ impl UnknownShards {
             create(
                 host,
                 shards,
-                &mut roster,
+                &mut registry,
                 shard,
                 to,
                 (envelope.message.from, from),
@@ -116,14 +116,14 @@ pub(crate) fn misdirected(
         // The replica here is no member any more: a store gets a new replica of a shard only after the old one was
         // removed.
         let info = replica.info().unwrap_or_else(|| nothing_known(shard));
-        host.errands.remove_replica(shard, info);
+        host.pending_actions.remove_replica(shard, info);
     }
 }
 
 fn create(
     host: &mut Host,
     shards: &mut Shards,
-    roster: &mut Roster,
+    registry: &mut Registry,
     shard: ShardId,
     own: ReplicaId,
     leader: (ReplicaId, StoreId),
@@ -144,16 +144,16 @@ fn create(
         sessions: space,
         is_shared: false,
         is_new: false,
-        given_away: Wholes::NONE,
+        given_away: UnsplittableSet::NONE,
     };
     let applied = Applied::default();
     let records = [descriptor.record(), applied.record(shard)];
     let records = records.into_iter().map(|(key, value)| (key, Some(value)));
     // P3: an orphan has lost what it acknowledged, so it must not vote until it has caught up.
-    let lost_term = roster.orphans_term(shard, own);
+    let lost_term = registry.orphans_term(shard, own);
     let mark = lost_term.map(|term| mark_record(shard, Some(term)));
     let batch = host.write(records.chain(mark).collect())?;
-    roster.written(&descriptor);
+    registry.written(&descriptor);
     let state = HardState {
         term: lost_term.unwrap_or_default(),
         ..HardState::default()
@@ -202,10 +202,10 @@ pub(crate) fn remove(
     at: usize,
     info: ShardInfo,
 ) -> Result<(), StoreError> {
-    let roster = host.roster().clone();
-    let mut roster = roster.lock();
+    let registry = host.registry().clone();
+    let mut registry = registry.lock();
     // K2: the engine has another state of it than this worker knows. It is told again within a second.
-    if roster.is_being_born(shards[at].descriptor().shard) {
+    if registry.is_being_born(shards[at].descriptor().shard) {
         return Ok(());
     }
     end_all(host, shards, at);
@@ -220,7 +220,7 @@ pub(crate) fn remove(
         Forced::removed(shard),
     ];
     // A new engine may have brought back an earlier replica than the last one that was removed.
-    let newest = roster.remove(shard, own);
+    let newest = registry.remove(shard, own);
     let tombstone = Tombstone {
         replica: newest,
         info: info.clone(),

@@ -1,6 +1,6 @@
 //! Changes the members of a shard, on its leader (rules M). `steps` decides what comes next.
 
-use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, Whole, encode_membership};
+use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, Unsplittable, encode_membership};
 use quorate_raft::{
     ConfChange, ConfChangeKind, ConfChangeSingle, ProgressState, ReplicaId, StepError, Storage as _,
 };
@@ -66,7 +66,7 @@ pub(crate) fn manage(
         }
         Manage::SplitAt(border)
             if border == descriptor.span.start()
-                || descriptor.gave_away(|| Whole::at(border.slot())).is_some() =>
+                || descriptor.gave_away(|| Unsplittable::at(border.slot())).is_some() =>
         {
             host.answer(write.waiter, Outcome::Done(Answer::Ok));
             return Ok(());

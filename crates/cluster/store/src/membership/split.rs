@@ -19,12 +19,14 @@
 //! The new shard's replicas take part once their first state is durable (P4). The one on the leader's store campaigns
 //! at once. Requests for its slots wait until it leads.
 //!
-//! A split at the address of a [`Whole`] key space gives that a shard of its own, if it is empty. The range stays, and the new
+//! A split at the address of a [`Unsplittable`] key space gives that a shard of its own, if it is empty. The range stays, and the new
 //! shard gets a copy of the session table.
 
 use quorate_model_common::Space;
 use quorate_proto::ordered::KEY_BYTES_MAX;
-use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split, Whole, Wholes};
+use quorate_proto::{
+    Answer, Command, CommandError, Epoch, Op, Outcome, Split, Unsplittable, UnsplittableSet,
+};
 use quorate_raft::{ConfState, HardState, Payload, ReplicaId, Role};
 use quorate_request::Span;
 use quorate_storage::engine::WriteBatch;
@@ -33,7 +35,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::{prepared, wholes};
+use crate::model::{prepared, unsplittables};
 use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
 use crate::replica::Replica;
@@ -45,7 +47,7 @@ use crate::replica::stage::Stage;
 use crate::replica::steps::is_settled;
 use crate::shards::Shards;
 use crate::workers::notes::{Birth, Note};
-use crate::workers::roster::Roster;
+use crate::workers::registry::Registry;
 
 /// Election timeouts for which the new shard's replica on the leader's store goes on campaigning.
 const CAMPAIGN_TIMEOUTS: u64 = 4;
@@ -55,7 +57,7 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
     if descriptor.epoch != split.epoch || !is_settled(&descriptor.conf_state, &descriptor.membership) {
         return Err(CommandError::ShardChanged);
     }
-    if descriptor.span.split_at(&split.border).is_none() && !wholes::lies_in(descriptor, &split.border)
+    if descriptor.span.split_at(&split.border).is_none() && !unsplittables::lies_in(descriptor, &split.border)
         || split.border.key().is_some_and(|key| key.len() > KEY_BYTES_MAX)
     {
         return Err(CommandError::SlotNotInside);
@@ -101,7 +103,7 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
             Some(_) => Err(CommandError::ShardChanged),
             None => check(&parent, &split),
         };
-        let objection = wholes::objection(&*view, &parent, &split.border)?;
+        let objection = unsplittables::objection(&*view, &parent, &split.border)?;
         let halves = match checked.and(objection.map_or(Ok(()), Err)) {
             Ok(()) => {
                 let child = child_of(&parent, &split, here, table);
@@ -152,10 +154,10 @@ pub(crate) fn apply_split(
 ///
 /// A store that has lost its engine applies old splits again. Their first state would not give a replica back what it has
 /// acknowledged since, so such a replica is rebuilt from its peers instead (P3).
-fn is_wanted_here(roster: &Roster, child: ShardId, own: ReplicaId) -> bool {
-    !roster.is_removed(child, own)
-        && roster.orphans_term(child, own).is_none()
-        && roster.replica_of(child).is_none_or(|here| here == own)
+fn is_wanted_here(registry: &Registry, child: ShardId, own: ReplicaId) -> bool {
+    !registry.is_removed(child, own)
+        && registry.orphans_term(child, own).is_none()
+        && registry.replica_of(child).is_none_or(|here| here == own)
 }
 
 /// The new shard as a store has it, with its sessions in `table`.
@@ -163,11 +165,11 @@ fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> 
     let own = split.replicas.iter().find(|(_, store)| *store == here);
     let own = own.map(|(replica, _)| *replica);
     let version = parent.epoch.version + 1;
-    let whole = Whole::at(split.border.slot());
+    let whole = Unsplittable::at(split.border.slot());
     Descriptor {
         shard: split.child,
         replica: own.unwrap_or_default(),
-        span: whole.map_or_else(|| parent.span.starting_at(&split.border), Whole::span),
+        span: whole.map_or_else(|| parent.span.starting_at(&split.border), Unsplittable::span),
         epoch: Epoch {
             version,
             ..parent.epoch
@@ -181,7 +183,7 @@ fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> 
         sessions: table,
         is_shared: whole.is_none(),
         is_new: true,
-        given_away: Wholes::NONE,
+        given_away: UnsplittableSet::NONE,
     }
 }
 
@@ -193,7 +195,7 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
         given,
         rows,
     } = halves;
-    let (shard, whole) = (child.shard, child.span.as_whole());
+    let (shard, whole) = (child.shard, child.span.as_unsplittable());
     let own = child.store_of(child.replica).map(|_| child.replica);
     let replica = &mut shards[at];
     let applied = Applied {
@@ -206,11 +208,11 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
     let mut records = vec![parent.record(), replica.applied().record(parent.shard)];
     let campaigns = replica.serves();
 
-    let roster = host.roster().clone();
-    let mut roster = roster.lock();
+    let registry = host.registry().clone();
+    let mut registry = registry.lock();
     // No overlap with the parent has kept a snapshot of a whole key space from coming first.
-    let is_first = whole.is_none() || roster.is_free(replica.descriptor().shard, &child.span);
-    let own = own.filter(|own| is_first && is_wanted_here(&roster, shard, *own));
+    let is_first = whole.is_none() || registry.is_free(replica.descriptor().shard, &child.span);
+    let own = own.filter(|own| is_first && is_wanted_here(&registry, shard, *own));
     if own.is_some() {
         records.extend([child.record(), applied.record(shard)]);
     }
@@ -220,11 +222,11 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
         .collect();
     let batch = host.engine.write_prepared(rows, WriteBatch { changes })?;
     host.counters.splits += 1;
-    roster.written(replica.descriptor());
+    registry.written(replica.descriptor());
     if own.is_some() {
-        roster.written(&child);
-        roster.set_being_born(shard, true);
-        drop(roster);
+        registry.written(&child);
+        registry.set_being_born(shard, true);
+        drop(registry);
         let birth = Birth {
             descriptor: child,
             applied,
@@ -284,12 +286,12 @@ pub(crate) fn take_birth(host: &mut Host, shards: &mut Shards, birth: Birth) -> 
         shards.replace(at, replica);
         host.drop_spaces(batch, shard, nothing, &Span::NONE);
         // A snapshot that is being received for it is no longer needed.
-        host.errands.forget_snapshot(shard);
+        host.pending_actions.forget_snapshot(shard);
     } else {
         shards.push(replica);
     }
     shards.refresh();
-    host.roster().lock().set_being_born(shard, false);
+    host.registry().lock().set_being_born(shard, false);
     host.routes_changed();
     Ok(())
 }

@@ -11,8 +11,8 @@ use quorate_storage::ShardId;
 use super::split::check;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::errands::{Purpose, RequestEvent};
-use crate::model::wholes;
+use crate::host::pending_actions::{Purpose, RequestEvent};
+use crate::model::unsplittables;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Searcher;
 use crate::pending::waiters::{NewWrite, Waiter};
@@ -79,7 +79,7 @@ fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(),
         return Err(CommandError::ChangeUnderWay);
     }
     let border = border.cloned().unwrap_or_else(|| descriptor.span.middle());
-    if descriptor.span.split_at(&border).is_none() && !wholes::lies_in(descriptor, &border) {
+    if descriptor.span.split_at(&border).is_none() && !unsplittables::lies_in(descriptor, &border) {
         return Err(CommandError::SlotNotInside);
     }
     Ok(())
@@ -96,7 +96,7 @@ fn split_at(
     can_split(shards, at, Some(border))?;
     let descriptor = shards[at].descriptor();
     let members = &descriptor.membership.members;
-    let is_known = host.roster().lock().knows(ids.child) || shards.reported(ids.child).is_some();
+    let is_known = host.registry().lock().knows(ids.child) || shards.reported(ids.child).is_some();
     if ids.replicas.len() != members.len() || is_known {
         return Err(CommandError::WrongIds);
     }
@@ -224,7 +224,8 @@ pub(crate) fn request_split_ids(
         epoch: replica.descriptor().epoch,
         count: 1 + replica.descriptor().membership.members.len() as u32,
     };
-    host.errands.ask_controller(command, Purpose::Split(shard));
+    host.pending_actions
+        .ask_controller(command, Purpose::Split(shard));
     Ok(())
 }
 
@@ -275,7 +276,9 @@ pub(crate) fn drop_split_plan(host: &mut Host, shards: &mut Shards, at: usize, o
             shards[at].changing.measure_again();
         }
         match plan.write.request {
-            Some(request) => host.errands.tell_requests(RequestEvent::NotProposed(request)),
+            Some(request) => host
+                .pending_actions
+                .tell_requests(RequestEvent::NotProposed(request)),
             None => host.answer(plan.write.waiter, outcome),
         }
     }

@@ -10,7 +10,7 @@ use quorate_model_common::{Space, Spaces};
 use quorate_model_ordered::{BackupCursor, Shard};
 use quorate_model_redis::backup::{self, Cursor};
 use quorate_model_redis::{KeyCounts, ReadTime};
-use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, Wholes, encode_moment};
+use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, UnsplittableSet, encode_moment};
 use quorate_request::Span;
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
@@ -77,7 +77,7 @@ impl BackupViews {
         &mut self,
         engine: &dyn Engine,
         first: Place,
-        (moment, given_away): (Moment, Wholes),
+        (moment, given_away): (Moment, UnsplittableSet),
         by: Opener,
         now_us: u64,
     ) -> Answer {
@@ -108,7 +108,7 @@ impl BackupViews {
         let (mut reply, mut bytes) = (ReplyWriter::default(), Vec::new());
         encode_moment(&mut bytes, &moment);
         // An older tool refuses the long form. It would leave out what was given away.
-        let is_long = by == Opener::Batch || given_away != Wholes::NONE;
+        let is_long = by == Opener::Batch || given_away != UnsplittableSet::NONE;
         reply.array(if is_long { 4 } else { 2 });
         reply.int(number);
         reply.bulk(&bytes);

@@ -129,7 +129,7 @@ impl<'a> Applying<'a> {
     /// Writes what follows from the rows of all entries together.
     #[inline]
     pub(crate) fn settle(&mut self, descriptor: &Descriptor) -> Result<(), EngineError> {
-        kv::census::settle(&mut self.txn, descriptor.spaces())
+        kv::key_stats::settle(&mut self.txn, descriptor.spaces())
     }
 
     /// A command is next, at the shard's time. Its session may have the answer already.

@@ -4,7 +4,7 @@ use quorate_model_common::Txn;
 use quorate_model_redis::EntryTime;
 use quorate_proto::{
     Answer, BatchId, Command, CommandError, EntryMark, ForwardBody, KeySpace, Op, Outcome, Prepare,
-    Publication, Query, SessionTotals, Whole,
+    Publication, Query, SessionTotals, Unsplittable,
 };
 use quorate_raft::{Index, Term};
 use quorate_storage::StoreId;
@@ -16,7 +16,7 @@ use super::following::reading_as_follower;
 use super::notes::{Lookups, Note};
 use super::reading::{Found, Reading};
 use super::redis::Redis;
-use super::redis::participant::holds::HoldCounts;
+use super::redis::participant::holds::LockCounts;
 use super::redis::pubsub::{Outbox, unknown_through};
 use super::redis::round::{Round, Rounded};
 use super::redis::size_scan::{Part, Sizes};
@@ -25,7 +25,7 @@ use super::redis::watching::bound_watches;
 use super::rsm::{self, CONTROLLER};
 use super::split_search::SplitSearch;
 use super::verdicts::{Admission, Proposals, Released, Returned, Served};
-use super::{controller, ordered, wholes};
+use super::{controller, ordered, unsplittables};
 use crate::pending::deadlines::Deadlines;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
@@ -51,7 +51,7 @@ impl Model {
         if let Some(space) = descriptor.span.key_space() {
             return Self::Ordered(space);
         }
-        if descriptor.span.as_whole() == Some(Whole::Coordinator) {
+        if descriptor.span.as_unsplittable() == Some(Unsplittable::Coordinator) {
             return Self::Coordinator(unknown_through(applied));
         }
         let keys = Redis::new(descriptor, applied);
@@ -91,8 +91,8 @@ impl Model {
         matches!(self, Self::Coordinator(_))
             && matches!(
                 body,
-                ForwardBody::Write(Op::Across(_))
-                    | ForwardBody::Read(Query::Across(_) | Query::Decision(_) | Query::KillScript)
+                ForwardBody::Write(Op::CrossShard(_))
+                    | ForwardBody::Read(Query::CrossShard(_) | Query::Decision(_) | Query::KillScript)
             )
     }
 
@@ -355,7 +355,7 @@ impl Model {
         parent: &Descriptor,
         child: &Descriptor,
     ) -> Result<(), EngineError> {
-        wholes::split_off(txn, parent, child)?;
+        unsplittables::split_off(txn, parent, child)?;
         match self.keys_mut() {
             Some(keys) => keys.split_off(txn, parent, child),
             None => ordered::split_off(txn, parent, child),
@@ -365,7 +365,9 @@ impl Model {
     /// The shard's state is that of a snapshot now. Only by its first one does a new replica learn its model.
     pub(crate) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
         match self.keys_mut() {
-            _ if of.span.as_whole() == Some(Whole::Coordinator) => *self = Self::of(of, applied),
+            _ if of.span.as_unsplittable() == Some(Unsplittable::Coordinator) => {
+                *self = Self::of(of, applied)
+            }
             Some(keys) if of.span.key_space().is_none() => keys.snapshot_installed(of.space, applied),
             _ => *self = Self::of(of, applied),
         }
@@ -477,7 +479,7 @@ impl Model {
     /// Whether [`Model::stops_read`] must be asked.
     #[inline]
     pub(crate) fn may_stop_read(&self, term: Term, query: &Query) -> bool {
-        self.is_guarded(term) || matches!(query, Query::Hold(_))
+        self.is_guarded(term) || matches!(query, Query::LockSlots(_))
     }
 
     /// Whether a read must go to [`Model::hold_read`], even if it may overtake others.
@@ -516,7 +518,7 @@ impl Model {
     }
 
     /// What has happened since the last call.
-    pub(crate) fn take_hold_counts(&mut self) -> HoldCounts {
+    pub(crate) fn take_hold_counts(&mut self) -> LockCounts {
         self.keys_mut()
             .map(|keys| keys.holds.take_counts())
             .unwrap_or_default()

@@ -30,7 +30,7 @@ const DATA: [Range; 5] = [
     kv::expiry_range,
     kv::element_range,
     kv::buried_range,
-    kv::census::slot_counts_range,
+    kv::key_stats::slot_counts_range,
 ];
 const ORDERED: Range = |space| range_of(quorate_model_ordered::KIND, space);
 const SESSIONS: [Range; 11] = [

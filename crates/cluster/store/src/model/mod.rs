@@ -39,8 +39,8 @@ mod rows;
 pub mod rsm;
 mod services;
 mod split_search;
+pub(crate) mod unsplittables;
 mod verdicts;
-pub(crate) mod wholes;
 
 pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, bound_memory};

@@ -7,7 +7,7 @@ use quorate_proto::{Command, Expiry, Feature, ForwardBody, Manage, Op, Query};
 use quorate_request::{Address, KeySpace};
 use siphasher::sip::SipHasher13;
 
-use super::{ordered, wholes};
+use super::{ordered, unsplittables};
 use crate::api::Target;
 
 impl Target {
@@ -21,7 +21,7 @@ impl Target {
                 .as_ref()
                 .and_then(Address::key_space)
                 .unwrap_or(KeySpace::Raw),
-            lane: key.map_or(0, |key| SipHasher13::new().hash(key)),
+            ordering_queue: key.map_or(0, |key| SipHasher13::new().hash(key)),
         }
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
 pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
     kv::address_of_query(query).or_else(|| match query {
         Query::Ordered(read) => Some(ordered::address_of_read(read)),
-        Query::Hold(hold) => Some(hold.at.clone()),
+        Query::LockSlots(hold) => Some(hold.at.clone()),
         Query::Release(release) => Some(release.at.clone()),
         Query::RawBackup { start, .. } => Some(start.clone()),
         _ => None,
@@ -92,7 +92,7 @@ pub(crate) fn has_too_long_key(body: &ForwardBody) -> bool {
 /// Whether it needs a session even if its leader is here, because it may come back without its operation.
 #[inline]
 pub(crate) fn needs_session(body: &ForwardBody) -> bool {
-    matches!(body, ForwardBody::Write(op) if matches!(op, Op::Across(_)) || kv::scripts::scripted(op).is_some())
+    matches!(body, ForwardBody::Write(op) if matches!(op, Op::CrossShard(_)) || kv::scripts::scripted(op).is_some())
 }
 
 /// Whether a repeat of this write is harmless without a session. These change the session table themselves, which would
@@ -112,7 +112,7 @@ pub(crate) fn is_step_of_batch(op: &Op) -> bool {
 #[inline]
 pub(crate) fn slot_of_answer(body: &ForwardBody) -> Option<u16> {
     match body {
-        ForwardBody::Write(Op::Across(across)) => Some(kv::across::home_slot(&across.work)),
+        ForwardBody::Write(Op::CrossShard(across)) => Some(kv::cross_shard::home_slot(&across.work)),
         _ => None,
     }
 }
@@ -131,14 +131,14 @@ pub(crate) fn fingerprint(op: &Op) -> u64 {
 
 /// The question whether a write has run; `None` for one on the whole shard.
 pub(crate) fn question_about(op: &Op) -> Option<Op> {
-    if let (Op::RunIn(_), Some(whole)) = (op, wholes::of_op(op)) {
+    if let (Op::RunIn(_), Some(whole)) = (op, unsplittables::of_op(op)) {
         return Some(Op::SettleAt(whole.address()));
     }
     let key = match op {
         // The question has to come to the same shard. Databases from 1 on lie at the slot of the empty key, whatever
         // their keys are called.
         Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
-        Op::Across(across) => return kv::across::question_about(across),
+        Op::CrossShard(across) => return kv::cross_shard::question_about(across),
         Op::Ordered(_) => return address_of_op(op).map(Op::SettleAt),
         op => op.keys().next().cloned(),
     };
@@ -198,7 +198,7 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         // Closed slots or withheld answers wait for these.
         Op::DecideAndPublish { .. } | Op::Overdue(_) => true,
         // The shards that it writes judge it.
-        Op::Across(_) => true,
+        Op::CrossShard(_) => true,
         Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),
         Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands, wall_ms),
         Op::Expire { expiry, .. } | Op::GetExpire { expiry: Some(expiry), .. } => match *expiry {

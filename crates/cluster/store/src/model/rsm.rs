@@ -9,7 +9,7 @@ use quorate_model_common::{Space, Txn};
 use quorate_model_redis as kv;
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, FirstRegion, Heartbeat, Order,
-    Recovery, Survivor, Users, Wholes,
+    Recovery, Survivor, UnsplittableSet, Users,
 };
 use quorate_raft::Term;
 use quorate_storage::engine::{EngineError, Pair, View};
@@ -138,8 +138,8 @@ pub trait StateMachine: Send {
     }
 
     /// The key spaces that are known to have a shard of their own, whether or not that shard has a leader.
-    fn own_shards(&self, _reign: Leadership) -> Wholes {
-        Wholes::NONE
+    fn own_shards(&self, _reign: Leadership) -> UnsplittableSet {
+        UnsplittableSet::NONE
     }
 
     /// New key spaces of which a store is to create a replica. The store has just sent a heartbeat.

@@ -1,13 +1,13 @@
-//! A request of this node's client on its way. The numbered rules are those of `requests/lanes.rs`.
+//! A request of this node's client on its way. The numbered rules are those of `requests/ordering_queues.rs`.
 
 use quorate_proto::{ForwardBody, UnknownReason};
 use quorate_storage::ShardId;
 
 use crate::api::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 
-/// Identifies a lane.
+/// Identifies an ordering queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) struct LaneKey {
+pub(crate) struct OrderingQueueKey {
     pub(crate) stream: u64,
     pub(crate) target: Target,
 }
@@ -33,11 +33,11 @@ impl Room {
     }
 }
 
-/// A client's request, with its position in its lane.
+/// A client's request, with its position in its ordering queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Routed {
     pub(crate) request: ClientRequest,
-    /// The number of the request on this node. A lane is sorted by it.
+    /// The number of the request on this node. An ordering queue is sorted by it.
     pub(crate) order: u64,
     /// For a write on a whole shard: the shard's version when the write came. After a split the write is refused,
     /// because it was meant for all of the shard.
@@ -57,7 +57,7 @@ pub(crate) struct Routed {
 impl Routed {
     /// Restores a request from its ticket and its body.
     pub(crate) fn again(ticket: Ticket, body: ForwardBody, deadline_us: u64) -> Self {
-        let LaneKey { stream, target } = ticket.lane;
+        let OrderingQueueKey { stream, target } = ticket.ordering_queue;
         Self {
             request: ClientRequest {
                 id: ticket.id,
@@ -103,7 +103,7 @@ impl Routed {
     pub(crate) fn ticket(&self) -> Ticket {
         Ticket {
             id: self.request.id,
-            lane: LaneKey {
+            ordering_queue: OrderingQueueKey {
                 stream: self.request.stream,
                 target: self.request.target,
             },
@@ -118,7 +118,7 @@ impl Routed {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ticket {
     pub(crate) id: RequestId,
-    pub(crate) lane: LaneKey,
+    pub(crate) ordering_queue: OrderingQueueKey,
     pub(crate) order: u64,
     pub(crate) write: bool,
     /// Whether it is a question (rule 2).

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::{Op, Query, SessionWrite, SetsWriter};
 use quorate_storage::{ShardId, StoreId};
 
-use super::routed::{LaneKey, Routed, Ticket};
+use super::routed::{OrderingQueueKey, Routed, Ticket};
 use crate::time::Times;
 
 /// The receiver of an outcome.
@@ -15,7 +15,7 @@ pub(crate) enum Waiter {
     /// A client of this node whose write has a session: it may be tried again.
     Session(Box<Routed>),
     /// Clients of this node whose SETs share an entry.
-    Bundle(Box<Bundled>),
+    SetBatch(Box<SealedSetBatch>),
     /// A peer that forwarded a request.
     Peer { store: StoreId, id: u64 },
     /// Nobody waits: it is a write of the store itself.
@@ -24,7 +24,7 @@ pub(crate) enum Waiter {
 
 /// The SETs of the entry that was taken last. While it has any, an empty payload keeps its place.
 #[derive(Default)]
-pub(crate) struct Bundle {
+pub(crate) struct SetBatch {
     pub(crate) tickets: Vec<Ticket>,
     pub(crate) sets: SetsWriter,
     /// When the first one came, and how long each may take.
@@ -34,7 +34,7 @@ pub(crate) struct Bundle {
 
 /// The SETs of an entry that is complete.
 #[derive(Clone, Debug)]
-pub(crate) struct Bundled {
+pub(crate) struct SealedSetBatch {
     /// In the order of the SETs.
     pub(crate) tickets: Vec<Ticket>,
     /// The entry's data, from which they can be tried again.
@@ -81,7 +81,7 @@ pub(crate) struct PendingRead {
 }
 
 impl PendingRead {
-    /// For a read that later ones may pass. It could not be deferred any more, only refused (rule 2 of `lanes`).
+    /// For a read that later ones may pass. It could not be deferred any more, only refused (rule 2 of `ordering_queues`).
     ///
     /// It keeps its time, or it would never end on a hash in which another field expires during each wait (T2).
     pub(crate) fn put_off(self, wall_ms: u64) -> Self {
@@ -100,7 +100,7 @@ pub(crate) struct FollowerRead {
     pub(crate) worker: usize,
     /// Its id among that worker's forwards.
     pub(crate) id: u64,
-    pub(crate) lane: LaneKey,
+    pub(crate) ordering_queue: OrderingQueueKey,
     pub(crate) deadline_us: u64,
     pub(crate) shard: ShardId,
     pub(crate) query: Query,
@@ -109,13 +109,13 @@ pub(crate) struct FollowerRead {
     pub(crate) may_be_stale: bool,
 }
 
-/// Reads that may be of one lane, and are answered in order although jobs do them (J2).
+/// Reads that may be of one ordering queue, and are answered in order although jobs do them (J2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Line {
     /// Those of a client of this worker, at a leader.
-    Lane(LaneKey),
+    OrderingQueue(OrderingQueueKey),
     /// Those of a client of some worker, at a follower.
-    Following(usize, LaneKey),
+    Following(usize, OrderingQueueKey),
     /// Those that a store has forwarded for a slot, or for a shard.
     Slot(StoreId, u16),
     Shard(StoreId, ShardId),

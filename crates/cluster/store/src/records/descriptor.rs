@@ -10,7 +10,7 @@ use quorate_proto::{
     encode_membership, encode_span,
 };
 use quorate_raft::{ConfState, Index, ReplicaId, Term};
-use quorate_request::{Address, DATABASES_SLOT, Span, Whole, Wholes};
+use quorate_request::{Address, DATABASES_SLOT, Span, Unsplittable, UnsplittableSet};
 use quorate_storage::engine::{EngineError, Pair, View};
 use quorate_storage::{ShardId, StoreId};
 
@@ -55,7 +55,7 @@ pub struct Descriptor {
     /// A split has created it, and its first records may not be durable in the log yet (P4).
     pub is_new: bool,
     /// The key spaces of one shard that were split off. Its model's rows say the same.
-    pub given_away: Wholes,
+    pub given_away: UnsplittableSet,
 }
 
 /// The position up to which a replica has applied entries. It is written in the batch with the data.
@@ -107,13 +107,13 @@ impl Descriptor {
 
     /// The address of a request's key space, if that has left this shard.
     #[inline]
-    pub(crate) fn gave_away(&self, whole: impl FnOnce() -> Option<Whole>) -> Option<Address> {
-        if self.given_away == Wholes::NONE {
+    pub(crate) fn gave_away(&self, whole: impl FnOnce() -> Option<Unsplittable>) -> Option<Address> {
+        if self.given_away == UnsplittableSet::NONE {
             return None;
         }
         whole()
             .filter(|whole| self.given_away.contains(*whole))
-            .map(Whole::address)
+            .map(Unsplittable::address)
     }
 
     /// Whether keys of this slot belong to the shard.
@@ -153,7 +153,7 @@ impl Descriptor {
         out.put_u32_le(self.space.0);
         out.put_u32_le(self.sessions.0);
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        let has_given = self.given_away != Wholes::NONE;
+        let has_given = self.given_away != UnsplittableSet::NONE;
         let is_ordered = self.span.key_space().is_some();
         out.push(
             flag(self.is_shared, FLAG_SHARED)
@@ -196,8 +196,8 @@ impl Descriptor {
             return Err(bad());
         }
         let given_away = match flags & FLAG_GIVEN {
-            0 => Wholes::NONE,
-            _ => Wholes(from.try_get_u16_le().map_err(|_| bad())?),
+            0 => UnsplittableSet::NONE,
+            _ => UnsplittableSet(from.try_get_u16_le().map_err(|_| bad())?),
         };
         let mut part = || {
             let bytes = from.try_get_u32_le().map_err(|_| bad())? as usize;

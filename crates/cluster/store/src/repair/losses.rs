@@ -12,17 +12,17 @@ use quorate_storage::log::{Recovered, RecoveredShard};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::marks::{load_mark, mark_record};
 use crate::records::tombstone::Tombstone;
-use crate::workers::roster::Roster;
+use crate::workers::registry::Registry;
 
 /// Lists the store's replicas, the removed ones, and the orphans.
-pub(crate) fn fill_roster(
-    roster: &mut Roster,
+pub(crate) fn fill_registry(
+    registry: &mut Registry,
     view: &dyn View,
     descriptors: &[Descriptor],
     logs: &[&Recovered],
 ) -> Result<(), EngineError> {
     for (shard, tombstone) in Tombstone::load_all(view)? {
-        roster.remove(shard, tombstone.replica);
+        registry.remove(shard, tombstone.replica);
     }
     let records = || logs.iter().flat_map(|log| &log.shards);
     for (shard, log) in records() {
@@ -30,16 +30,16 @@ pub(crate) fn fill_roster(
         // gets a replica only after the shard's earlier one has left it, and ids rise (M3).
         let earlier = log.replica.map(|id| ReplicaId(id.0.saturating_sub(1)));
         if let Some(removed) = log.tombstone.max(earlier) {
-            roster.remove(*shard, removed);
+            registry.remove(*shard, removed);
         }
     }
-    descriptors.iter().for_each(|of| roster.found(of));
+    descriptors.iter().for_each(|of| registry.found(of));
     for (shard, log) in records() {
         if let Some(replica) = log.replica
-            && !roster.is_removed(*shard, replica)
-            && roster.replica_of(*shard) < Some(replica)
+            && !registry.is_removed(*shard, replica)
+            && registry.replica_of(*shard) < Some(replica)
         {
-            roster.add_orphan(*shard, replica, log.hard_state.term);
+            registry.add_orphan(*shard, replica, log.hard_state.term);
         }
     }
     Ok(())
@@ -52,7 +52,7 @@ pub(crate) fn fill_roster(
 /// started over only after a later batch is durable.
 pub(crate) fn mark_lost_logs(
     engine: &mut dyn Engine,
-    roster: &Roster,
+    registry: &Registry,
     descriptors: &[Descriptor],
     logs: &[&Recovered],
 ) -> Result<(), EngineError> {
@@ -60,7 +60,8 @@ pub(crate) fn mark_lost_logs(
     let mut changes = Vec::new();
     for of in descriptors {
         let has_records = records_of(of, logs).is_some();
-        if has_records || roster.is_removed(of.shard, of.replica) || load_mark(engine, of.shard)?.is_some() {
+        if has_records || registry.is_removed(of.shard, of.replica) || load_mark(engine, of.shard)?.is_some()
+        {
             continue;
         }
         let applied = Applied::load(engine, of.shard)?;

@@ -17,7 +17,7 @@
 //! itself. What it reports about the members carries an older epoch, and is ignored.
 
 use quorate_model_common::{Txn, sessions};
-use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor, Wholes};
+use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor, UnsplittableSet};
 use quorate_raft::{ConfState, HardState, Index, ReplicaId, Term};
 use quorate_storage::engine::WriteBatch;
 
@@ -26,7 +26,7 @@ use crate::host::Host;
 use crate::host::durability::Next;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::rsm::CONTROLLER;
-use crate::model::wholes::{self, GivenUp};
+use crate::model::unsplittables::{self, GivenUp};
 use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
 use crate::records::forced::{Forced, runs, sole_member};
 use crate::replica::Replica;
@@ -113,7 +113,7 @@ pub(crate) fn reports_after_ms(host: &Host) -> u64 {
     } else {
         0
     };
-    let to_wake = (host.roster().lock().len() / WAKES_PER_TICK) as u64;
+    let to_wake = (host.registry().lock().len() / WAKES_PER_TICK) as u64;
     (silent_us(host) + (on_the_way + to_wake + 2 * HEARTBEAT_EVERY_TICKS) * host.options.tick_us)
         .div_ceil(1000)
 }
@@ -138,13 +138,16 @@ pub(crate) fn recover(
     shards: &mut Shards,
     times: Times,
     recovery: &Recovery,
-    apart: Wholes,
+    apart: UnsplittableSet,
 ) -> Result<(), StoreError> {
     if recovery.store != host.id() || host.is_stopping() {
         return Ok(());
     }
     // A controller of an older release names none.
-    let apart = shards.wholes().map(|(whole, _)| whole).fold(apart, Wholes::with);
+    let apart = shards
+        .unsplittables()
+        .map(|(whole, _)| whole)
+        .fold(apart, UnsplittableSet::with);
     let Some(left) = &recovery.left else {
         return create_empty(host, shards, times, recovery, apart);
     };
@@ -219,13 +222,13 @@ fn force(
     shards: &mut Shards,
     at: usize,
     recovery: &Recovery,
-    apart: Wholes,
+    apart: UnsplittableSet,
 ) -> Result<(), StoreError> {
     let own = host.id();
     let replica = &mut shards[at];
     let (basis, before) = ((replica.applied().index, apart), replica.descriptor().clone());
     let found = replica.giving_up.run(host, move |rows| {
-        wholes::give_up(rows, &before, apart).map(|given_up| (basis, given_up))
+        unsplittables::give_up(rows, &before, apart).map(|given_up| (basis, given_up))
     })?;
     // A job may have to read the rows. The order comes again with the next heartbeat.
     let Some((_, given_up)) = found.filter(|(read_for, _)| *read_for == basis) else {
@@ -248,7 +251,7 @@ fn force(
     let changes = forcing_batch(&mut descriptor, forced, given_up);
     replica.become_only_member(descriptor, forced);
     let batch = host.engine.write(changes)?;
-    host.roster().lock().written(replica.descriptor());
+    host.registry().lock().written(replica.descriptor());
     host.durability
         .after_batch(batch, recovery.shard, Next::LeadAlone(recovery.replica));
     shards.refresh();
@@ -292,15 +295,15 @@ fn create_empty(
     shards: &mut Shards,
     times: Times,
     recovery: &Recovery,
-    apart: Wholes,
+    apart: UnsplittableSet,
 ) -> Result<(), StoreError> {
     let shard = recovery.shard;
-    let roster = host.roster().clone();
-    let mut roster = roster.lock();
-    let is_known = roster.replica_of(shard).is_some()
-        || roster.was_here(shard, recovery.replica)
+    let registry = host.registry().clone();
+    let mut registry = registry.lock();
+    let is_known = registry.replica_of(shard).is_some()
+        || registry.was_here(shard, recovery.replica)
         || host.durability.is_erasing(shard);
-    if is_known || !roster.is_free(shard, &recovery.span) {
+    if is_known || !registry.is_free(shard, &recovery.span) {
         return Ok(());
     }
     let space = host.spaces.take();
@@ -321,7 +324,7 @@ fn create_empty(
         sessions: space,
         is_shared: false,
         is_new: true,
-        given_away: Wholes::NONE,
+        given_away: UnsplittableSet::NONE,
     };
     let applied = Applied {
         index: FIRST.0,
@@ -338,9 +341,9 @@ fn create_empty(
     };
     let mut txn = Txn::new(&*host.engine);
     sessions::put_totals(&mut txn, space, &totals);
-    wholes::begin(&mut txn, &descriptor);
+    unsplittables::begin(&mut txn, &descriptor);
     // The new space has no rows to read.
-    let given_up = wholes::give_up(&Excerpt::default(), &descriptor, apart)?;
+    let given_up = unsplittables::give_up(&Excerpt::default(), &descriptor, apart)?;
     descriptor.given_away = given_up.given_away;
     for (key, value) in [descriptor.record(), applied.record(shard)] {
         txn.put(key, value);
@@ -351,7 +354,7 @@ fn create_empty(
     let mut batch = txn.into_batch();
     batch.changes.extend(given_up.rows.changes);
     let batch = host.engine.write(batch)?;
-    roster.written(&descriptor);
+    registry.written(&descriptor);
     let state = forced.raise(first_state(HardState::default()));
     let raft = new_core(&host.options, &descriptor, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating { batch };

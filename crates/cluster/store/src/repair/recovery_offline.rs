@@ -3,12 +3,12 @@
 //!
 //! Only the engine is changed, in one batch. The next start finds the mark there, and needs no change of the log.
 
-use quorate_proto::{Epoch, RECOVERY_STRIDE, Recovery, Wholes};
+use quorate_proto::{Epoch, RECOVERY_STRIDE, Recovery, UnsplittableSet};
 use quorate_raft::{Entry, Index, Payload, ReplicaId, Term};
 use quorate_storage::engine::{View, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
 
-use crate::model::wholes::give_up;
+use crate::model::unsplittables::give_up;
 use crate::records::forced::{Forced, runs, sole_member};
 use crate::repair::inspect::ShardReport;
 use crate::repair::recovery::forcing_batch;
@@ -120,7 +120,7 @@ pub fn force(
     report: &ShardReport,
     own: StoreId,
     others: &[Standing],
-    apart: Wholes,
+    apart: UnsplittableSet,
 ) -> Result<WriteBatch, &'static str> {
     let standing = Standing::of(report)?;
     let state = report.state.as_ref().ok_or("the engine does not know it")?;
@@ -153,9 +153,9 @@ pub fn force(
 }
 
 /// The key spaces that have a shard of their own among these replicas.
-pub fn own_shards<'a>(reports: impl Iterator<Item = &'a ShardReport>) -> Wholes {
-    let wholes = reports.filter_map(|report| report.state.as_ref()?.descriptor.span.as_whole());
-    wholes.fold(Wholes::NONE, Wholes::with)
+pub fn own_shards<'a>(reports: impl Iterator<Item = &'a ShardReport>) -> UnsplittableSet {
+    let unsplittables = reports.filter_map(|report| report.state.as_ref()?.descriptor.span.as_unsplittable());
+    unsplittables.fold(UnsplittableSet::NONE, UnsplittableSet::with)
 }
 
 /// The shards that have voters on other stores.

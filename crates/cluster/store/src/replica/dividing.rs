@@ -25,7 +25,7 @@ pub(crate) struct Halves {
 
 /// Takes from a shard what its child gets.
 pub(super) fn narrow(parent: &mut Descriptor, child: &Descriptor) {
-    if let Some(whole) = child.span.as_whole() {
+    if let Some(whole) = child.span.as_unsplittable() {
         parent.given_away = parent.given_away.with(whole);
     } else {
         parent.span = parent.span.ending_at(child.span.start());

@@ -11,7 +11,7 @@ use quorate_model_common::{Budgeted, Space, Spaces};
 use quorate_proto::{Answer, Command, Finish, Op, Outcome, SessionTotals};
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_request::Address;
-use quorate_storage::engine::{EngineError, View, WriteBatch};
+use quorate_storage::engine::{EngineError, WriteBatch};
 
 use crate::error::StoreError;
 use crate::host::spaces::FreshSpaces;
@@ -210,9 +210,10 @@ impl Run<'_> {
         self.applied.stamp_ms = self.applied.stamp_ms.max(command.stamp_ms);
         // If the address is gone, the leader proposed the entry before it had applied a split.
         let gone = model::address_of_op(&command.op).filter(|address| !self.descriptor.has(address));
-        if let Some(address) =
-            gone.or_else(|| self.descriptor.gave_away(|| model::wholes::of_op(&command.op)))
-        {
+        if let Some(address) = gone.or_else(|| {
+            self.descriptor
+                .gave_away(|| model::unsplittables::of_op(&command.op))
+        }) {
             // The outcome is replaced when the write is answered.
             self.end_unchanged(entry, Outcome::Busy, Some(Box::new((address, command.op))));
             return Ok(());

@@ -3,7 +3,7 @@
 //! | file | duty |
 //! | --- | --- |
 //! | `writes` | takes and proposes writes, until their outcome is known |
-//! | `bundle` | gathers plain SETs into one entry |
+//! | `set_batch` | gathers plain SETs into one entry |
 //! | `reads` | lets reads wait for a quorum's confirmation, or for an index to be applied (rules R) |
 //! | `persist` | hands the core's work to the log, and tracks what log GC may remove |
 //! | `backlog` | committed entries that wait |
@@ -25,7 +25,6 @@
 pub(crate) mod apply;
 pub(crate) mod backlog;
 pub(crate) mod beside;
-mod bundle;
 pub(crate) mod changing;
 pub(crate) mod consensus;
 pub(crate) mod dividing;
@@ -40,6 +39,7 @@ pub(crate) mod members;
 mod persist;
 mod reads;
 mod rest;
+mod set_batch;
 pub(crate) mod size;
 pub(crate) mod stage;
 pub(crate) mod steps;
@@ -51,17 +51,17 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_member::Member;
 use quorate_model_common::Space;
-use quorate_proto::{Membership, SessionTotals, ShardInfo, SnapshotHeader, Wholes};
+use quorate_proto::{Membership, SessionTotals, ShardInfo, SnapshotHeader, UnsplittableSet};
 use quorate_raft::{Index, ReplicaId, Role, Term};
 use quorate_storage::StoreId;
 use quorate_storage::engine::BatchSeq;
 
 use crate::host::Host;
 use crate::model::Model;
-use crate::model::wholes::GivenUp;
+use crate::model::unsplittables::GivenUp;
 use crate::outage::Outage;
 use crate::pending::search::Search;
-use crate::pending::waiters::{Bundle, NewWrite, PendingRead, PendingWrite, Waiter};
+use crate::pending::waiters::{NewWrite, PendingRead, PendingWrite, SetBatch, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::backlog::Backlog;
@@ -79,7 +79,7 @@ struct Writes {
     /// The commands of this turn, which the core does not have yet.
     payloads: Vec<Bytes>,
     new: Vec<NewWrite>,
-    bundle: Bundle,
+    set_batch: SetBatch,
     /// Proposed writes by index and term. An index alone is not enough: a replica that lost the end of its log and
     /// leads again may propose at an index at which an older write still waits.
     pending: BTreeMap<(Index, Term), PendingWrite>,
@@ -157,7 +157,7 @@ pub(crate) struct Replica {
     /// Reads the mark of an earlier attempt to rebuild it (P3).
     pub(crate) earlier_mark: Search<Option<Term>>,
     /// Reads which databases a forced recovery makes it give up, for an applied index and the databases that were named.
-    pub(crate) giving_up: Search<((Index, Wholes), GivenUp)>,
+    pub(crate) giving_up: Search<((Index, UnsplittableSet), GivenUp)>,
     pub(crate) lease: Lease,
     /// The last term in which it has given a read index to a follower (R5).
     shares_reads_in: Term,
@@ -249,7 +249,7 @@ impl Replica {
         space: Space,
         header: SnapshotHeader,
         sessions: SessionTotals,
-        given_away: Wholes,
+        given_away: UnsplittableSet,
     ) -> Vec<Waiter> {
         assert!(
             self.backlog.is_empty(),

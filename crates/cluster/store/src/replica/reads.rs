@@ -6,7 +6,7 @@ use quorate_raft::Index;
 use super::Replica;
 use crate::api::{ClientOutcome, Refusal};
 use crate::host::Host;
-use crate::host::errands::RequestEvent;
+use crate::host::pending_actions::RequestEvent;
 use crate::model;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::time::Times;
@@ -99,7 +99,9 @@ impl Replica {
     pub(crate) fn retry_read(&self, host: &mut Host, read: PendingRead) {
         let leader = self.leader_store().filter(|_| !self.is_leader());
         match read.request {
-            Some(request) => host.errands.tell_requests(RequestEvent::NotProposed(request)),
+            Some(request) => host
+                .pending_actions
+                .tell_requests(RequestEvent::NotProposed(request)),
             None => host.answer(read.waiter, Outcome::NotLeader { leader }),
         }
     }

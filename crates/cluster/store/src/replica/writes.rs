@@ -10,7 +10,7 @@ use super::Replica;
 use crate::api::{ClientOutcome, Refusal};
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::errands::RequestEvent;
+use crate::host::pending_actions::RequestEvent;
 use crate::model::{self, Encoded};
 use crate::outage::Outage;
 use crate::pending::waiters::{NewWrite, PendingWrite, QueuedWrite, Waiter};
@@ -69,7 +69,7 @@ impl Replica {
         session: Option<SessionWrite>,
         write: NewWrite,
     ) {
-        self.end_bundle();
+        self.end_set_batch();
         let stamp_ms = self.next_stamp_ms(times);
         self.writes.stamp_ms = stamp_ms;
         let mut command = Command::new(stamp_ms, session, Op::Noop);
@@ -96,7 +96,7 @@ impl Replica {
         if entry.stamp_ms != self.next_stamp_ms(times) {
             return self.take_write(host, times, queued.op, queued.session, queued.write);
         }
-        self.end_bundle();
+        self.end_set_batch();
         self.writes.stamp_ms = entry.stamp_ms;
         let (model, shard) = self.lend();
         host.discard(model.propose(&shard, queued.op, times.wall_ms));
@@ -125,7 +125,7 @@ impl Replica {
     /// Gives up the spare room of the writes and reads that wait.
     pub(crate) fn free_buffers(&mut self) {
         self.writes.new.shrink_to_fit();
-        self.writes.bundle.sets.free_buffer();
+        self.writes.set_batch.sets.free_buffer();
         self.model.free_buffers();
     }
 
@@ -140,7 +140,7 @@ impl Replica {
         if self.writes.payloads.is_empty() {
             return Ok(());
         }
-        self.end_bundle();
+        self.end_set_batch();
         let payloads = std::mem::take(&mut self.writes.payloads);
         let mut writes = std::mem::take(&mut self.writes.new);
         match self.raft.propose_batch(payloads) {
@@ -189,7 +189,9 @@ impl Replica {
             (Some(request), ProposeError::TooManyUncommittedBytes) => {
                 host.finish(request.ticket(), ClientOutcome::NotApplied(Refusal::Busy));
             }
-            (Some(request), _) => host.errands.tell_requests(RequestEvent::NotProposed(request)),
+            (Some(request), _) => host
+                .pending_actions
+                .tell_requests(RequestEvent::NotProposed(request)),
             (None, ProposeError::TooManyUncommittedBytes) => host.answer(write.waiter, Outcome::Busy),
             (None, _) => host.answer(write.waiter, Outcome::NotLeader { leader }),
         }
@@ -224,7 +226,7 @@ impl Replica {
 
     /// Sends back the writes that were taken and not proposed, because the replica is removed.
     pub(crate) fn return_new_writes(&mut self, host: &mut Host) {
-        self.end_bundle();
+        self.end_set_batch();
         self.writes.payloads.clear();
         for write in std::mem::take(&mut self.writes.new) {
             self.refused(host, write, &ProposeError::NotLeader { leader: None });

@@ -11,10 +11,10 @@ use quorate_storage::StoreId;
 use super::gateway::Requests;
 use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
-use crate::host::errands::RequestEvent;
+use crate::host::pending_actions::RequestEvent;
 use crate::model;
 use crate::pending::routed::Routed;
-use crate::pending::waiters::{Bundled, Waiter};
+use crate::pending::waiters::{SealedSetBatch, Waiter};
 use crate::shards::Shards;
 
 impl Requests {
@@ -23,7 +23,9 @@ impl Requests {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
             (Waiter::Session(routed), outcome) => return self.attempt_ended(host, *routed, own, outcome),
-            (Waiter::Bundle(bundle), outcome) => return self.bundle_ended(host, &bundle, &outcome),
+            (Waiter::SetBatch(set_batch), outcome) => {
+                return self.set_batch_ended(host, &set_batch, &outcome);
+            }
             (Waiter::Peer { .. } | Waiter::None, _) => return, // the host has answered
             (Waiter::Client(ticket), Outcome::Done(answer)) => {
                 return self.finish(host, &ticket, ClientOutcome::Done(answer));
@@ -47,16 +49,16 @@ impl Requests {
     }
 
     /// The SETs of an entry have one outcome. If they certainly did not run, each is tried again by itself.
-    fn bundle_ended(&mut self, host: &mut Host, bundle: &Bundled, outcome: &Outcome) {
-        let tickets = bundle.tickets.iter();
+    fn set_batch_ended(&mut self, host: &mut Host, set_batch: &SealedSetBatch, outcome: &Outcome) {
+        let tickets = set_batch.tickets.iter();
         match outcome {
             Outcome::Done(Answer::Ok) => {
                 tickets.for_each(|ticket| self.finish(host, ticket, ClientOutcome::Done(Answer::Ok)))
             }
             Outcome::Superseded | Outcome::NotLeader { .. } | Outcome::StaleEpoch { .. } => {
-                let command = Command::decode(&bundle.entry).expect("this store has encoded it");
+                let command = Command::decode(&set_batch.entry).expect("this store has encoded it");
                 for (ticket, op) in tickets.zip(command.op.unbundled()) {
-                    let routed = Routed::again(*ticket, ForwardBody::Write(op), bundle.deadline_us);
+                    let routed = Routed::again(*ticket, ForwardBody::Write(op), set_batch.deadline_us);
                     self.attempt_ended_here(host, routed, outcome.clone());
                 }
             }
@@ -83,7 +85,7 @@ impl Requests {
         match outcome {
             Outcome::Done(Answer::NeverRuns) if routed.in_question.is_some() => {
                 self.release_session(&routed);
-                self.lanes.never_ran(routed);
+                self.ordering_queues.never_ran(routed);
             }
             Outcome::Working(_) => unreachable!("it ends no attempt"),
             Outcome::TooLong(bytes) => self.defer(host, routed, bytes),
@@ -94,29 +96,29 @@ impl Requests {
             // Certainly not proposed, so it is tried again: at once if the answer names another leader.
             Outcome::NotLeader { leader } => {
                 let hint = leader.filter(|leader| *leader != from && *leader != host.id());
-                self.lanes.returned(routed, hint);
+                self.ordering_queues.returned(routed, hint);
             }
             // The shard map is updated first.
-            Outcome::StaleEpoch { shards, .. } => host.errands.tell_requests(RequestEvent::Moved {
+            Outcome::StaleEpoch { shards, .. } => host.pending_actions.tell_requests(RequestEvent::Moved {
                 routed: Box::new(routed),
                 reported: shards,
                 by: from,
             }),
-            Outcome::Busy => self.lanes.returned(routed, None),
+            Outcome::Busy => self.ordering_queues.returned(routed, None),
             Outcome::DiskFull if routed.unsure.is_none() => {
                 self.conclude(host, &routed, ClientOutcome::NotApplied(Refusal::DiskFull));
             }
             // An earlier attempt may have run. If the shard says that it did not, the next one is refused with the reason.
-            Outcome::DiskFull => self.lanes.returned_as_question(routed),
+            Outcome::DiskFull => self.ordering_queues.returned_as_question(routed),
             // Q3: it will get another session, so an earlier attempt must never run.
             Outcome::LeavesSlot if routed.unsure.is_some() && routed.own_session.is_some() => {
-                self.lanes.returned_as_question(routed)
+                self.ordering_queues.returned_as_question(routed)
             }
             Outcome::LeavesSlot => self.refuse(host, &routed, Refusal::LeavesSlot),
             Outcome::Late { silent } => {
                 self.refuse(host, &routed, silent.map_or(Refusal::Behind, Refusal::NoLeader))
             }
-            Outcome::Superseded => self.lanes.returned(routed, None),
+            Outcome::Superseded => self.ordering_queues.returned(routed, None),
             Outcome::Session(refusal) => self.session_refused(host, routed, refusal),
             Outcome::Unknown(UnknownReason::Forgotten) if routed.may_change_session() => {
                 // There was no other attempt, and this one did not run.
@@ -134,7 +136,7 @@ impl Requests {
                 if is_write {
                     routed.unsure = Some(reason);
                 }
-                self.lanes.returned(routed, None);
+                self.ordering_queues.returned(routed, None);
             }
         }
     }
@@ -176,7 +178,7 @@ impl Requests {
         if let (Some(shard), Some(session)) = (routed.own_session.take(), routed.request.session.take()) {
             self.own.refused(shard, &session, from_future);
         }
-        self.lanes.returned(routed, None);
+        self.ordering_queues.returned(routed, None);
     }
 
     /// Ends a request that was under way.
@@ -190,7 +192,7 @@ impl Requests {
         self.release_session(routed);
         let outcome = match routed.unsure {
             Some(reason) => {
-                self.lanes.decided(&routed.ticket());
+                self.ordering_queues.decided(&routed.ticket());
                 ClientOutcome::Unknown(reason)
             }
             None => ClientOutcome::NotApplied(refusal),
@@ -221,18 +223,18 @@ impl Requests {
         let leader = shard.and_then(|shard| shards.leader_of(shard));
         // If its key space has left for a shard that is not known yet, it would come back at once.
         let body = &routed.request.body;
-        let leader =
-            leader.filter(|_| model::wholes::of_body(body).is_none() || shards.place_apart(body).is_some());
-        self.lanes.returned(routed, leader);
+        let leader = leader
+            .filter(|_| model::unsplittables::of_body(body).is_none() || shards.place_apart(body).is_some());
+        self.ordering_queues.returned(routed, leader);
     }
 
     /// Whether this is a read that must not be answered, because an earlier request of its connection has come back.
     pub(crate) fn is_premature(&self, routed: &Routed) -> bool {
-        self.lanes.is_premature(&routed.ticket())
+        self.ordering_queues.is_premature(&routed.ticket())
     }
 
     /// Tries a request again that was not proposed, once something has changed.
     pub(crate) fn not_proposed(&mut self, routed: Routed) {
-        self.lanes.returned(routed, None);
+        self.ordering_queues.returned(routed, None);
     }
 }

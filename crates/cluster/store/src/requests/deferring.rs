@@ -1,4 +1,4 @@
-//! Reads that wait until their client has room for the answer (rule 6 of `lanes`).
+//! Reads that wait until their client has room for the answer (rule 6 of `ordering_queues`).
 
 use quorate_proto::{Outcome, Response};
 use quorate_storage::StoreId;
@@ -20,7 +20,7 @@ impl Requests {
             target: request.target,
             bytes,
         });
-        self.lanes.defer(routed);
+        self.ordering_queues.defer(routed);
     }
 
     /// Whether a read under way is behind one that was deferred. Then it is deferred too. If it only came back, a
@@ -29,16 +29,19 @@ impl Requests {
         let was_deferred = |first: &Routed| matches!(first.room, Room::Deferred | Room::Resumed(_));
         routed.room != Room::Any
             && self.is_premature(routed)
-            && self.lanes.first(routed.ticket().lane).is_some_and(was_deferred)
+            && self
+                .ordering_queues
+                .first(routed.ticket().ordering_queue)
+                .is_some_and(was_deferred)
     }
 
-    /// Takes back a read that must not be answered yet, because an earlier request of its lane has come back (rule 5).
+    /// Takes back a read that must not be answered yet, because an earlier request of its ordering queue has come back (rule 5).
     /// It goes on as soon as that request does.
     pub(crate) fn return_premature(&mut self, host: &mut Host, routed: Routed, bytes: u32) {
         if self.follows_deferred(&routed) {
             self.defer(host, routed, bytes);
         } else {
-            self.lanes.wait_again(routed);
+            self.ordering_queues.wait_again(routed);
         }
     }
 
@@ -62,17 +65,17 @@ impl Requests {
         }
     }
 
-    /// Whether a read with a limit is under way that was forwarded before this request, in the same lane.
+    /// Whether a read with a limit is under way that was forwarded before this request, in the same ordering queue.
     fn follows_limited(&self, id: u64) -> bool {
         self.forwards.get(&id).is_some_and(|forward| {
-            let lane = forward.routed.ticket().lane;
+            let ordering_queue = forward.routed.ticket().ordering_queue;
             let mut earlier = self.forwards.range(..id).map(|(_, earlier)| &earlier.routed);
-            earlier.any(|routed| routed.room != Room::Any && routed.ticket().lane == lane)
+            earlier.any(|routed| routed.room != Room::Any && routed.ticket().ordering_queue == ordering_queue)
         })
     }
 
     pub(crate) fn resume(&mut self, read: Deferred, bytes_max: u32) {
-        self.lanes.resume(read, bytes_max);
+        self.ordering_queues.resume(read, bytes_max);
     }
 
     /// Keeps deferred reads from becoming late, and ends those that nobody wants any more.
@@ -83,9 +86,11 @@ impl Requests {
         is_wanted: impl Fn(RequestId) -> bool,
     ) {
         let is_left = |routed: &Routed| routed.room == Room::Deferred && !is_wanted(routed.request.id);
-        for lane in self.lanes.waiting_lanes() {
-            if self.lanes.renew(lane, now_us) && self.lanes.waiting(lane).any(is_left) {
-                for routed in self.lanes.extract(lane, is_left) {
+        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
+            if self.ordering_queues.renew(ordering_queue, now_us)
+                && self.ordering_queues.waiting(ordering_queue).any(is_left)
+            {
+                for routed in self.ordering_queues.extract(ordering_queue, is_left) {
                     self.end_waiting(host, &routed, Refusal::Behind);
                 }
             }

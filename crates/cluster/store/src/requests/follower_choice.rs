@@ -1,7 +1,7 @@
 //! Whether a read goes to the replica on this node.
 //!
-//! R7: to a lane, a follower is one more store. So a read goes there only when the earlier writes of its lane have ended,
-//! and its read index covers them. A follower answers in order, and the rules of `lanes` do the rest.
+//! R7: to an ordering queue, a follower is one more store. So a read goes there only when the earlier writes of its ordering queue have ended,
+//! and its read index covers them. A follower answers in order, and the rules of `ordering_queues` do the rest.
 
 use quorate_proto::Feature;
 use quorate_storage::StoreId;
@@ -12,7 +12,7 @@ use crate::model;
 use crate::shards::Shards;
 use crate::shards::router::Place;
 
-/// If the replica on this node is to get a request instead of `leader`: the id that stands for it in lanes.
+/// If the replica on this node is to get a request instead of `leader`: the id that stands for it in ordering queues.
 #[inline]
 pub(super) fn follower_for(
     host: &Host,

@@ -6,7 +6,7 @@ use quorate_storage::StoreId;
 use super::gateway::{Forward, Requests};
 use crate::api::{ReadFrom, RouteMode};
 use crate::host::Host;
-use crate::host::errands::RequestEvent;
+use crate::host::pending_actions::RequestEvent;
 use crate::pending::routed::Routed;
 use crate::pending::waiters::FollowerRead;
 use crate::shards::Shards;
@@ -26,12 +26,12 @@ impl Requests {
         else {
             unreachable!("a follower was chosen for a read of {place:?}")
         };
-        self.lanes.sent(&routed.ticket(), follower);
+        self.ordering_queues.sent(&routed.ticket(), follower);
         let (id, worker) = (self.next_forward(), host.worker());
         let read = Box::new(FollowerRead {
             worker: worker.number,
             id,
-            lane: routed.ticket().lane,
+            ordering_queue: routed.ticket().ordering_queue,
             deadline_us: routed.deadline_us,
             shard,
             query: query.clone(),
@@ -39,7 +39,8 @@ impl Requests {
             may_be_stale: routed.request.read_from == ReadFrom::Stale,
         });
         if worker.has(shard) {
-            host.errands.tell_requests(RequestEvent::ForFollower(read));
+            host.pending_actions
+                .tell_requests(RequestEvent::ForFollower(read));
         } else {
             host.team.tell(worker.of(shard), Note::FollowerRead(read));
         }
@@ -58,7 +59,7 @@ impl Requests {
         let Some(Forward { mut routed, .. }) = self.forwards.remove(&id) else {
             return;
         };
-        // Rule 5 of `lanes`: if an earlier read has to go to the leader, this one follows it.
+        // Rule 5 of `ordering_queues`: if an earlier read has to go to the leader, this one follows it.
         let is_in_turn = !self.is_premature(&routed) || self.follows_deferred(&routed);
         if let Some(outcome) = outcome.filter(|_| is_in_turn) {
             return self.attempt_ended_here(host, routed, outcome);
@@ -66,6 +67,6 @@ impl Requests {
         host.counters.reads_left_to_leader += 1;
         // A cluster client has asked a right node. A redirect would make it read the map again.
         (routed.request.read_from, routed.request.mode) = (ReadFrom::Leader, RouteMode::Proxy);
-        self.lanes.wait_again(routed);
+        self.ordering_queues.wait_again(routed);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Every forwarded write has a session: its client's, or one of this node's (S6). So it can be sent again until its
 //! deadline, whatever happens to an attempt (O2; see `attempts`). Requests of one connection keep their order,
-//! whichever route they take (`lanes`).
+//! whichever route they take (`ordering_queues`).
 //!
 //! A request for a shard that another worker of this store leads is forwarded too, but gets no session: nothing is lost on
 //! that way.
@@ -16,13 +16,13 @@ use quorate_proto::{
 use quorate_storage::{ShardId, StoreId};
 
 use super::follower_choice::follower_for;
-use super::lanes::{Lanes, Verdict};
+use super::ordering_queues::{OrderingQueues, Verdict};
 use super::own_sessions::OwnSessions;
 use super::spread;
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 use crate::host::Host;
 use crate::model;
-use crate::pending::routed::{LaneKey, Room, Routed, Ticket};
+use crate::pending::routed::{OrderingQueueKey, Room, Routed, Ticket};
 use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
 use crate::shards::router::Place;
@@ -94,7 +94,7 @@ pub(crate) struct Requests {
     /// Responses that have come before those to earlier reads, by id: see `deferring`.
     pub(super) early: BTreeMap<u64, (StoreId, Response)>,
     /// Their order. Also holds the requests that wait.
-    pub(super) lanes: Lanes,
+    pub(super) ordering_queues: OrderingQueues,
     pub(super) own: OwnSessions,
 }
 
@@ -107,7 +107,7 @@ impl Requests {
             last_order: 0,
             forwards: BTreeMap::new(),
             early: BTreeMap::new(),
-            lanes: Lanes::default(),
+            ordering_queues: OrderingQueues::default(),
             own: OwnSessions::new([seed.wrapping_add(worker.number as u64), process, store.0]),
         }
     }
@@ -119,11 +119,11 @@ impl Requests {
 
     /// Whether a request that waited may be sent now.
     pub(crate) fn has_ready(&self) -> bool {
-        self.lanes.has_ready()
+        self.ordering_queues.has_ready()
     }
 
     pub(crate) fn free_buffers(&mut self) {
-        self.lanes.free_buffers();
+        self.ordering_queues.free_buffers();
     }
 
     /// The sessions that this node has opened itself.
@@ -179,32 +179,38 @@ impl Requests {
         let ticket = routed.ticket();
         let to = self.store_to_ask(host, shards, place, &ticket);
         let to = follower_for(host, shards, place, to, &routed.request).or(to);
-        match self.lanes.arrive(&ticket, to) {
+        match self.ordering_queues.arrive(&ticket, to) {
             Verdict::Wait => {
-                self.lanes.wait(*routed);
+                self.ordering_queues.wait(*routed);
                 None
             }
             verdict => self.dispatch(host, shards, times, place, to, (routed, verdict)),
         }
     }
 
-    /// Whether requests of a lane are under way or wait.
+    /// Whether requests of an ordering queue are under way or wait.
     #[inline]
-    pub(crate) fn has_lane(&self, lane: LaneKey) -> bool {
-        self.lanes.has(lane)
+    pub(crate) fn has_ordering_queue(&self, ordering_queue: OrderingQueueKey) -> bool {
+        self.ordering_queues.has(ordering_queue)
     }
 
     /// Takes a write that a leader here takes next, unless it would have to wait.
     #[inline]
-    pub(crate) fn write_here(&mut self, host: &Host, id: RequestId, lane: LaneKey) -> Option<Ticket> {
+    pub(crate) fn write_here(
+        &mut self,
+        host: &Host,
+        id: RequestId,
+        ordering_queue: OrderingQueueKey,
+    ) -> Option<Ticket> {
         let ticket = Ticket {
             id,
-            lane,
+            ordering_queue,
             order: self.last_order + 1,
             write: true,
             settles: false,
         };
-        if self.under_way >= host.options.requests_max || !self.lanes.try_write(&ticket, host.id()) {
+        if self.under_way >= host.options.requests_max || !self.ordering_queues.try_write(&ticket, host.id())
+        {
             return None;
         }
         self.under_way += 1;
@@ -224,7 +230,7 @@ impl Requests {
             Place::Here(at) => self.place_of_leader(host, shards, at, ticket),
             Place::Elsewhere(shard) => {
                 let is_reachable = |store| store != host.id() && host.peers.is_up(store);
-                let hint = self.lanes.hint(ticket.lane);
+                let hint = self.ordering_queues.hint(ticket.ordering_queue);
                 match shards.neighbor(shard).map(|neighbor| neighbor.leader) {
                     Some(leader) if leader == Some(host.id()) => leader,
                     Some(leader) => hint.or(leader).filter(|store| is_reachable(*store)),
@@ -247,13 +253,13 @@ impl Requests {
         } else {
             replica.leader_store()
         };
-        // The store that returned requests of the lane may know a newer leader than this one does.
-        let hint = self.lanes.hint(ticket.lane);
+        // The store that returned requests of the ordering queue may know a newer leader than this one does.
+        let hint = self.ordering_queues.hint(ticket.ordering_queue);
         hint.or(known)
             .filter(|store| *store != own && host.peers.is_up(*store))
     }
 
-    /// Sends the next request of its lane to `to`. Returns it if that is this store.
+    /// Sends the next request of its ordering queue to `to`. Returns it if that is this store.
     #[inline(always)]
     fn dispatch(
         &mut self,
@@ -266,12 +272,12 @@ impl Requests {
     ) -> Option<ForLeader> {
         let ticket = routed.ticket();
         if verdict == Verdict::Overtaken && routed.settle() {
-            self.lanes.wait(*routed);
+            self.ordering_queues.wait(*routed);
             return None;
         }
         let (Some(to), Some(place), Verdict::Go { in_order }) = (to, place, verdict) else {
             self.end_waiting(host, &routed, Refusal::Overtaken);
-            self.lanes.examined(ticket.lane);
+            self.ordering_queues.examined(ticket.ordering_queue);
             return None;
         };
         let is_as_it_was = |version: u64| {
@@ -281,11 +287,11 @@ impl Requests {
         };
         if routed.version.is_some_and(|version| !is_as_it_was(version)) {
             self.end_waiting(host, &routed, Refusal::ShardSplit);
-            self.lanes.examined(ticket.lane);
+            self.ordering_queues.examined(ticket.ordering_queue);
             return None;
         }
         if ticket.settles && !host.knows(Feature::CrossShard) {
-            model::wholes::ask_as_before(&mut routed.request.body);
+            model::unsplittables::ask_as_before(&mut routed.request.body);
         }
         if to == host.id() {
             // A script's entry has its effects, from which it could not be run again. With a session the request is kept.
@@ -293,7 +299,7 @@ impl Requests {
                 self.give_session(host, shards, times, place, &mut routed);
             }
             if let Place::Here(at) = place {
-                self.lanes.sent(&ticket, to);
+                self.ordering_queues.sent(&ticket, to);
                 return Some(ForLeader::new(at, in_order, routed));
             }
         } else if follower_for(host, shards, Some(place), Some(to), &routed.request).is_some() {
@@ -307,7 +313,7 @@ impl Requests {
                 None => ClientOutcome::Redirect { leader: to },
             };
             self.reply(host, ticket.id, outcome);
-            self.lanes.examined(ticket.lane);
+            self.ordering_queues.examined(ticket.ordering_queue);
             return None;
         } else {
             self.give_session(host, shards, times, place, &mut routed);
@@ -342,7 +348,7 @@ impl Requests {
                 self.why_late(host, shards, &routed)
             };
             self.end_waiting(host, &routed, refusal);
-            self.lanes.examined(routed.ticket().lane);
+            self.ordering_queues.examined(routed.ticket().ordering_queue);
             return;
         }
         let mut timeout_us = routed.deadline_us.saturating_sub(times.mono_us);
@@ -351,7 +357,7 @@ impl Requests {
             timeout_us = timeout_us.saturating_sub(reserve_us);
             host.counters.forwards += 1;
         }
-        self.lanes.sent(&routed.ticket(), to);
+        self.ordering_queues.sent(&routed.ticket(), to);
         let id = self.next_forward();
         // Other stores may have reported a split that the worker has not applied. It would refuse their epoch again and again.
         let neighbor = shards.neighbor(shard).filter(|_| to == host.id());
@@ -424,7 +430,7 @@ impl Requests {
         }
     }
 
-    /// Sends the waiting requests of the lanes that are ready. Returns those for replicas here, in order.
+    /// Sends the waiting requests of the ordering queues that are ready. Returns those for replicas here, in order.
     pub(crate) fn dispatch_waiting(
         &mut self,
         host: &mut Host,
@@ -432,18 +438,18 @@ impl Requests {
         times: Times,
     ) -> Vec<ForLeader> {
         let mut here = Vec::new();
-        while self.lanes.has_ready() {
-            for lane in self.lanes.take_ready() {
-                while let Some(first) = self.lanes.first(lane) {
+        while self.ordering_queues.has_ready() {
+            for ordering_queue in self.ordering_queues.take_ready() {
+                while let Some(first) = self.ordering_queues.first(ordering_queue) {
                     let place = shards.place_for(&first.request);
                     let to = self.store_to_ask(host, shards, place, &first.ticket());
                     let to = follower_for(host, shards, place, to, &first.request).or(to);
-                    let Some((routed, verdict)) = self.lanes.take_first(lane, to) else {
+                    let Some((routed, verdict)) = self.ordering_queues.take_first(ordering_queue, to) else {
                         break;
                     };
                     here.extend(self.dispatch(host, shards, times, place, to, (Box::new(routed), verdict)));
                 }
-                self.lanes.examined(lane);
+                self.ordering_queues.examined(ordering_queue);
             }
         }
         here
@@ -453,7 +459,7 @@ impl Requests {
     #[inline]
     pub(crate) fn finish(&mut self, host: &mut Host, ticket: &Ticket, outcome: ClientOutcome) {
         let effect = matches!(outcome, ClientOutcome::Done(_) | ClientOutcome::Unknown(_));
-        self.lanes.ended(ticket, effect);
+        self.ordering_queues.ended(ticket, effect);
         self.reply(host, ticket.id, outcome);
     }
 
@@ -461,7 +467,7 @@ impl Requests {
     pub(super) fn reply(&mut self, host: &mut Host, id: RequestId, outcome: ClientOutcome) {
         self.under_way = self.under_way.saturating_sub(1);
         if id.is_own() {
-            host.errands.own_reply(id, outcome);
+            host.pending_actions.own_reply(id, outcome);
         } else {
             host.out.replies.push((id, outcome));
         }
@@ -516,8 +522,8 @@ impl Requests {
 
     /// Answers all requests, because the node stops without being drained.
     pub(crate) fn abandon(&mut self, host: &mut Host) {
-        for lane in self.lanes.waiting_lanes() {
-            for routed in self.lanes.extract(lane, |_| true) {
+        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
+            for routed in self.ordering_queues.extract(ordering_queue, |_| true) {
                 self.end_waiting(host, &routed, Refusal::ShuttingDown);
             }
         }

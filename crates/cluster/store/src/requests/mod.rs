@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `gateway` | sends a request to a leader here or on another store, or refuses it |
 //! | `waiting` | sends or answers the requests that wait |
-//! | `lanes` | keeps the requests of a connection in order |
+//! | `ordering_queues` | keeps the requests of a connection in order |
 //! | `attempts` | answers a request or tries it again after an attempt |
 //! | `deferring` | keeps reads whose answers are too long until their client has room |
 //! | `follower_choice`, `followers` | send reads to the replica on this node, and on to the leader if that cannot answer |
@@ -15,7 +15,7 @@ mod deferring;
 mod follower_choice;
 mod followers;
 mod gateway;
-pub(crate) mod lanes;
+pub(crate) mod ordering_queues;
 pub(crate) mod own_sessions;
 mod waiting;
 

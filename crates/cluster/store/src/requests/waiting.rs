@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{COORDINATOR_SLOT, OnDemand, Outcome, UnknownReason, Whole};
+use quorate_proto::{COORDINATOR_SLOT, OnDemand, Outcome, UnknownReason, Unsplittable};
 use quorate_storage::ShardId;
 
 use super::gateway::{Forward, Requests};
 use crate::api::{ClientOutcome, Refusal, Target};
 use crate::host::Host;
 use crate::outage::Outage;
-use crate::pending::routed::{LaneKey, Routed};
+use crate::pending::routed::{OrderingQueueKey, Routed};
 use crate::shards::Shards;
 use crate::shards::router::Place;
 use crate::time::Times;
@@ -20,7 +20,7 @@ impl Requests {
     /// store.
     ///
     /// Writes stay with the former leader for a while. It usually learns their outcome in a moment, and reports it.
-    /// Without that, the new leader would have to be asked about each of them (see `lanes`).
+    /// Without that, the new leader would have to be asked about each of them (see `ordering_queues`).
     pub(crate) fn retry_parked(&mut self, host: &mut Host, shards: &Shards, shard: ShardId) {
         let leader = shards.leader_of(shard);
         for forward in self
@@ -38,13 +38,13 @@ impl Requests {
         self.retry_elsewhere(host, |forward| {
             forward.shard == shard && forward.deposed.is_some() && !forward.routed.ticket().write
         });
-        for lane in self.lanes.waiting_lanes() {
+        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
             let waits = self
-                .lanes
-                .first(lane)
+                .ordering_queues
+                .first(ordering_queue)
                 .is_some_and(|first| shards.shard_of(&first.request) == Some(shard));
             if waits {
-                self.lanes.release(lane);
+                self.ordering_queues.release(ordering_queue);
             }
         }
     }
@@ -59,12 +59,12 @@ impl Requests {
 
     /// The key spaces for which requests wait, perhaps because they do not exist yet.
     pub(crate) fn awaited_key_spaces(&self) -> impl Iterator<Item = OnDemand> {
-        self.lanes
-            .waiting_lanes()
+        self.ordering_queues
+            .waiting_ordering_queues()
             .into_iter()
-            .filter_map(|lane| match lane.target {
+            .filter_map(|ordering_queue| match ordering_queue.target {
                 Target::Key { space, .. } => Some(space.into()),
-                Target::Slot(COORDINATOR_SLOT) => Some(Whole::Coordinator.into()),
+                Target::Slot(COORDINATOR_SLOT) => Some(Unsplittable::Coordinator.into()),
                 Target::Slot(_) | Target::Shard(_) => None,
             })
     }
@@ -81,29 +81,32 @@ impl Requests {
     /// Answers requests that have reached their deadline or waited too long for a leader, and tries the others again.
     pub(crate) fn tick(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         self.end_late_forwards(host, shards, times);
-        for lane in self.lanes.waiting_lanes() {
-            let outage = self.outage_of_lane(host, shards, times, lane);
+        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
+            let outage = self.outage_of_ordering_queue(host, shards, times, ordering_queue);
             let is_late = |routed: &Routed| {
                 host.deadlines.is_late(routed.deadline_us, times.mono_us)
                     || host.is_stopping() && routed.request.id.is_own()
                     || self.has_waited_too_long(host, times, outage, routed)
             };
             let late: BTreeSet<u64> = self
-                .lanes
-                .waiting(lane)
+                .ordering_queues
+                .waiting(ordering_queue)
                 .filter(|routed| is_late(routed))
                 .map(|routed| routed.order)
                 .collect();
             if late.is_empty() {
                 continue;
             }
-            for routed in self.lanes.extract(lane, |routed| late.contains(&routed.order)) {
+            for routed in self
+                .ordering_queues
+                .extract(ordering_queue, |routed| late.contains(&routed.order))
+            {
                 let refusal = self.why_late(host, shards, &routed);
                 self.end_waiting(host, &routed, refusal);
             }
         }
-        for lane in self.lanes.waiting_lanes() {
-            self.lanes.release(lane);
+        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
+            self.ordering_queues.release(ordering_queue);
         }
     }
 
@@ -152,13 +155,19 @@ impl Requests {
             })
     }
 
-    /// The outage that the requests of a lane wait for, if there is one. If the shard is not here, a store that holds
+    /// The outage that the requests of an ordering queue wait for, if there is one. If the shard is not here, a store that holds
     /// it was asked for its leader at the last tick, or cannot be reached.
-    fn outage_of_lane(&self, host: &Host, shards: &Shards, times: Times, lane: LaneKey) -> Option<Outage> {
-        match shards.place_for(&self.lanes.first(lane)?.request)? {
+    fn outage_of_ordering_queue(
+        &self,
+        host: &Host,
+        shards: &Shards,
+        times: Times,
+        ordering_queue: OrderingQueueKey,
+    ) -> Option<Outage> {
+        match shards.place_for(&self.ordering_queues.first(ordering_queue)?.request)? {
             Place::Here(at) => shards[at].outage(),
             Place::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),
-            Place::Elsewhere(shard) => self.lanes.is_idle(lane).then(|| {
+            Place::Elsewhere(shard) => self.ordering_queues.is_idle(ordering_queue).then(|| {
                 let has_majority = shards
                     .reach_elsewhere(host, shard)
                     .is_some_and(|(reachable, of)| 2 * reachable > of);

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 
 use quorate_proto::{Epoch, ForwardBody, Outcome, ShardInfo};
-use quorate_request::{Address, DATABASES_SLOT, OnDemand, Span, Whole};
+use quorate_request::{Address, DATABASES_SLOT, OnDemand, Span, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientRequest, Target};
@@ -184,10 +184,11 @@ impl Shards {
 
     /// Where a request is served whose key space has left the shard of its slot. No redirection could name that place.
     pub(crate) fn place_apart(&self, body: &ForwardBody) -> Option<Place> {
-        if !self.router.has_databases_apart() {
+        if !self.router.has_dedicated_databases() {
             return None;
         }
-        self.router.place_at(&model::wholes::of_body(body)?.address())
+        self.router
+            .place_at(&model::unsplittables::of_body(body)?.address())
     }
 
     fn place_by_key(&self, request: &ClientRequest) -> Option<Place> {
@@ -200,8 +201,8 @@ impl Shards {
     }
 
     /// The key spaces of one shard whose place is known, in order.
-    pub(crate) fn wholes(&self) -> impl Iterator<Item = (Whole, Place)> + '_ {
-        Whole::all().filter_map(|whole| Some((whole, self.runs_in(whole).next()?.1)))
+    pub(crate) fn unsplittables(&self) -> impl Iterator<Item = (Unsplittable, Place)> + '_ {
+        Unsplittable::all().filter_map(|whole| Some((whole, self.runs_in(whole).next()?.1)))
     }
 
     /// The spans of slots whose place is known, in order.
@@ -239,7 +240,7 @@ impl Shards {
 
     /// The place of the coordinator's replica, if this worker has it.
     pub(crate) fn coordinator(&self) -> Option<usize> {
-        self.find(self.shard_at(Whole::Coordinator.slot())?)
+        self.find(self.shard_at(Unsplittable::Coordinator.slot())?)
     }
 
     /// A shard and the epoch that requests for it carry.

@@ -38,7 +38,7 @@ pub(crate) struct Router {
     edges: Vec<u16>,
     /// The addresses of the other key spaces at which the place changes, and the place from there on.
     by_key: BTreeMap<Address, Option<Place>>,
-    has_databases_apart: bool,
+    has_dedicated_databases: bool,
     here: Vec<Claim>,
     by_shard: BTreeMap<ShardId, usize>,
     /// Reports of other stores (`shard_map`) about shards that have no replica here, or one that is behind.
@@ -97,7 +97,7 @@ impl Router {
         self.by_slot.resize(usize::from(SLOTS), None);
         self.edges.clear();
         self.by_key.clear();
-        self.has_databases_apart = claims.iter().any(|claim| claim.span.database().is_some());
+        self.has_dedicated_databases = claims.iter().any(|claim| claim.span.database().is_some());
         for claim in claims {
             if OnDemand::of(&claim.span).is_some() {
                 self.assign(&claim.span, claim.place);
@@ -136,8 +136,8 @@ impl Router {
             .filter_map(|((start, place), (end, _))| Some((Span::between(start, end), (*place)?)))
     }
 
-    pub(crate) fn has_databases_apart(&self) -> bool {
-        self.has_databases_apart
+    pub(crate) fn has_dedicated_databases(&self) -> bool {
+        self.has_dedicated_databases
     }
 
     pub(crate) fn replica_of(&self, shard: ShardId) -> Option<usize> {
@@ -158,7 +158,7 @@ impl Router {
     }
 
     #[cold]
-    fn place_of_whole(&self, slot: u16) -> Option<Place> {
+    fn place_of_unsplittable(&self, slot: u16) -> Option<Place> {
         self.place_beyond_slots(&Address::from_slot(slot))
     }
 
@@ -168,7 +168,7 @@ impl Router {
         match target {
             Target::Slot(slot) => match self.by_slot.get(usize::from(slot)) {
                 Some(place) => *place,
-                None => self.place_of_whole(slot),
+                None => self.place_of_unsplittable(slot),
             },
             // The key is in the request.
             Target::Key { .. } => None,

@@ -97,7 +97,7 @@ impl Shards {
         // An older report may come from members that the shard has continued without.
         let is_current = info.epoch.conf_ver >= own.conf_ver;
         if info.membership.has_removed(replica.descriptor().replica) && is_current {
-            host.errands.remove_replica(shard, info);
+            host.pending_actions.remove_replica(shard, info);
             return false;
         }
         if let Some((theirs, _)) = members.iter().find(|(_, on)| *on == from)
@@ -125,7 +125,8 @@ impl Shards {
             .membership
             .has_removed(replica.descriptor().replica);
         if let Some(info) = replica.info().filter(|_| is_removed) {
-            host.errands.remove_replica(replica.descriptor().shard, info);
+            host.pending_actions
+                .remove_replica(replica.descriptor().shard, info);
         }
     }
 }

@@ -9,7 +9,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, Pair, Pairs, View};
 
 use crate::model::rsm::CONTROLLER;
-use crate::model::wholes;
+use crate::model::unsplittables;
 
 /// Two rows of a shard with data, and all of the controller's, which keeps its state in memory anyway.
 #[derive(Default)]
@@ -19,7 +19,7 @@ impl Excerpt {
     /// Takes what it needs of a chunk that is staged in `space`.
     pub(super) fn add(&mut self, shard: ShardId, space: Space, pairs: &[Pair]) {
         let (totals, _) = sessions::totals_record(space, &SessionTotals::default());
-        let given_away = wholes::row_of_given_away(space);
+        let given_away = unsplittables::row_of_given_away(space);
         let needed = pairs
             .iter()
             .filter(|(key, _)| shard == CONTROLLER || *key == totals || *key == given_away);

@@ -39,7 +39,7 @@ impl Snapshots {
 
     fn discard(&mut self, host: &mut Host, shard: ShardId) {
         if let Some(receiving) = self.receiving.remove(&shard) {
-            host.roster().lock().release(shard);
+            host.registry().lock().release(shard);
             let last = host.engine.last_batch();
             host.drop_spaces(last, shard, receiving.space.into(), &receiving.header.span);
         }
@@ -125,7 +125,7 @@ impl Snapshots {
         let mut next = self.stage(host, &chunk)?;
         if !was_complete && self.is_complete(shard) {
             // K2: until it is installed, no other replica may get the slots.
-            if replica.is_initialized() || host.roster().lock().claim(shard, &header.span) {
+            if replica.is_initialized() || host.registry().lock().claim(shard, &header.span) {
                 step_snapshot(host, shards, times, at, &chunk)?;
             } else {
                 self.discard(host, shard);
@@ -207,12 +207,12 @@ impl Snapshots {
         let replica = &mut shards[at];
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
         let sessions = sessions::totals(&staged.excerpt, staged.space)?;
-        let given_away = model::wholes::given_away(&staged.excerpt, staged.space)?;
+        let given_away = model::unsplittables::given_away(&staged.excerpt, staged.space)?;
         let skipped = replica.take_over(staged.space, staged.header, sessions, given_away);
         let records = [replica.descriptor().record(), replica.applied().record(shard)];
         let records = records.into_iter().map(|(key, value)| (key, Some(value)));
         let batch = host.write(records.collect())?;
-        host.roster().lock().written(replica.descriptor());
+        host.registry().lock().written(replica.descriptor());
         let own = replica.descriptor().replica;
         replica.begin_install(work);
         host.durability.after_batch(batch, shard, Next::ResetLog(own));
@@ -233,7 +233,7 @@ fn range_fits(host: &Host, replica: &Replica, span: &Span) -> bool {
     if replica.is_initialized() {
         return descriptor.span.covers(span);
     }
-    host.roster().lock().is_free(descriptor.shard, span)
+    host.registry().lock().is_free(descriptor.shard, span)
 }
 
 fn acknowledge(host: &mut Host, to: StoreId, chunk: &SnapshotChunk, next: Option<u32>) {

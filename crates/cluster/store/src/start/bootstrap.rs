@@ -5,7 +5,7 @@
 //! snapshot, and never only the entries behind the first state.
 
 use quorate_model_common::{Space, Txn};
-use quorate_proto::{Answer, ControlCommand, Epoch, FirstState, Wholes};
+use quorate_proto::{Answer, ControlCommand, Epoch, FirstState, UnsplittableSet};
 use quorate_raft::{ConfState, HardState, ReplicaId};
 use quorate_request::{SLOTS, Span};
 use quorate_storage::engine::{Engine, EngineError};
@@ -85,7 +85,7 @@ impl Bootstrap {
                     sessions: Space(shard as u32 + 1),
                     is_shared: false,
                     is_new: false,
-                    given_away: Wholes::NONE,
+                    given_away: UnsplittableSet::NONE,
                 })
             })
             .collect()

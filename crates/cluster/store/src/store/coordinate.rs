@@ -36,7 +36,7 @@ impl Store {
             .session
             .filter(|_| matches!(request.body, ForwardBody::Write(_)));
         let verdict = match request.body {
-            ForwardBody::Write(Op::Across(across)) | ForwardBody::Read(Query::Across(across)) => {
+            ForwardBody::Write(Op::CrossShard(across)) | ForwardBody::Read(Query::CrossShard(across)) => {
                 let time = (times.mono_us, request.deadline_us);
                 self.coordinator
                     .take(Member::new(*across, session, waiter, time, request.bytes_max));

@@ -156,7 +156,7 @@ impl Store {
             return Ok(Served::Elsewhere);
         }
         if descriptor
-            .gave_away(|| model::wholes::of_query(&read.query))
+            .gave_away(|| model::unsplittables::of_query(&read.query))
             .is_some()
         {
             return Ok(Served::Elsewhere);
@@ -180,7 +180,7 @@ impl Store {
     }
 
     fn served_as_follower(&mut self, times: Times, read: FollowerRead, served: Served) {
-        let line = Line::Following(read.worker, read.lane);
+        let line = Line::Following(read.worker, read.ordering_queue);
         if matches!(served, Served::Job(..)) || self.read_lines.first_of(line).is_some() {
             self.line_up(times, line, Reader::Follower(read), served);
         } else {

@@ -10,7 +10,7 @@ use super::read_jobs::line_of;
 use super::read_lines::Reader;
 use crate::api::{ClientOutcome, ClientRequest, Refusal};
 use crate::error::StoreError;
-use crate::host::errands::RequestEvent;
+use crate::host::pending_actions::RequestEvent;
 use crate::membership::manage::manage;
 use crate::model::{self, Admission, Context, Model, Served};
 use crate::pending::jobs::JobKind;
@@ -133,7 +133,9 @@ impl Store {
             Admission::Now => {}
             Admission::Later => {
                 match write.request {
-                    Some(request) => host.errands.tell_requests(RequestEvent::NotProposed(request)),
+                    Some(request) => host
+                        .pending_actions
+                        .tell_requests(RequestEvent::NotProposed(request)),
                     None => host.answer(write.waiter, Outcome::Busy),
                 }
                 return Ok(());
@@ -195,7 +197,8 @@ impl Store {
         // R2: the shard may have been split since the read came.
         let address = model::address_of_query(&read.query);
         let gone = address.filter(|address| !descriptor.has(address));
-        if let Some(address) = gone.or_else(|| descriptor.gave_away(|| model::wholes::of_query(&read.query)))
+        if let Some(address) =
+            gone.or_else(|| descriptor.gave_away(|| model::unsplittables::of_query(&read.query)))
         {
             let outcome = self.shards.stale_epoch(at, Some(address));
             self.reroute_read(read, outcome);
@@ -268,7 +271,7 @@ impl Store {
         }
     }
 
-    /// Whether an earlier request of its connection has come back (rule 5 of `lanes`).
+    /// Whether an earlier request of its connection has come back (rule 5 of `ordering_queues`).
     #[inline]
     pub(super) fn is_premature(&self, read: &PendingRead) -> bool {
         let request = read.request.as_deref();
@@ -285,7 +288,7 @@ impl Store {
     /// Has a read made again.
     pub(super) fn return_read(&mut self, read: PendingRead) {
         match read.request {
-            // At once, so that the next read of its lane finds it there.
+            // At once, so that the next read of its ordering queue finds it there.
             Some(routed) => self.requests.not_proposed(*routed),
             None => self.host.answer(read.waiter, Outcome::Busy),
         }
@@ -294,7 +297,7 @@ impl Store {
     /// The read's slot belongs to another shard by now, which `outcome` names.
     fn reroute_read(&mut self, read: PendingRead, outcome: Outcome) {
         match read.request {
-            Some(routed) => self.host.errands.tell_requests(RequestEvent::Moved {
+            Some(routed) => self.host.pending_actions.tell_requests(RequestEvent::Moved {
                 routed,
                 reported: Vec::new(),
                 by: self.host.id(),

@@ -53,7 +53,7 @@ impl Store {
     /// Sends back a read whose answer would have so many bytes.
     pub(super) fn defer_read(&mut self, read: PendingRead, bytes: u32) {
         match read.request {
-            // At once, so that the next read of its lane finds it there.
+            // At once, so that the next read of its ordering queue finds it there.
             Some(routed) => self.requests.defer(&mut self.host, *routed, bytes),
             None => self.host.answer(read.waiter, Outcome::TooLong(bytes)),
         }

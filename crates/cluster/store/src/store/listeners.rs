@@ -1,7 +1,7 @@
 //! Tells publish/subscribe what it must know of the replicas and the requests here, and does for it what only the store
 //! can: it withholds answers, and proposes entries.
 
-use quorate_proto::{EntryMark, Feature, Op, Outcome, ShardProgress, UnknownReason, Whole};
+use quorate_proto::{EntryMark, Feature, Op, Outcome, ShardProgress, UnknownReason, Unsplittable};
 use quorate_request::Span;
 
 use super::Store;
@@ -38,8 +38,8 @@ impl Store {
                     .collect()
             },
             spans: &|| {
-                let wholes = self.shards.wholes().map(|(whole, _)| whole.span());
-                wholes
+                let unsplittables = self.shards.unsplittables().map(|(whole, _)| whole.span());
+                unsplittables
                     .filter(|span| span.database().is_some())
                     .chain([Span::ALL_SLOTS])
                     .collect()
@@ -140,7 +140,7 @@ impl Store {
 pub(super) fn progress(replica: &Replica, has_order: bool) -> Option<ShardProgress> {
     let (descriptor, applied) = (replica.descriptor(), replica.applied());
     let leads = replica.is_leader() && applied.term == replica.raft.term();
-    let is_coordinator = descriptor.span.as_whole() == Some(Whole::Coordinator);
+    let is_coordinator = descriptor.span.as_unsplittable() == Some(Unsplittable::Coordinator);
     let published = if is_coordinator && !has_order {
         EntryMark::default()
     } else {

@@ -13,7 +13,7 @@
 //! | `peers` | handles messages of other nodes |
 //! | `workers`, `telling` | exchange messages with the other workers of the store |
 //! | `lead` | takes requests as a leader |
-//! | `shortcut` | takes the most common of them by a shorter way |
+//! | `fast_path` | takes the most common of them by a shorter way |
 //! | `follow`, `follower_reads` | serve reads as a follower |
 //! | `read_jobs`, `read_lines` | have long and cold reads done by jobs |
 //! | `rounds` | takes what a model has held back, and has the driver run its rounds |
@@ -33,6 +33,7 @@
 mod apply;
 mod apply_line;
 mod coordinate;
+mod fast_path;
 mod follow;
 mod follower_reads;
 mod inquiries;
@@ -50,7 +51,6 @@ mod read_jobs;
 mod read_lines;
 mod regions;
 mod rounds;
-mod shortcut;
 mod sleep;
 mod status;
 mod telling;
@@ -78,7 +78,7 @@ use crate::control::survey::Survey;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::host::errands::{Instruction, Purpose, RequestEvent};
+use crate::host::pending_actions::{Instruction, Purpose, RequestEvent};
 use crate::io::{Effects, Input};
 use crate::membership::first_region;
 use crate::membership::leaders::transfer_to;
@@ -133,12 +133,12 @@ impl Store {
         match input {
             Input::Client(request) => self.client(times, request)?,
             Input::Peer { from, message } => self.peer(times, from, message)?,
-            Input::Strand {
+            Input::WorkerLink {
                 from,
                 link,
                 number,
                 message,
-            } => self.strand(times, (from, number), link, message)?,
+            } => self.worker_link(times, (from, number), link, message)?,
             Input::PeerUp {
                 store,
                 version,
@@ -160,12 +160,15 @@ impl Store {
             Input::Register(registration) => {
                 self.control.client.set_registration(&mut self.host, registration);
             }
-            Input::AskController { id, command } => {
-                self.host.errands.ask_controller(command, Purpose::Driver(id))
-            }
+            Input::AskController { id, command } => self
+                .host
+                .pending_actions
+                .ask_controller(command, Purpose::Driver(id)),
             Input::ChangeUsers { id, change, table } => {
                 let command = ControlCommand::SetUsers { change, table };
-                self.host.errands.ask_controller(command, Purpose::Users(id));
+                self.host
+                    .pending_actions
+                    .ask_controller(command, Purpose::Users(id));
             }
             Input::Subscribers { topic, count } => self.with_pubsub(times, |pubsub, host, here| {
                 pubsub.subscribed(host, here, topic, count)
@@ -191,7 +194,7 @@ impl Store {
     #[inline]
     fn run_queues(&mut self, times: Times) -> Result<(), StoreError> {
         // Most inputs leave none.
-        if self.host.errands.is_empty() && self.host.durability.is_idle() {
+        if self.host.pending_actions.is_empty() && self.host.durability.is_idle() {
             return Ok(());
         }
         self.drain_queues(times)
@@ -202,11 +205,11 @@ impl Store {
         loop {
             if let Some((shard, next)) = self.host.durability.next_after_batch() {
                 self.take_step(times, shard, next)?;
-            } else if let Some(event) = self.host.errands.next_request_event() {
+            } else if let Some(event) = self.host.pending_actions.next_request_event() {
                 self.take_request_event(event);
-            } else if let Some(shard) = self.host.errands.next_obsolete_snapshot() {
+            } else if let Some(shard) = self.host.pending_actions.next_obsolete_snapshot() {
                 self.snapshots.forget(&mut self.host, shard);
-            } else if let Some(commands) = self.host.errands.take_controller_commands() {
+            } else if let Some(commands) = self.host.pending_actions.take_controller_commands() {
                 for command in commands {
                     let own = self.requests.own_sessions();
                     let client = &mut self.control.client;
@@ -214,9 +217,9 @@ impl Store {
                         self.client(times, request)?;
                     }
                 }
-            } else if let Some(replies) = self.host.errands.take_own_replies() {
+            } else if let Some(replies) = self.host.pending_actions.take_own_replies() {
                 self.take_own_answers(times, replies)?;
-            } else if let Some(instructions) = self.host.errands.take_instructions() {
+            } else if let Some(instructions) = self.host.pending_actions.take_instructions() {
                 for instruction in instructions {
                     let (host, shards) = (&mut self.host, &mut self.shards);
                     match instruction {
@@ -237,7 +240,7 @@ impl Store {
                     }
                 }
             } else if !self.to_apply.has_work(&self.host.options)
-                && let Some(removed) = self.host.errands.take_to_remove()
+                && let Some(removed) = self.host.pending_actions.take_to_remove()
             {
                 // Entries that this turn can apply go first.
                 for (shard, info) in removed {
@@ -489,7 +492,7 @@ impl Store {
                 }
             }
         }
-        while let Some(event) = self.host.errands.next_request_event() {
+        while let Some(event) = self.host.pending_actions.next_request_event() {
             self.take_request_event(event);
         }
         self.requests.abandon(&mut self.host);

@@ -1,14 +1,14 @@
-//! What the sleep of each replica depends on: the pulses of other stores' workers, and a deadline (Z2 to Z4).
+//! What the sleep of each replica depends on: the coalesced heartbeats of other stores' workers, and a deadline (Z2 to Z4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::{PeerMessage, Pulse};
+use quorate_proto::{CoalescedHeartbeat, PeerMessage};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::host::Host;
 
-/// Invariant: a partner that was told of a nap is told of its end, or finds that a pulse is missing (Z3).
+/// Invariant: a partner that was told of a nap is told of its end, or finds that a coalesced heartbeat is missing (Z3).
 #[derive(Default)]
 pub(super) struct Naps {
     naps: BTreeMap<ShardId, Nap>,
@@ -30,7 +30,7 @@ pub(super) struct Nap {
     pub(super) alarm_ms: Option<u64>,
 }
 
-/// The pulses to a store.
+/// The coalesced heartbeats to a store.
 #[derive(Default)]
 struct Outgoing {
     number: u64,
@@ -39,7 +39,7 @@ struct Outgoing {
     news: BTreeMap<ShardId, Option<(Term, Index)>>,
 }
 
-/// The pulses of a worker of another store.
+/// The coalesced heartbeats of a worker of another store.
 #[derive(Default)]
 struct Source {
     process: u64,
@@ -48,7 +48,7 @@ struct Source {
     dependents: BTreeSet<(bool, ShardId)>,
 }
 
-/// When a pulse came. Silence is counted in ticks, so a pause of this process is not taken for one of others.
+/// When a coalesced heartbeat came. Silence is counted in ticks, so a pause of this process is not taken for one of others.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Heard {
     pub(super) tick: u64,
@@ -71,7 +71,7 @@ impl Naps {
         assert!(before.is_none(), "shard {shard} falls asleep twice");
     }
 
-    /// A partner's replica sleeps too. From now on the nap depends on the pulses of its worker.
+    /// A partner's replica sleeps too. From now on the nap depends on the coalesced heartbeats of its worker.
     pub(super) fn agree(&mut self, shard: ShardId, store: StoreId, worker: u8) {
         if let Some(nap) = self.naps.get_mut(&shard)
             && let Some(partner) = nap.partners.iter_mut().find(|partner| **partner == (store, None))
@@ -105,17 +105,26 @@ impl Naps {
         self.outgoing.entry(store).or_default().news.insert(shard, None);
     }
 
-    /// Returns false if a later pulse has come before this one.
-    pub(super) fn hear(&mut self, from: StoreId, pulse: &Pulse, now: Heard) -> bool {
-        let source = self.sources.entry((from, pulse.worker)).or_default();
-        let is_same_process = source.process == pulse.process;
-        if is_same_process && pulse.number <= source.number {
+    /// Returns false if a later coalesced heartbeat has come before this one.
+    pub(super) fn hear(
+        &mut self,
+        from: StoreId,
+        coalesced_heartbeat: &CoalescedHeartbeat,
+        now: Heard,
+    ) -> bool {
+        let source = self
+            .sources
+            .entry((from, coalesced_heartbeat.worker))
+            .or_default();
+        let is_same_process = source.process == coalesced_heartbeat.process;
+        if is_same_process && coalesced_heartbeat.number <= source.number {
             return false;
         }
-        if !is_same_process || pulse.number != source.number + 1 {
+        if !is_same_process || coalesced_heartbeat.number != source.number + 1 {
             self.due.append(&mut source.dependents);
         }
-        (source.process, source.number, source.heard) = (pulse.process, pulse.number, now);
+        (source.process, source.number, source.heard) =
+            (coalesced_heartbeat.process, coalesced_heartbeat.number, now);
         true
     }
 
@@ -125,8 +134,8 @@ impl Naps {
         }
     }
 
-    /// Gives up on the workers that have sent no pulse from this tick on.
-    pub(super) fn expect_pulses_since(&mut self, tick: u64) {
+    /// Gives up on the workers that have sent no coalesced heartbeat from this tick on.
+    pub(super) fn expect_coalesced_heartbeats_since(&mut self, tick: u64) {
         for source in self
             .sources
             .values_mut()
@@ -142,19 +151,19 @@ impl Naps {
         self.due.first().map(|due| due.1).or(rung.map(|rung| rung.1))
     }
 
-    /// Sends the pulses of this tick: news at once, and otherwise as often as leaders send heartbeats.
-    pub(super) fn send_pulses(&mut self, host: &mut Host) {
+    /// Sends the coalesced heartbeats of this tick: news at once, and otherwise as often as leaders send heartbeats.
+    pub(super) fn send_coalesced_heartbeats(&mut self, host: &mut Host) {
         let is_due = host.ticks().is_multiple_of(host.options.heartbeat_ticks.into());
         for (store, outgoing) in &mut self.outgoing {
             if !outgoing.news.is_empty() || is_due && outgoing.naps > 0 {
                 outgoing.number += 1;
-                let pulse = Pulse {
+                let coalesced_heartbeat = CoalescedHeartbeat {
                     process: host.process.number(),
                     worker: host.worker().number as u8,
                     number: outgoing.number,
                     news: std::mem::take(&mut outgoing.news),
                 };
-                host.send((*store, PeerMessage::Pulse(pulse)));
+                host.send((*store, PeerMessage::CoalescedHeartbeat(coalesced_heartbeat)));
             }
         }
     }

@@ -38,7 +38,7 @@ use crate::snapshots::Snapshots;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
 use crate::workers::division::{WORKERS_MAX, Worker};
-use crate::workers::roster::Roster;
+use crate::workers::registry::Registry;
 use crate::workers::team::{Common, Team};
 
 impl Store {
@@ -99,11 +99,11 @@ impl Store {
             .map(|(engine, recovered, machine)| (Box::new(engine) as _, (recovered, machine)))
             .unzip();
         let logs: Vec<&Recovered> = rest.iter().map(|(recovered, _)| recovered).collect();
-        let mut roster = Roster::default();
-        losses::fill_roster(&mut roster, &*engines[0], &descriptors, &logs)?;
-        losses::mark_lost_logs(&mut *engines[0], &roster, &descriptors, &logs)?;
+        let mut registry = Registry::default();
+        losses::fill_registry(&mut registry, &*engines[0], &descriptors, &logs)?;
+        losses::mark_lost_logs(&mut *engines[0], &registry, &descriptors, &logs)?;
         let common = Common {
-            roster: Shared::new(roster),
+            registry: Shared::new(registry),
             next_space: Shared::new(used.chain(left).max().map_or(1, |space| space.0 + 1)),
             version: Shared::default(),
         };
@@ -163,23 +163,23 @@ impl Store {
         descriptors: impl Iterator<Item = Descriptor>,
         recovered: Recovered,
     ) -> Result<(), StoreError> {
-        let roster = self.host.roster().clone();
-        let mut roster = roster.lock();
+        let registry = self.host.registry().clone();
+        let mut registry = registry.lock();
         let mut recovered = recovered.shards;
         for descriptor in descriptors {
             let (shard, own) = (descriptor.shard, descriptor.replica);
             // If the engine was lost and written again, it may hold replicas that were removed long ago. The shard's records
             // may then be a later replica's, and must stay untouched.
-            let is_dead = roster.is_removed(shard, own);
+            let is_dead = registry.is_removed(shard, own);
             let mut log = recovered.remove(&shard).filter(|_| !is_dead).unwrap_or_default();
             log.quarantined |= is_dead;
             let replica = self.open_replica(descriptor, log)?;
             let is_removed = is_dead || replica.descriptor().membership.has_removed(own);
             if let Some(info) = replica.info().filter(|_| is_removed) {
-                self.host.errands.remove_replica(shard, info);
+                self.host.pending_actions.remove_replica(shard, info);
             }
             if replica.is_being_rebuilt() && !replica.is_initialized() {
-                roster.add_orphan(shard, own, replica.raft.term());
+                registry.add_orphan(shard, own, replica.raft.term());
             }
             self.shards.push(replica);
         }
@@ -192,7 +192,7 @@ impl Store {
             // Records of a later replica stay untouched (P4).
             let log = recovered.get(&shard);
             let replica = log.and_then(|log| log.replica).unwrap_or(tombstone.replica);
-            if roster.replica_of(shard).is_none()
+            if registry.replica_of(shard).is_none()
                 && replica <= tombstone.replica
                 && log.is_none_or(|log| log.replica.is_some() || log.tombstone < Some(replica))
             {

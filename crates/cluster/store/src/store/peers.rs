@@ -1,13 +1,13 @@
 //! Handles messages of other nodes.
 
-use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, Wholes};
+use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, UnsplittableSet};
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
 
 use super::Store;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::errands::Instruction;
+use crate::host::pending_actions::Instruction;
 use crate::io::LeaseTiming;
 use crate::membership::lifecycle::misdirected;
 use crate::model;
@@ -52,7 +52,7 @@ impl Store {
         if self.host.worker().is_first() {
             self.users.ask(&mut self.host, store, times.mono_us);
             self.control.tell_atomic(&mut self.host, store);
-        } else if self.host.peers.has_strands(store) {
+        } else if self.host.peers.has_worker_links(store) {
             self.users.ask(&mut self.host, store, times.mono_us);
         }
         self.control.peer_connected(self.host.ticks());
@@ -104,8 +104,8 @@ impl Store {
         self.host.peers.link(store)
     }
 
-    /// Takes a message from the strand of a peer's worker.
-    pub(super) fn strand(
+    /// Takes a message from the worker link of a peer's worker.
+    pub(super) fn worker_link(
         &mut self,
         times: Times,
         sender: (StoreId, usize),
@@ -117,7 +117,7 @@ impl Store {
         if self.link(from) != Some(link) || !self.users.admits(sender, &message, times.mono_us) {
             return Ok(());
         }
-        self.hand_on(times, from, message, |message| Note::Strand {
+        self.hand_on(times, from, message, |message| Note::WorkerLink {
             from,
             link,
             message,
@@ -164,7 +164,9 @@ impl Store {
                 })?;
             }
             PeerMessage::Raft(envelope) => return self.step(times, from, envelope),
-            PeerMessage::Pulse(pulse) => return self.take_pulse(times, from, &pulse),
+            PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) => {
+                return self.take_coalesced_heartbeat(times, from, &coalesced_heartbeat);
+            }
             PeerMessage::Request(request) => return self.forwarded(times, from, request, None),
             PeerMessage::LimitedRead { bytes_max, request } => {
                 return self.forwarded(times, from, request, Some(bytes_max));
@@ -206,13 +208,13 @@ impl Store {
             // The driver has the connections, and takes these itself.
             PeerMessage::Clients(_) | PeerMessage::Circuit(_) => {}
             PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
-            PeerMessage::FirstRegion(first) => host.errands.instruct(Instruction::FirstRegion(first)),
+            PeerMessage::FirstRegion(first) => host.pending_actions.instruct(Instruction::FirstRegion(first)),
             PeerMessage::Recover(recovery) => host
-                .errands
-                .instruct(Instruction::Recover(recovery, Wholes::NONE)),
+                .pending_actions
+                .instruct(Instruction::Recover(recovery, UnsplittableSet::NONE)),
             PeerMessage::RecoverWithout { recovery, databases } => {
-                host.errands
-                    .instruct(Instruction::Recover(recovery, Wholes(databases)));
+                host.pending_actions
+                    .instruct(Instruction::Recover(recovery, UnsplittableSet(databases)));
             }
         }
         Ok(())

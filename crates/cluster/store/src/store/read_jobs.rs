@@ -2,7 +2,7 @@
 //!
 //! Every read takes its view when it is served, whether or not an earlier one has ended, so the cold reads of a pipeline
 //! wait for the disk together. Only the answers wait in line: an earlier read may still come back as too long, and would
-//! have to be refused if a later one had passed it (rule 2 of `lanes`).
+//! have to be refused if a later one had passed it (rule 2 of `ordering_queues`).
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{Feature, Outcome};
@@ -35,13 +35,13 @@ fn leadership_of(replica: &Replica) -> Leadership {
     }
 }
 
-/// A forwarded read does not name its connection, so all that may be of one lane share a line.
+/// A forwarded read does not name its connection, so all that may be of one ordering queue share a line.
 pub(super) fn line_of(shard: ShardId, read: &PendingRead) -> Line {
     match (&read.waiter, model::slot_of_query(&read.query)) {
-        (Waiter::Client(ticket), _) => Line::Lane(ticket.lane),
+        (Waiter::Client(ticket), _) => Line::OrderingQueue(ticket.ordering_queue),
         (Waiter::Peer { store, .. }, Some(slot)) if shard != CONTROLLER => Line::Slot(*store, slot),
         (Waiter::Peer { store, .. }, _) => Line::Shard(*store, shard),
-        (Waiter::Session(_) | Waiter::None | Waiter::Bundle(_), _) => Line::None,
+        (Waiter::Session(_) | Waiter::None | Waiter::SetBatch(_), _) => Line::None,
     }
 }
 

@@ -4,12 +4,12 @@
 //! left it anything to do. To Raft that is a slow clock, so no mistake here can lose a write.
 //!
 //! ```text
-//! leader   -- pulse: asleep at 7@2 -->  follower: has applied 7@2, sleeps
-//!          <-- pulse: asleep at 7@2 --
+//! leader   -- coalesced heartbeat: asleep at 7@2 -->  follower: has applied 7@2, sleeps
+//!          <-- coalesced heartbeat: asleep at 7@2 --
 //! sends heartbeats until all have answered so, then sleeps
 //! ```
 
-use quorate_proto::{Feature, Pulse};
+use quorate_proto::{CoalescedHeartbeat, Feature};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
 
@@ -28,7 +28,7 @@ impl Store {
     pub(super) fn sleep_tick(&mut self, times: Times, steady_ms: u64) -> Result<(), StoreError> {
         let patience = u64::from(self.host.options.election_ticks).saturating_sub(1);
         self.naps
-            .expect_pulses_since(self.host.ticks().saturating_sub(patience));
+            .expect_coalesced_heartbeats_since(self.host.ticks().saturating_sub(patience));
         for _ in 0..WAKES_PER_TICK {
             let Some(shard) = self.naps.next_due(steady_ms) else {
                 break;
@@ -39,7 +39,7 @@ impl Store {
         for nth in (0..self.shards.awake_places().len()).rev() {
             self.try_to_sleep(times, steady_ms, self.shards.awake_places()[nth])?;
         }
-        self.naps.send_pulses(&mut self.host);
+        self.naps.send_coalesced_heartbeats(&mut self.host);
         self.look_after_sleepers();
         Ok(())
     }
@@ -77,24 +77,28 @@ impl Store {
         Ok(())
     }
 
-    pub(super) fn take_pulse(
+    pub(super) fn take_coalesced_heartbeat(
         &mut self,
         times: Times,
         from: StoreId,
-        pulse: &Pulse,
+        coalesced_heartbeat: &CoalescedHeartbeat,
     ) -> Result<(), StoreError> {
         let now = Heard {
             tick: self.host.ticks(),
             mono_us: times.mono_us,
         };
-        if !self.naps.hear(from, pulse, now) {
+        if !self.naps.hear(from, coalesced_heartbeat, now) {
             return Ok(());
         }
         let worker = self.host.worker();
-        for (&shard, &news) in pulse.news.iter().filter(|(shard, _)| worker.has(**shard)) {
+        for (&shard, &news) in coalesced_heartbeat
+            .news
+            .iter()
+            .filter(|(shard, _)| worker.has(**shard))
+        {
             match news {
                 Some(position) if self.join_nap(from, shard, position) => {
-                    self.naps.agree(shard, from, pulse.worker);
+                    self.naps.agree(shard, from, coalesced_heartbeat.worker);
                 }
                 Some(_) => {
                     self.wake(times, shard)?;
@@ -152,7 +156,7 @@ impl Store {
         Ok(())
     }
 
-    /// Z2: gives the core the ticks since it last had pulses of its leader, or of a quorum. So it campaigns or steps down
+    /// Z2: gives the core the ticks since it last had coalesced heartbeats of its leader, or of a quorum. So it campaigns or steps down
     /// when it would have, had they been heartbeats. At most an election timeout, or followers would campaign all at once.
     fn catch_up(&mut self, times: Times, at: usize, mut heard: Vec<Heard>) -> Result<(), StoreError> {
         heard.sort_unstable_by_key(|heard| heard.tick);
@@ -164,7 +168,7 @@ impl Store {
             .mono_us
             .max(times.mono_us.saturating_sub(options.election_timeout_us()));
         if !replica.is_leader() {
-            // L2: it may have answered a heartbeat after that pulse.
+            // L2: it may have answered a heartbeat after that coalesced heartbeat.
             since_us = since_us.max(replica.lease.heard_at_us().unwrap_or(0));
             replica.lease.hear(replica.raft.term(), 0, since_us);
         }

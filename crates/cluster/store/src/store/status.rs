@@ -96,9 +96,9 @@ impl Store {
 
     /// The same for the key spaces that are one shard.
     #[must_use]
-    pub fn whole_routes(&self) -> Vec<ShardRoute> {
+    pub fn unsplittable_routes(&self) -> Vec<ShardRoute> {
         self.shards
-            .wholes()
+            .unsplittables()
             .filter_map(|(whole, place)| self.route_of(whole.span(), place))
             .collect()
     }

@@ -2,7 +2,7 @@
 
 use super::Store;
 use crate::error::StoreError;
-use crate::host::errands::Instruction;
+use crate::host::pending_actions::Instruction;
 use crate::membership::split::take_birth;
 use crate::time::Times;
 use crate::workers::division::{FIRST_WORKER, Worker};
@@ -51,7 +51,7 @@ impl Store {
         let host = &mut self.host;
         match message.note {
             Note::Peer { from, message } => self.take_message(times, from, message)?,
-            Note::Strand { from, link, message } => {
+            Note::WorkerLink { from, link, message } => {
                 if self.link(from) == Some(link) {
                     self.take_message(times, from, message)?;
                 }
@@ -81,8 +81,10 @@ impl Store {
             }
             Note::Replicas(changes) => self.neighbors_changed(&changes),
             Note::Report(report) => self.control.take_report(host, message.from, *report),
-            Note::Order(order) => host.errands.instruct(Instruction::Order(*order)),
-            Note::Recover(recovery, apart) => host.errands.instruct(Instruction::Recover(recovery, apart)),
+            Note::Order(order) => host.pending_actions.instruct(Instruction::Order(*order)),
+            Note::Recover(recovery, apart) => host
+                .pending_actions
+                .instruct(Instruction::Recover(recovery, apart)),
             Note::FollowerRead(read) => self.follower_reads.add(*read),
             Note::FollowerAnswer(id, outcome) => self.requests.follower_answered(host, id, outcome),
             Note::Birth(birth) => take_birth(host, &mut self.shards, *birth)?,

@@ -116,7 +116,9 @@ impl Worker {
                     _ => None,
                 };
             }
-            PeerMessage::ShardInfo(_) | PeerMessage::StoreHealth(_) | PeerMessage::Pulse(_) => return None,
+            PeerMessage::ShardInfo(_) | PeerMessage::StoreHealth(_) | PeerMessage::CoalescedHeartbeat(_) => {
+                return None;
+            }
         };
         Some(self.of(shard))
     }

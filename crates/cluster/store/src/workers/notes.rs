@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_proto::{
     Answer, Epoch, Order, Outcome, PeerMessage, Recovery, SessionTotals, ShardHeartbeat, Survivor, Topic,
-    Users, Wholes,
+    UnsplittableSet, Users,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::BatchSeq;
@@ -33,8 +33,8 @@ pub(crate) enum Note {
         from: StoreId,
         message: PeerMessage,
     },
-    /// The same from a strand. It counts only while the connection with this number is up (K3).
-    Strand {
+    /// The same from a worker link. It counts only while the connection with this number is up (K3).
+    WorkerLink {
         from: StoreId,
         link: u64,
         message: PeerMessage,
@@ -60,7 +60,7 @@ pub(crate) enum Note {
     Report(Box<Report>),
     /// What the controller wants of a shard of the receiver.
     Order(Box<Order>),
-    Recover(Box<Recovery>, Wholes),
+    Recover(Box<Recovery>, UnsplittableSet),
     FollowerRead(Box<FollowerRead>),
     /// The outcome of the read with this id; `None` if it is left to the leader.
     FollowerAnswer(u64, Option<Outcome>),

@@ -2,7 +2,7 @@
 
 use super::division::Worker;
 use super::notes::{Condition, Note, WorkerMessage};
-use super::roster::Roster;
+use super::registry::Registry;
 use crate::shared::Shared;
 
 pub(crate) struct Team {
@@ -17,7 +17,7 @@ pub(crate) struct Team {
 /// What the workers of a store share, beside the engine.
 #[derive(Clone)]
 pub(crate) struct Common {
-    pub(crate) roster: Shared<Roster>,
+    pub(crate) registry: Shared<Registry>,
     /// This space and all above it have never been used in the engine.
     pub(crate) next_space: Shared<u32>,
     /// The highest version of the cluster that a worker has written to the engine.

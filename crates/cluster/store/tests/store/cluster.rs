@@ -9,7 +9,7 @@ use quorate_proto::{
 };
 use quorate_raft::{HardState, Role};
 use quorate_storage::engine::Engine as _;
-use quorate_storage::engine::{Durability, ModelDisk, ModelEngine, Pair, View};
+use quorate_storage::engine::{Durability, ModelDisk, ModelEngine, Pair};
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine};

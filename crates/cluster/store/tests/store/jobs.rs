@@ -1,7 +1,9 @@
 //! What happens between the view of a read and the end of its job (rules J).
 
 use bytes::Bytes;
-use quorate_proto::{Answer, ForwardBody, Library, Look, Looked, Query, Reply, Run, SecondLook, Wait};
+use quorate_proto::{
+    Answer, ForwardBody, Library, OptimisticAnswer, OptimisticRead, Query, Reply, Run, ValidateRead, Wait,
+};
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{ClientOutcome, Job, JobKind, ReadFrom, Refusal, kv};
 
@@ -92,17 +94,16 @@ fn reads_behind_one_that_meets_an_expired_key_are_made_again(scene: &mut Scene) 
 
 fn a_write_during_the_job_of_a_first_look_is_a_change(scene: &mut Scene) {
     let (keys, wants_values) = (vec!["a".into()], true);
-    let jobs = scene.cold_read(ForwardBody::Read(Query::Look(Box::new(Look {
-        keys,
-        wants_values,
-    }))));
+    let jobs = scene.cold_read(ForwardBody::Read(Query::OptimisticRead(Box::new(
+        OptimisticRead { keys, wants_values },
+    ))));
     assert_eq!(scene.ask([put("a", "2")]), [OK]);
     scene.end_jobs(scene.leader, jobs);
-    let Looked { mark, answers } = Looked::of(&scene.ask([])[0]).unwrap();
+    let OptimisticAnswer { mark, answers } = OptimisticAnswer::of(&scene.ask([])[0]).unwrap();
     assert_eq!(answers, [Some(value("1"))]);
     let slots = vec![kv::slot_of(b"a")];
     assert_eq!(
-        scene.ask([ForwardBody::Read(Query::SecondLook(Box::new(SecondLook {
+        scene.ask([ForwardBody::Read(Query::ValidateRead(Box::new(ValidateRead {
             slots,
             mark
         })))]),

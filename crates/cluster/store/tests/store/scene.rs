@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use quorate_proto::{
-    Answer, BatchId, CLUSTER_VERSION_MAX, Command, ExpireCondition, Expiry, Finish, ForwardBody, Held, Hold,
-    HoldTicket, Manage, Op, PeerMessage, Prepare, Query, Release, Run, Session, SplitIds, TimedHeld,
+    Answer, BatchId, CLUSTER_VERSION_MAX, Command, ExpireCondition, Expiry, Finish, ForwardBody, LockSlots,
+    LockToken, LockedSlots, Manage, Op, PeerMessage, Prepare, Query, Release, Run, Session, SplitIds,
+    TimedLockedSlots,
 };
 use quorate_raft::{MessageBody, Payload, ReplicaId, Term};
 use quorate_request::Address;
@@ -142,7 +143,7 @@ impl Scene {
         self.outcomes_at(node).into_iter().map(answer).collect()
     }
 
-    pub(super) fn held(&mut self, hold: Hold) -> Held {
+    pub(super) fn held(&mut self, hold: LockSlots) -> LockedSlots {
         let answers = self.ask([asking(hold)]);
         assert_eq!(answers.len(), 1, "{answers:?}");
         held_in(&answers[0])
@@ -150,11 +151,11 @@ impl Scene {
 
     /// Holds `a`, and returns the Prepare that sets it to 10.
     pub(super) fn hold_a(&mut self, number: u64) -> Prepare {
-        let ticket = self.held(hold(number, &["a"])).ticket;
+        let lock_token = self.held(hold(number, &["a"])).lock_token;
         Prepare {
             at: AT,
             batch: batch(number),
-            ticket,
+            lock_token,
             flushes: false,
             changes: vec![string("a", "10")],
             publications: Vec::new(),
@@ -235,26 +236,26 @@ pub(super) fn string(key: &str, value: &str) -> (Bytes, Option<Bytes>) {
     (row(key), Some(format!("\0{value}").into()))
 }
 
-pub(super) fn hold(number: u64, keys: &[&str]) -> Hold {
-    Hold {
+pub(super) fn hold(number: u64, keys: &[&str]) -> LockSlots {
+    LockSlots {
         rows: keys.iter().map(|key| row(key)).collect(),
-        ..Hold::new(AT, batch(number), None)
+        ..LockSlots::new(AT, batch(number), None)
     }
 }
 
-pub(super) fn asking(hold: Hold) -> ForwardBody {
-    ForwardBody::Read(Query::Hold(Box::new(hold)))
+pub(super) fn asking(hold: LockSlots) -> ForwardBody {
+    ForwardBody::Read(Query::LockSlots(Box::new(hold)))
 }
 
 pub(super) fn preparing(prepare: Prepare) -> ForwardBody {
     ForwardBody::Write(Op::Prepare(Box::new(prepare)))
 }
 
-pub(super) fn release(number: u64, ticket: HoldTicket) -> ForwardBody {
+pub(super) fn release(number: u64, lock_token: LockToken) -> ForwardBody {
     ForwardBody::Read(Query::Release(Box::new(Release {
         at: AT,
         batch: batch(number),
-        ticket,
+        lock_token,
         batch_writes: true,
     })))
 }
@@ -321,7 +322,7 @@ pub(super) fn value(text: &'static str) -> Answer {
     Answer::Bulk(text.into())
 }
 
-/// The answer to a Hold, in the newest version of the cluster.
-pub(super) fn held_in(answer: &Answer) -> Held {
-    TimedHeld::of(answer).unwrap().held
+/// The answer to a LockSlots, in the newest version of the cluster.
+pub(super) fn held_in(answer: &Answer) -> LockedSlots {
+    TimedLockedSlots::of(answer).unwrap().held
 }

@@ -13,14 +13,14 @@ use super::input::Stage;
 use super::rights::{self, Refused};
 use super::ring::Entry;
 use super::table::CommandSpec;
-use super::tracking::TrackingErrand;
+use super::tracking::TrackingPendingAction;
 use super::{ClientContext, ClientSession, client_command, encoded, once};
 use crate::wire::{Args, Writer};
 
 /// What a session leaves to its node.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
-pub enum Errand {
+pub enum PendingAction {
     /// Hash a password that came from `host`, and call [`ClientSession::complete_login`].
     Login {
         id: RequestId,
@@ -36,7 +36,7 @@ pub enum Errand {
     },
     /// Note that the client at `peer` was refused.
     Refused { refusal: Refusal, peer: String },
-    /// Reply with the newest refusals, by [`ClientSession::complete_errand`].
+    /// Reply with the newest refusals, by [`ClientSession::complete_pending_action`].
     Log { id: RequestId, most: usize },
     /// Forget them.
     ResetLog,
@@ -62,7 +62,7 @@ pub enum Errand {
     /// Give the store an `Input::Confirm`, and its outcome to [`ClientSession::complete`].
     Confirm { id: RequestId },
     /// For a client that tracks keys.
-    Tracking(TrackingErrand),
+    Tracking(TrackingPendingAction),
 }
 
 /// The reply to a change of users that succeeds.
@@ -84,7 +84,7 @@ pub(super) struct Visitor {
     /// The hash for the login that waits, which is run again with it.
     pub(super) hash: Option<SlowHash>,
     success: Success,
-    errands: Vec<Errand>,
+    pending_actions: Vec<PendingAction>,
 }
 
 impl ClientSession {
@@ -118,12 +118,12 @@ impl ClientSession {
     }
 
     /// What the session leaves to the node. The driver takes it out after every call.
-    pub fn errands(&mut self) -> &mut Vec<Errand> {
-        &mut self.visitor.errands
+    pub fn pending_actions(&mut self) -> &mut Vec<PendingAction> {
+        &mut self.visitor.pending_actions
     }
 
-    /// Replies to the command of an errand. The driver calls [`ClientSession::process`] afterwards.
-    pub fn complete_errand(&mut self, id: RequestId, write: impl FnOnce(&mut Writer<'_>)) {
+    /// Replies to the command of a pending action. The driver calls [`ClientSession::process`] afterwards.
+    pub fn complete_pending_action(&mut self, id: RequestId, write: impl FnOnce(&mut Writer<'_>)) {
         if let Some(entry) = self.ring.get_mut(id.0 as u32)
             && let Entry::Node(protocol) = *entry
         {
@@ -141,7 +141,7 @@ impl ClientSession {
         if hash.is_none() {
             self.order.drop_waiting();
         }
-        self.complete_errand(id, |writer| {
+        self.complete_pending_action(id, |writer| {
             if hash.is_none() {
                 writer.error(Denied::TooManyLogins.to_string().as_bytes());
             }
@@ -157,7 +157,7 @@ impl ClientSession {
         ctx: &mut ClientContext<'_>,
     ) {
         let success = std::mem::take(&mut self.visitor.success);
-        self.complete_errand(id, |writer| match (changed, success) {
+        self.complete_pending_action(id, |writer| match (changed, success) {
             (Err(text), _) => writer.error(text.as_bytes()),
             (Ok(_), Success::Ok) => writer.ok(),
             (Ok(found), Success::Count) => writer.int(found as i64),
@@ -167,16 +167,18 @@ impl ClientSession {
     }
 
     /// Leaves the reply to the node. No later command runs before it.
-    pub(super) fn send_errand(&mut self, errand: impl FnOnce(RequestId) -> Errand) {
+    pub(super) fn send_pending_action(&mut self, pending_action: impl FnOnce(RequestId) -> PendingAction) {
         let number = self.ring.push(Entry::Node(self.protocol));
-        self.visitor.errands.push(errand(self.request_id(number)));
+        self.visitor
+            .pending_actions
+            .push(pending_action(self.request_id(number)));
         self.order.run_alone();
     }
 
     pub(super) fn send_change(&mut self, change: Change, success: Success) {
         let by = self.who();
         self.visitor.success = success;
-        self.send_errand(|id| Errand::Change { id, change, by });
+        self.send_pending_action(|id| PendingAction::Change { id, change, by });
     }
 
     /// Logs in, and returns true. Otherwise the command has its reply, or is run again when the password is hashed.
@@ -203,7 +205,7 @@ impl ClientSession {
                     .map_or("", |(host, _)| host)
                     .to_owned();
                 let (user, password) = (name.to_vec(), Digest::of(password));
-                self.send_errand(|id| Errand::Login {
+                self.send_pending_action(|id| PendingAction::Login {
                     id,
                     host,
                     user,
@@ -297,7 +299,7 @@ impl ClientSession {
         };
         let client = client_command::describe(self, Some(args), ctx);
         let refusal = Refusal::new(reason, context, [object, user, client.trim_end().as_bytes()]);
-        self.visitor.errands.push(Errand::Refused {
+        self.visitor.pending_actions.push(PendingAction::Refused {
             refusal,
             peer: self.peer().to_owned(),
         });

@@ -3,7 +3,7 @@
 use quorate_acl::{CATEGORIES, Change, DEFAULT, Denial, PLACEHOLDER, Rules, Selector, commands_in};
 use quorate_proto::Feature;
 
-use super::access::{Errand, Success};
+use super::access::{PendingAction, Success};
 use super::failure::{self, Failure};
 use super::numbers::integer;
 use super::rights::{self, Refused};
@@ -316,14 +316,14 @@ fn log(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> H
         2 => 10,
         3 if args.get(2).eq_ignore_ascii_case(b"reset") => {
             session.audit(args);
-            session.errands().push(Errand::ResetLog);
+            session.pending_actions().push(PendingAction::ResetLog);
             session.reply(|writer| writer.ok());
             return Ok(());
         }
         3 => usize::try_from(integer(args.get(2))?).unwrap_or(0),
         _ => return too_many_arguments(session, args),
     };
-    session.send_errand(|id| Errand::Log { id, most });
+    session.send_pending_action(|id| PendingAction::Log { id, most });
     Ok(())
 }
 

@@ -1,7 +1,9 @@
 //! Databases that have a shard of their own. The store finds it for every request that names its database; here are the others.
 
 use bytes::Bytes;
-use quorate_proto::{Across, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Run, Whole, Wholes};
+use quorate_proto::{
+    COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Run, Unsplittable, UnsplittableSet,
+};
 use quorate_store::kv::commands::{FLUSH_THE_REST, databases_of};
 use quorate_store::kv::{DATABASES, DATABASES_SLOT, apart};
 use quorate_store::{ShardRoute, Target};
@@ -15,19 +17,19 @@ const NO_SWAP: &str = "ERR one of the databases is spread over the cluster, so i
 
 impl NodeView {
     /// The databases that are known to have a shard of their own, with that shard.
-    pub(super) fn databases_apart(&self) -> impl Iterator<Item = (u8, &ShardRoute)> {
-        let wholes = self
+    pub(super) fn dedicated_databases(&self) -> impl Iterator<Item = (u8, &ShardRoute)> {
+        let unsplittables = self
             .regions
             .iter()
             .take_while(|route| route.span.key_space().is_none());
-        wholes.filter_map(|route| Some((route.span.database()?, route)))
+        unsplittables.filter_map(|route| Some((route.span.database()?, route)))
     }
 }
 
 impl ClientSession {
     /// That of the selected database.
     pub(super) fn own_shard<'a>(&self, node: &'a NodeView) -> Option<&'a ShardRoute> {
-        node.databases_apart()
+        node.dedicated_databases()
             .find_map(|(database, route)| (database == self.routing.database()).then_some(route))
     }
 
@@ -56,7 +58,7 @@ impl ClientSession {
         if pair[0] == pair[1] {
             None
         } else if node
-            .databases_apart()
+            .dedicated_databases()
             .any(|(database, _)| pair.contains(&database))
         {
             Some(apart::REFUSAL)
@@ -68,7 +70,7 @@ impl ClientSession {
     /// Lets a STATUS, or the end of a wait, follow the selected database.
     #[cold]
     pub(super) fn name_database(&self, body: &mut ForwardBody, node: &NodeView) {
-        let whole = Whole::Database(self.routing.database());
+        let whole = Unsplittable::Database(self.routing.database());
         match body {
             _ if self.routing.database() == 0 || !node.knows(Feature::CrossShard) => {}
             ForwardBody::Write(op @ Op::Settle { .. }) => *op = Op::SettleAt(whole.address()),
@@ -83,10 +85,10 @@ impl ClientSession {
     /// all lie together.
     pub(super) fn flushes_apart(&self, node: &NodeView, by_coordinator: bool) -> Option<Vec<Part>> {
         let apart = node
-            .databases_apart()
-            .map(|(database, _)| Whole::Database(database))
-            .fold(Wholes::NONE, Wholes::with);
-        if apart == Wholes::NONE {
+            .dedicated_databases()
+            .map(|(database, _)| Unsplittable::Database(database))
+            .fold(UnsplittableSet::NONE, UnsplittableSet::with);
+        if apart == UnsplittableSet::NONE {
             return None;
         }
         let run = |words: Vec<Bytes>| Run {
@@ -104,7 +106,7 @@ impl ClientSession {
         let rest = if by_coordinator {
             part(
                 COORDINATOR_SLOT,
-                Across::of(self.stream(), 0, rest).into_body(true),
+                CrossShard::of(self.stream(), 0, rest).into_body(true),
             )
         } else {
             part(DATABASES_SLOT, rest.into_body(1, true))

@@ -1,7 +1,7 @@
 //! QUORATE BACKUP, RESTORE and USERS: the steps of `quorate backup` and `quorate restore`. One that names a slot is routed by it.
 
 use quorate_acl::{Change, Existing, Restored};
-use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query, Whole, Work};
+use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query, Unsplittable, Work};
 use quorate_request::SLOTS;
 use quorate_store::RouteMode;
 use quorate_store::kv::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
@@ -34,15 +34,19 @@ pub(super) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
     let step = match (word.as_slice(), count) {
         (b"moment", 4) if ctx.node.knows(Feature::CrossShard) => {
             session.audit(args);
-            let databases = ctx.node.databases_apart().map(|(database, _)| database).collect();
-            return session.send_across(ctx, Work::Moment { view: 0, databases }, false);
+            let databases = ctx
+                .node
+                .dedicated_databases()
+                .map(|(database, _)| database)
+                .collect();
+            return session.send_cross_shard(ctx, Work::Moment { view: 0, databases }, false);
         }
         (b"coordinator", 4) => {
             let is_known = ctx
                 .node
                 .regions
                 .iter()
-                .any(|route| route.span == Whole::Coordinator.span());
+                .any(|route| route.span == Unsplittable::Coordinator.span());
             session.reply(|writer| writer.int(is_known.into()));
             return Ok(());
         }

@@ -21,7 +21,7 @@ use super::numbers::integer;
 use super::pipeline::Trace;
 use super::reply::Shape;
 use super::ring::Entry;
-use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands, table};
+use super::{ClientContext, ClientSession, Handled, Handler, PendingAction, commands, table};
 use crate::wire::{Args, parse_i64};
 use spread::Spread;
 
@@ -529,7 +529,7 @@ fn unblock(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_
         }
     };
     let client = integer(args.get(2))?.cast_unsigned();
-    session.send_errand(|id| Errand::Clients {
+    session.send_pending_action(|id| PendingAction::Clients {
         id,
         query: ClientsQuery::Unblock { client, with_error },
         is_for_all_nodes: true,

@@ -9,7 +9,7 @@ use quorate_store::RouteMode;
 use super::connection::{check_name, is_plain};
 use super::failure::{self, Failure};
 use super::identity::Label;
-use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands};
+use super::{ClientContext, ClientSession, Handled, Handler, PendingAction, commands};
 use crate::wire::{Args, Protocol, Writer, parse_i64};
 
 commands! {
@@ -74,7 +74,7 @@ commands! {
 }
 
 impl ClientSession {
-    /// Takes the question of an [`Errand::Clients`]. Returns the line of this connection if it is one of those to be found.
+    /// Takes the question of an [`PendingAction::Clients`]. Returns the line of this connection if it is one of those to be found.
     pub fn answer(&mut self, query: &ClientsQuery, ctx: &mut ClientContext<'_>) -> Option<String> {
         let is_found = match query {
             ClientsQuery::List { ids, subscribes } => {
@@ -92,7 +92,7 @@ impl ClientSession {
     }
 }
 
-/// Replies to the command of an [`Errand::Clients`], given the lines of the clients that were found.
+/// Replies to the command of an [`PendingAction::Clients`], given the lines of the clients that were found.
 pub fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Writer<'_>) {
     match query {
         ClientsQuery::List { .. } => writer.verbatim(lines),
@@ -194,7 +194,7 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
     }
     // Cluster clients ask every node. For others the cluster is one server.
     let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;
-    session.send_errand(|id| Errand::Clients {
+    session.send_pending_action(|id| PendingAction::Clients {
         id,
         query: ClientsQuery::List { ids, subscribes },
         is_for_all_nodes,

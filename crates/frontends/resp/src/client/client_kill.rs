@@ -6,7 +6,7 @@ use quorate_store::RouteMode;
 
 use super::client_command::local_address;
 use super::failure::{self, Failure, Text};
-use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands};
+use super::{ClientContext, ClientSession, Handled, Handler, PendingAction, commands};
 use crate::wire::{Args, parse_i64};
 
 commands! {
@@ -51,7 +51,7 @@ impl ClientSession {
 fn kill(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;
     match query(args, session.identity.number(), ctx) {
-        Ok(Some(query)) => session.send_errand(|id| Errand::Clients {
+        Ok(Some(query)) => session.send_pending_action(|id| PendingAction::Clients {
             id,
             query,
             is_for_all_nodes,

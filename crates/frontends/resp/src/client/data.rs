@@ -6,7 +6,7 @@ use quorate_random::mix;
 use quorate_store::kv::commands::spec::Route;
 use quorate_store::kv::commands::{Parser, Request, Words};
 use quorate_store::kv::scripts::ScriptCall;
-use quorate_store::kv::{DATABASES_SLOT, across, commands, slot_of};
+use quorate_store::kv::{DATABASES_SLOT, commands, cross_shard, slot_of};
 use quorate_store::{Blocked, Target};
 
 use super::failure::{self, Failure};
@@ -292,14 +292,14 @@ impl ClientSession {
             || all.iter().any(|command| command.writes);
         let mut run = self.run_of(ctx, all, watched);
         let (database, watched_in) = (self.routing.database(), self.executing.watched_in);
-        if self.crosses(ctx) && (watched_in.is_some() || across::is_needed(database, &run)) {
+        if self.crosses(ctx) && (watched_in.is_some() || cross_shard::is_needed(database, &run)) {
             let lacks_text =
                 |command: &Vec<Bytes>| ScriptCall::of(command).is_some_and(|call| call.source.is_none());
             if database > 0 && run.commands.iter().any(lacks_text) {
                 return Err(TEXT_NEEDED);
             }
             let watched_in = watched_in.unwrap_or(database);
-            return self.send_across(
+            return self.send_cross_shard(
                 ctx,
                 Work::Run {
                     database,

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_proto::{
-    Across, Answer, COORDINATOR_SLOT, ForwardBody, Look, LookMark, Looked, Query, SecondLook, Token,
+    Answer, COORDINATOR_SLOT, CrossShard, ForwardBody, OptimisticAnswer, OptimisticRead, Query, ReadVersion,
+    Token, ValidateRead,
 };
 use quorate_storage::ShardId;
 use quorate_store::Target;
@@ -29,7 +30,7 @@ pub(super) struct Looks {
     stream: u64,
     stage: Stage,
     /// For each shard and term, the earliest state that was read, and the slots.
-    seen: BTreeMap<(ShardId, u64), (LookMark, BTreeSet<u16>)>,
+    seen: BTreeMap<(ShardId, u64), (ReadVersion, BTreeSet<u16>)>,
     /// Whether a shard was read in more than one state.
     has_moved_on: bool,
     has_changed: bool,
@@ -50,11 +51,11 @@ enum Stage {
 
 /// The first look at a key.
 pub(super) fn first(args: &Args, part: usize) -> Part {
-    let look = Look {
+    let look = OptimisticRead {
         keys: vec![args.bytes(part + 1)],
         wants_values: args.get(0).eq_ignore_ascii_case(b"mget"),
     };
-    read(slot_of(args.get(part + 1)), Query::Look(Box::new(look)))
+    read(slot_of(args.get(part + 1)), Query::OptimisticRead(Box::new(look)))
 }
 
 fn read(slot: u16, query: Query) -> Part {
@@ -107,7 +108,7 @@ impl Looks {
     }
 
     fn take_first(&mut self, part: usize, answer: &Answer) -> Option<Answer> {
-        let Looked { mark, mut answers } = Looked::of(answer)?;
+        let OptimisticAnswer { mark, mut answers } = OptimisticAnswer::of(answer)?;
         let seen = self.seen.entry((mark.shard, mark.term.0));
         let (earliest, slots) = seen.or_insert((mark, BTreeSet::new()));
         self.has_moved_on |= *earliest != mark;
@@ -130,9 +131,12 @@ impl Looks {
             return Vec::new();
         }
         self.stage = Stage::Second;
-        let second = |(mark, slots): (LookMark, BTreeSet<u16>)| {
+        let second = |(mark, slots): (ReadVersion, BTreeSet<u16>)| {
             let slots = Vec::from_iter(slots);
-            read(slots[0], Query::SecondLook(Box::new(SecondLook { slots, mark })))
+            read(
+                slots[0],
+                Query::ValidateRead(Box::new(ValidateRead { slots, mark })),
+            )
         };
         std::mem::take(&mut self.seen).into_values().map(second).collect()
     }
@@ -140,12 +144,12 @@ impl Looks {
     fn transaction(&self) -> Part {
         let words: Vec<Bytes> = (0..self.args.len()).map(|at| self.args.bytes(at)).collect();
         let run = Prepared::own(words[1..].to_vec(), words, false).into_run();
-        if !kv::across::is_needed(0, &run) {
+        if !kv::cross_shard::is_needed(0, &run) {
             return read(slot_of(self.args.get(1)), Query::Run(run));
         }
         Part {
             target: Target::Slot(COORDINATOR_SLOT),
-            body: Across::of(self.stream, 0, run).into_body(false),
+            body: CrossShard::of(self.stream, 0, run).into_body(false),
         }
     }
 }

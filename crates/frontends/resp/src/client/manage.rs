@@ -3,7 +3,7 @@
 //! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the connection.
 
 use quorate_api::arguments;
-use quorate_proto::{ControlCommand, Feature, ForwardBody, Manage, Op, Whole};
+use quorate_proto::{ControlCommand, Feature, ForwardBody, Manage, Op, Unsplittable};
 use quorate_request::{DATABASES, DATABASES_SLOT};
 use quorate_storage::StoreId;
 use quorate_store::Target;
@@ -33,10 +33,10 @@ pub(super) fn store(text: &[u8]) -> Result<StoreId, Failure> {
 }
 
 /// A database that can have a shard of its own, as the cluster counts.
-pub(super) fn database(text: &[u8]) -> Result<Whole, Failure> {
+pub(super) fn database(text: &[u8]) -> Result<Unsplittable, Failure> {
     let number = arguments::number(text).and_then(|number: u64| u8::try_from(number).ok());
     let number = number.filter(|number| (1..DATABASES).contains(number));
-    number.map(Whole::Database).ok_or(Failure::Fixed(
+    number.map(Unsplittable::Database).ok_or(Failure::Fixed(
         "ERR only the databases 1 to 15 can have a shard of their own",
     ))
 }

@@ -6,7 +6,7 @@
 //! `flow` limits how much is in memory.
 //!
 //! Commands of one connection take effect in order, slot by slot: their requests name the connection as their stream,
-//! and the store keeps the order of a stream (its `lanes`). A command on all keys (FLUSHALL, SCAN, DBSIZE) runs alone
+//! and the store keeps the order of a stream (its `ordering_queues`). A command on all keys (FLUSHALL, SCAN, DBSIZE) runs alone
 //! on its connection: it waits for all commands before it, and those after it wait for it.
 //!
 //! `pipeline` keeps the order across slots. Commands on keys of several slots go to the coordinator, except those of `multi`.
@@ -34,6 +34,7 @@ mod counting;
 mod data;
 mod diagnosis;
 mod failure;
+mod fast_path;
 mod flow;
 mod function_codes;
 mod functions;
@@ -70,7 +71,6 @@ mod sending;
 mod sentinel;
 mod server_info;
 mod session_ids;
-mod shortcut;
 mod table;
 mod tracking;
 mod transaction;
@@ -96,7 +96,7 @@ use routing::Routing;
 use table::CommandSpec;
 use transaction::{Transaction, Watched};
 
-pub use access::Errand;
+pub use access::PendingAction;
 pub use client_command::reply_about_clients;
 pub use command_info::manual::{ArgumentHelp, CommandHelp, manual};
 pub use diagnosis::Diagnosis;
@@ -114,13 +114,13 @@ pub use quorate_api::{Access, Refusal};
 pub use script_calls::Caller;
 pub use script_texts::ScriptTexts;
 pub use sentinel::Sentinel;
-pub use tracking::{Invalidation, Redirect, TrackingErrand};
+pub use tracking::{Invalidation, Redirect, TrackingPendingAction};
 pub use view::{ClientContext, ClientLimits, Findings, NodeCommand, NodeStats, NodeView, StoreInfo};
 
 /// The most requests that one call of [`ClientSession::process`] makes. Answers that come at once are taken between two
 /// calls.
 const REQUESTS_PER_CALL: usize = 16;
-/// The most commands that it runs. Those that take the shortcut make no request, and other clients must get their turn.
+/// The most commands that it runs. Those that take the fast path make no request, and other clients must get their turn.
 const COMMANDS_PER_CALL: usize = 128;
 
 /// One client connection, without its socket.
@@ -388,7 +388,7 @@ impl ClientSession {
     /// Takes the node's reply to a [`NodeCommand`]. The driver calls [`ClientSession::process`] afterwards, because
     /// later commands may have waited for this one.
     pub fn complete_node_command(&mut self, id: RequestId, value: RespValue) {
-        self.complete_errand(id, |writer| value.write(writer));
+        self.complete_pending_action(id, |writer| value.write(writer));
     }
 
     /// Whether the connection is to be closed as soon as the output is sent.

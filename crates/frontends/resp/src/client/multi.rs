@@ -177,5 +177,5 @@ fn write_each(
     let writes = (1..args.len())
         .step_by(step)
         .map(|at| (args.bytes(at), (step == 2).then(|| args.bytes(at + 1))));
-    session.send_across(ctx, Work::Each(writes.collect()), true)
+    session.send_cross_shard(ctx, Work::Each(writes.collect()), true)
 }

@@ -13,7 +13,7 @@ mod trace;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_proto::{Across, COORDINATOR_SLOT, ForwardBody, Op};
+use quorate_proto::{COORDINATOR_SLOT, CrossShard, ForwardBody, Op};
 use quorate_random::mix;
 use quorate_store::kv::scripts::{self, ScriptCall};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
@@ -420,7 +420,7 @@ fn for_coordinator(request: ClientRequest) -> ClientRequest {
     };
     ClientRequest {
         target: Target::Slot(COORDINATOR_SLOT),
-        body: Across::of(request.stream, 0, *run).into_body(true),
+        body: CrossShard::of(request.stream, 0, *run).into_body(true),
         mode: RouteMode::Proxy,
         ..request
     }

@@ -12,7 +12,7 @@ use super::failure::{self, Failure};
 use super::gather::{Gather, Part};
 use super::ring::Entry;
 use super::table::CommandSpec;
-use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands, data, encoded, rights};
+use super::{ClientContext, ClientSession, Handled, Handler, PendingAction, commands, data, encoded, rights};
 use crate::wire::{Args, Protocol, Writer};
 
 commands! {
@@ -111,7 +111,7 @@ pub(super) struct Subscriptions {
     bytes: usize,
     /// The place in the ring that no message may overtake: that of an earlier one, or of a confirmation.
     barrier: Option<u32>,
-    /// The replies of a SUBSCRIBE wait behind the place of its errand.
+    /// The replies of a SUBSCRIBE wait behind the place of its pending action.
     is_confirming: bool,
     /// A change of `notify-keyspace-events` waits for its confirmation.
     is_setting_events: bool,
@@ -198,7 +198,7 @@ impl ClientSession {
     /// Sets `notify-keyspace-events`.
     pub(super) fn set_key_events(&mut self, events: KeyEvents) {
         self.subscriptions.is_setting_events = true;
-        self.send_errand(|id| Errand::KeyEvents { id, events });
+        self.send_pending_action(|id| PendingAction::KeyEvents { id, events });
     }
 
     /// E4: replies OK if no shard can go on without having heard from this node. It would publish no events, and nobody
@@ -237,7 +237,7 @@ impl ClientSession {
             self.reach_all_shards(ctx);
             has_replies = true;
         }
-        self.complete_errand(id, |writer| {
+        self.complete_pending_action(id, |writer| {
             if !has_replies {
                 writer.ok();
             }
@@ -309,7 +309,7 @@ impl ClientSession {
         if self.subscriptions.topics.remove(&topic).is_some() {
             self.subscriptions.change(&topic, -1);
             let connection = self.identity.id();
-            self.errands().push(Errand::Subscription {
+            self.pending_actions().push(PendingAction::Subscription {
                 connection,
                 topic,
                 is_on: false,
@@ -368,17 +368,17 @@ fn subscribe(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
     if args.iter().any(|name| name.len() > bytes_max) {
         return Err(Failure::Fixed(too_long));
     }
-    // E4. The driver runs this errand after those of the subscriptions.
+    // E4. The driver runs this pending action after those of the subscriptions.
     session.subscriptions.barrier = Some(session.ring.next());
     session.subscriptions.is_confirming = true;
-    session.send_errand(|id| Errand::Confirm { id });
+    session.send_pending_action(|id| PendingAction::Confirm { id });
     for topic in topics(args, kind) {
         let name = topic.name.clone();
         if !session.subscriptions.topics.contains_key(&topic) {
             session.subscriptions.topics.insert(topic.clone(), ctx.wall_ms);
             session.subscriptions.change(&topic, 1);
             let connection = session.identity.id();
-            session.errands().push(Errand::Subscription {
+            session.pending_actions().push(PendingAction::Subscription {
                 connection,
                 topic,
                 is_on: true,
@@ -415,7 +415,7 @@ fn describe(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'
     if args.len() > 3 && args.get(1).to_ascii_lowercase().ends_with(b"channels") {
         session.reply(|writer| writer.error(&failure::malformed_subcommand("pubsub", args.get(1))));
     } else {
-        session.send_errand(|id| Errand::Audience {
+        session.send_pending_action(|id| PendingAction::Audience {
             id,
             args: args.clone(),
         });
@@ -423,7 +423,7 @@ fn describe(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'
     Ok(())
 }
 
-/// Writes the reply to the PUBSUB command of an [`Errand::Audience`].
+/// Writes the reply to the PUBSUB command of an [`PendingAction::Audience`].
 pub fn describe_audience(audience: &Audience, args: &Args, writer: &mut Writer<'_>) {
     let subcommand = args.get(1).to_ascii_lowercase();
     let kind = if subcommand.starts_with(b"shard") {

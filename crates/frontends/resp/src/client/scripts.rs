@@ -272,12 +272,12 @@ pub(super) fn kill(session: &mut ClientSession, args: &Args, ctx: &mut ClientCon
         target: Target::Shard(route.shard),
         body: ForwardBody::Read(Query::KillScript),
     };
-    let is_whole = |route: &&ShardRoute| session.crosses(ctx) && route.span.as_whole().is_some();
-    let wholes = ctx.node.regions.iter().filter(is_whole);
+    let is_whole = |route: &&ShardRoute| session.crosses(ctx) && route.span.as_unsplittable().is_some();
+    let unsplittables = ctx.node.regions.iter().filter(is_whole);
     let parts: Vec<Part> = ctx
         .node
         .covered(session.routing.mode())
-        .chain(wholes)
+        .chain(unsplittables)
         .map(ask)
         .collect();
     if parts.is_empty() {

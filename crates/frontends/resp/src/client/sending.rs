@@ -1,6 +1,6 @@
 //! How the handlers of commands make requests.
 
-use quorate_proto::{Across, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Session, Work};
+use quorate_proto::{COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Session, Work};
 use quorate_store::kv::slot_of;
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 
@@ -43,12 +43,17 @@ impl ClientSession {
     }
 
     /// Sends work to the coordinator, whose answer becomes the reply.
-    pub(super) fn send_across(&mut self, ctx: &mut ClientContext<'_>, work: Work, writes: bool) -> Handled {
+    pub(super) fn send_cross_shard(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        work: Work,
+        writes: bool,
+    ) -> Handled {
         let stream = self.stream();
         self.send_single(
             ctx,
             COORDINATOR_SLOT,
-            Across { stream, work }.into_body(writes),
+            CrossShard { stream, work }.into_body(writes),
             Shape::Plain,
         )
     }
@@ -141,7 +146,9 @@ impl ClientSession {
             // A follower has left the long reply to the leader, and the client has its beginning.
             ForwardBody::Read(Query::Rest(_)) => RouteMode::Proxy,
             // No client knows who coordinates.
-            ForwardBody::Read(Query::Across(_)) | ForwardBody::Write(Op::Across(_)) => RouteMode::Proxy,
+            ForwardBody::Read(Query::CrossShard(_)) | ForwardBody::Write(Op::CrossShard(_)) => {
+                RouteMode::Proxy
+            }
             ForwardBody::Write(Op::Settle { .. }) | ForwardBody::Read(Query::Leave { .. }) => {
                 self.name_database(&mut request.body, ctx.node);
                 self.routing.mode()

@@ -14,7 +14,7 @@ pub use self::invalidations::Invalidation;
 use self::options::Options;
 use super::failure::Failure;
 use super::table::CommandSpec;
-use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands};
+use super::{ClientContext, ClientSession, Handled, Handler, PendingAction, commands};
 use crate::wire::Args;
 
 commands! {
@@ -46,11 +46,11 @@ commands! {
 /// What a session that tracks keys leaves to its node.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
-pub enum TrackingErrand {
+pub enum TrackingPendingAction {
     /// Find the client with this number on this node, and call [`ClientSession::complete_redirect`].
     Find { id: RequestId, client: u64 },
     /// Call [`ClientSession::invalidate`] from now on, with all keys or with those that it reads. Go on as for
-    /// [`Errand::Confirm`].
+    /// [`PendingAction::Confirm`].
     Begin { id: RequestId, wants_all: bool },
     /// A connection is about to read these keys.
     Read { connection: u32, keys: Vec<Bytes> },
@@ -130,12 +130,15 @@ impl ClientSession {
             tracking.redirect = found;
             let wants_all = tracking.asked.as_ref().is_some_and(|asked| asked.bcast);
             return self
-                .errands()
-                .push(Errand::Tracking(TrackingErrand::Begin { id, wants_all }));
+                .pending_actions()
+                .push(PendingAction::Tracking(TrackingPendingAction::Begin {
+                    id,
+                    wants_all,
+                }));
         }
         tracking.asked = None;
         self.tracking.take_if(|tracking| tracking.options.is_none());
-        self.complete_errand(id, |writer| {
+        self.complete_pending_action(id, |writer| {
             writer.error(b"ERR The client ID you want redirect to does not exist on this node");
         });
     }
@@ -155,8 +158,8 @@ impl ClientSession {
     pub(super) fn end_tracking(&mut self) {
         if self.tracking.take().is_some() {
             let connection = self.identity.id();
-            self.errands()
-                .push(Errand::Tracking(TrackingErrand::End { connection }));
+            self.pending_actions()
+                .push(PendingAction::Tracking(TrackingPendingAction::End { connection }));
         }
     }
 
@@ -198,8 +201,11 @@ impl ClientSession {
         if let Some(tracking) = self.tracking.as_mut().filter(|_| may_read) {
             tracking.dropped_us = None;
             let connection = self.identity.id();
-            self.errands()
-                .push(Errand::Tracking(TrackingErrand::Read { connection, keys }));
+            self.pending_actions()
+                .push(PendingAction::Tracking(TrackingPendingAction::Read {
+                    connection,
+                    keys,
+                }));
         }
     }
 
@@ -254,10 +260,10 @@ fn tracking(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_
     let tracking = session.tracking.get_or_insert_default();
     tracking.asked = Some(asked);
     tracking.redirect.take_if(|_| redirect.is_none());
-    session.send_errand(|id| {
-        Errand::Tracking(match redirect {
-            Some(client) => TrackingErrand::Find { id, client },
-            None => TrackingErrand::Begin { id, wants_all },
+    session.send_pending_action(|id| {
+        PendingAction::Tracking(match redirect {
+            Some(client) => TrackingPendingAction::Find { id, client },
+            None => TrackingPendingAction::Begin { id, wants_all },
         })
     });
     Ok(())

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Token};
 use quorate_store::kv::commands::NODE_TEXT;
 use quorate_store::kv::scripts::ScriptCall;
-use quorate_store::kv::{across, watches};
+use quorate_store::kv::{cross_shard, watches};
 use quorate_store::{ReadFrom, RouteMode};
 
 use super::data::{self, Prepared};
@@ -421,7 +421,7 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
     let selected = commands
         .iter()
         .rev()
-        .find_map(|command| across::selected_by(command.words()));
+        .find_map(|command| cross_shard::selected_by(command.words()));
     session.executing.watched_in = watched_in;
     let handled = session.run_with_libraries(ctx, commands, Some(watched));
     session.executing.watched_in = None;

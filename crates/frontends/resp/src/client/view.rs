@@ -7,7 +7,7 @@ use quorate_proto::Feature;
 use quorate_random::scatter;
 use quorate_storage::{ClusterId, StoreId};
 use quorate_store::kv::KeyEvents;
-use quorate_store::{ClientRequest, RequestId, RouteMode, ShardRoute, Shortcut};
+use quorate_store::{ClientRequest, FastPath, RequestId, RouteMode, ShardRoute};
 
 use super::{Access, Diagnosis, Leaders, Numbering, PipelineOrder, ScriptTexts, Sentinel};
 use crate::system::System;
@@ -25,7 +25,7 @@ pub struct ClientContext<'a> {
     /// Commands about the node itself are pushed here.
     pub node_commands: &'a mut Vec<NodeCommand>,
     /// The store, if the driver lets the session call it.
-    pub shortcut: Option<&'a mut (dyn Shortcut + 'static)>,
+    pub fast_path: Option<&'a mut (dyn FastPath + 'static)>,
 }
 
 impl ClientContext<'_> {

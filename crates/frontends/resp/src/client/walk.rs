@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_proto::{
-    Across, Answer, COORDINATOR_SLOT, Feature, ForwardBody, Query, ScanIn, ScanPosition, Work,
+    Answer, COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Query, ScanIn, ScanPosition, Work,
 };
 use quorate_store::kv::DATABASES_SLOT;
 use quorate_store::kv::commands::listing::{cursor, position};
@@ -168,7 +168,7 @@ impl Walk {
                 databases: Vec::new(),
             };
             // It runs alone on its connection, so any stream will do.
-            let body = Across {
+            let body = CrossShard {
                 stream: numbers.start,
                 work,
             }

@@ -1,6 +1,6 @@
 //! Commands from one database to another.
 
-use quorate_proto::{Feature, Whole};
+use quorate_proto::{Feature, Unsplittable};
 
 use super::harness;
 
@@ -20,7 +20,7 @@ fn a_node_refuses_what_cannot_go_between_databases() {
         let (mut node, mut store) = harness();
         node.view.cluster_version = Feature::CrossShard.since();
         let mut own = node.view.routes[1].clone();
-        own.span = Whole::Database(3).span();
+        own.span = Unsplittable::Database(3).span();
         node.view.regions.push(own);
         assert_eq!(node.ask(&mut store, "SELECT 1"), "+OK\r\n");
         node.line(line);

@@ -10,12 +10,12 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use quorate_acl::{Digest, SlowHash};
-use quorate_proto::{Answer, ForwardBody, LookMark, Looked, Op, Query, Work};
+use quorate_proto::{Answer, ForwardBody, Op, OptimisticAnswer, Query, ReadVersion, Work};
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
 use quorate_resp::client::{
-    ClientContext, ClientLimits, ClientSession, Errand, NodeCommand, NodeStats, NodeView, Numbering,
-    StoreInfo, TrackingErrand,
+    ClientContext, ClientLimits, ClientSession, NodeCommand, NodeStats, NodeView, Numbering, PendingAction,
+    StoreInfo, TrackingPendingAction,
 };
 use quorate_resp::system::{CpuTimes, System};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, View, WriteBatch};
@@ -66,19 +66,19 @@ impl FakeStore {
         match &request.body {
             ForwardBody::Manage(_) => Answer::Ok,
             // One engine needs no coordinator.
-            ForwardBody::Read(Query::Across(across)) | ForwardBody::Write(Op::Across(across)) => {
+            ForwardBody::Read(Query::CrossShard(across)) | ForwardBody::Write(Op::CrossShard(across)) => {
                 let Work::Run { database, run, .. } = across.work.clone() else {
                     panic!("{across:?} needs a real store")
                 };
                 self.answer(&with(run.into_body(database, true)), wall_ms)
             }
-            ForwardBody::Read(Query::Look(look)) => {
+            ForwardBody::Read(Query::OptimisticRead(look)) => {
                 let key = look.keys[0].clone();
                 let route = self
                     .routes
                     .iter()
                     .find(|route| route.span.slots().contains(&kv::slot_of(&key)));
-                let mark = LookMark {
+                let mark = ReadVersion {
                     shard: route.unwrap().shard,
                     term: Term(1),
                     index: Index(self.writes),
@@ -89,10 +89,10 @@ impl FakeStore {
                     Query::Exists { key }
                 };
                 let answers = vec![Some(self.answer(&with(ForwardBody::Read(query)), wall_ms))];
-                Looked { mark, answers }.to_answer()
+                OptimisticAnswer { mark, answers }.to_answer()
             }
-            ForwardBody::Read(Query::SecondLook(look)) if look.mark.index.0 == self.writes => Answer::Ok,
-            ForwardBody::Read(Query::SecondLook(_)) => Answer::Nil,
+            ForwardBody::Read(Query::ValidateRead(look)) if look.mark.index.0 == self.writes => Answer::Ok,
+            ForwardBody::Read(Query::ValidateRead(_)) => Answer::Nil,
             ForwardBody::Read(query) => {
                 let time = ReadTime {
                     shard_ms: wall_ms,
@@ -219,7 +219,7 @@ impl Harness {
     /// Calls the session with a context.
     pub fn with(&mut self, call: impl FnOnce(&mut ClientSession, &mut ClientContext<'_>)) {
         let mut context = ClientContext {
-            shortcut: None,
+            fast_path: None,
             node: &self.view,
             wall_ms: self.wall_ms,
             requests: &mut self.requests,
@@ -247,8 +247,8 @@ impl Harness {
     /// Lets the session go on until it needs something from outside.
     pub fn go_on(&mut self) {
         loop {
-            if let Some(errand) = self.session.errands().pop() {
-                self.run_errand(errand);
+            if let Some(pending_action) = self.session.pending_actions().pop() {
+                self.run_pending_action(pending_action);
             } else if self.session.paused() || self.session.release_ahead(usize::MAX) {
                 self.with(ClientSession::process);
             } else {
@@ -257,16 +257,16 @@ impl Harness {
         }
     }
 
-    fn run_errand(&mut self, errand: Errand) {
-        match errand {
-            Errand::Login {
+    fn run_pending_action(&mut self, pending_action: PendingAction) {
+        match pending_action {
+            PendingAction::Login {
                 id, user, password, ..
             } => {
                 self.with(|session, context| {
                     session.complete_login(id, Some(quick_hash(&user, password)), context)
                 });
             }
-            Errand::Change { id, mut change, .. } => {
+            PendingAction::Change { id, mut change, .. } => {
                 change
                     .rules_mut()
                     .into_iter()
@@ -282,35 +282,36 @@ impl Harness {
                     session.complete_change(id, changed.map_err(|error| error.to_string()), context)
                 });
             }
-            Errand::Log { id, .. } => {
-                self.session.complete_errand(id, |writer| writer.array(0));
+            PendingAction::Log { id, .. } => {
+                self.session.complete_pending_action(id, |writer| writer.array(0));
                 self.with(ClientSession::process);
             }
-            Errand::Clients { id, query, .. } => self.with(|session, context| {
+            PendingAction::Clients { id, query, .. } => self.with(|session, context| {
                 let line = session.answer(&query, context);
-                session.complete_errand(id, |writer| {
+                session.complete_pending_action(id, |writer| {
                     quorate_resp::client::reply_about_clients(&query, &line.unwrap_or_default(), writer)
                 });
                 session.process(context);
             }),
-            Errand::Totals { id } => {
+            PendingAction::Totals { id } => {
                 self.with(|session, context| session.complete_totals(id, Default::default(), context))
             }
-            Errand::Audience { id, args } => {
-                self.session.complete_errand(id, |writer| {
+            PendingAction::Audience { id, args } => {
+                self.session.complete_pending_action(id, |writer| {
                     quorate_resp::client::describe_audience(&Default::default(), &args, writer)
                 });
                 self.with(ClientSession::process);
             }
-            Errand::KeyEvents { id, events } => {
+            PendingAction::KeyEvents { id, events } => {
                 self.view.key_events = events;
-                self.run_errand(Errand::Confirm { id });
+                self.run_pending_action(PendingAction::Confirm { id });
             }
-            Errand::Confirm { id } | Errand::Tracking(TrackingErrand::Begin { id, .. }) => {
+            PendingAction::Confirm { id }
+            | PendingAction::Tracking(TrackingPendingAction::Begin { id, .. }) => {
                 self.with(|session, context| session.complete(id, ClientOutcome::Done(Answer::Ok), context));
             }
-            Errand::Tracking(_) => {}
-            Errand::Refused { .. } | Errand::ResetLog | Errand::Subscription { .. } => {}
+            PendingAction::Tracking(_) => {}
+            PendingAction::Refused { .. } | PendingAction::ResetLog | PendingAction::Subscription { .. } => {}
         }
     }
 

@@ -5,7 +5,7 @@ use quorate_proto::{Answer, ReplyWriter, ScanIn, ScanPosition};
 use quorate_request::SLOTS;
 
 use super::{Args, Done, Failure, Function, Stop, Words, commands};
-use crate::census;
+use crate::key_stats;
 use crate::keys::Keys;
 use crate::scan::scan_home;
 
@@ -81,7 +81,7 @@ fn put_keys(reply: &mut ReplyWriter, keys: &[Bytes]) {
 
 fn dbsize(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     if (keys.database > 0 || keys.spans_shards)
-        && let Some(count) = census::in_transaction(keys)?
+        && let Some(count) = key_stats::in_transaction(keys)?
     {
         reply.length(count);
         return Ok(());

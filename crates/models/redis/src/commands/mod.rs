@@ -59,7 +59,7 @@ pub use spec::{Spec, Words};
 pub use stream::{LAST_IDS, StreamRead, stream_read};
 pub use table::{all, announcer_number, find};
 
-use crate::across::is_missed_element;
+use crate::cross_shard::is_missed_element;
 use crate::keys::Keys;
 use crate::meter::Meter;
 

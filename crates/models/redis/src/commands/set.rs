@@ -5,8 +5,8 @@ use quorate_proto::ReplyWriter;
 
 use super::parts::whole;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
-use crate::across::absent_if_missed;
 use crate::collections::Set;
+use crate::cross_shard::absent_if_missed;
 use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;

@@ -17,11 +17,11 @@ pub use call::{ScriptCall, ScriptMode, chain_of, join_chain, scripted};
 pub use effects::{ENTRY_BYTES_MAX, apply};
 
 use self::effects::{Gauge, UPKEEP_BYTES_MAX};
-use crate::across::TransactionClock;
-use crate::across::Undone;
 use crate::collections::Generations;
 use crate::commands::{self, Receivers, Stop, functions};
 use crate::counts::KeyCounts;
+use crate::cross_shard::TransactionClock;
+use crate::cross_shard::Undone;
 use crate::databases::Databases;
 use crate::key_events::KeyEvents;
 use crate::keys::Keys;
@@ -116,7 +116,7 @@ pub(crate) struct Place<'c> {
 }
 
 impl<'c> Place<'c> {
-    pub(crate) fn across(database: u8, clock: &'c TransactionClock<'c>) -> Self {
+    pub(crate) fn cross_shard(database: u8, clock: &'c TransactionClock<'c>) -> Self {
         Self::new(database, None, Some(clock))
     }
 
@@ -167,7 +167,7 @@ impl Shard<'_, '_> {
     /// Whether a command needs more than this shard for another reason than the keys that it names.
     #[must_use]
     pub fn is_too_narrow_for(&self, args: &[Bytes]) -> bool {
-        !self.keys.spans_shards && crate::across::reaches_further(self.keys.database, args)
+        !self.keys.spans_shards && crate::cross_shard::reaches_further(self.keys.database, args)
     }
 
     /// Has the whole request sent to the coordinator. The script must be cut off, and nothing of it stays.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_model_common::budget::BYTES_PER_ROW;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::across::absent_if_missed;
+use crate::cross_shard::absent_if_missed;
 use crate::home::Home;
 use crate::keys::Keys;
 use crate::layout::{Space, data_key, slot_of};

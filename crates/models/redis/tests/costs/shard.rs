@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_model_common::Budgeted;
 use quorate_model_redis::commands::FINGERPRINT;
 use quorate_model_redis::{
-    Frontier, Generations, Read, ReadTime, Space, Txn, apply, census, database_sweep, element_sweeps, forms,
-    part, query,
+    Frontier, Generations, Read, ReadTime, Space, Txn, apply, database_sweep, element_sweeps, forms,
+    key_stats, part, query,
 };
 use quorate_proto::{Answer, Op, Query, Run, RunIn, Token};
 use quorate_request::SLOTS;
@@ -77,8 +77,9 @@ impl Shard {
         }
         while !self.counts_keys {
             let mut txn = Txn::new(&self.rows);
-            self.counts_keys = census::step(&mut txn, SPACE.into(), 0..SLOTS, census::STEP_ROWS).unwrap();
-            census::settle(&mut txn, SPACE.into()).unwrap();
+            self.counts_keys =
+                key_stats::step(&mut txn, SPACE.into(), 0..SLOTS, key_stats::STEP_ROWS).unwrap();
+            key_stats::settle(&mut txn, SPACE.into()).unwrap();
             let changes = txn.into_batch().changes;
             self.rows.all.extend(changes);
         }
@@ -267,7 +268,7 @@ impl Shard {
         let mut txn = Txn::new(&self.rows);
         let answer = apply(&mut txn, SPACE, self.now_ms, &mut self.generations, op).unwrap();
         if self.counts_keys {
-            census::settle(&mut txn, SPACE.into()).unwrap();
+            key_stats::settle(&mut txn, SPACE.into()).unwrap();
         }
         let changes = txn.into_batch().changes;
         changes

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::Wire;
 use crate::{
-    Admission, Config, Delta, FirstState, Held, Looked, LossRow, Moment, MoveRow, NodeMessage, Op,
-    PeerMessage, PlannedMove, Record, SessionWrite, ShardRow, StoreRow, TimedHeld,
+    Admission, Config, Delta, FirstState, LockedSlots, LossRow, Moment, MoveRow, NodeMessage, Op,
+    OptimisticAnswer, PeerMessage, PlannedMove, Record, SessionWrite, ShardRow, StoreRow, TimedLockedSlots,
 };
 
 /// What gives the name of a type, and draws its fields.
@@ -81,7 +81,7 @@ fn the_page_has_what_is_declared() {
     draw!(PeerMessage, NodeMessage, Op, SessionWrite);
     draw!(Admission, Config, Delta, FirstState);
     draw!(StoreRow, ShardRow, PlannedMove, MoveRow, LossRow);
-    draw!(Held, Looked, TimedHeld);
+    draw!(LockedSlots, OptimisticAnswer, TimedLockedSlots);
     draw!(Moment, Record);
     crate::SafePoint::draw(&mut page);
     crate::ordered::OrderedPiece::draw(&mut page);

@@ -1,7 +1,7 @@
 //! Addresses, and the spans of shards.
 
 use bytes::Bytes;
-use quorate_request::{Address, KeySpace, OnDemand, Span, Whole};
+use quorate_request::{Address, KeySpace, OnDemand, Span, Unsplittable};
 
 use super::{DecodeError, DecodeProblem, Reader, Wire, put_varint, wire};
 
@@ -20,7 +20,7 @@ impl Wire for OnDemand {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Ordered(space) => space.put(out),
-            Self::Whole(whole) => put_varint(out, whole.slot().into()),
+            Self::Unsplittable(whole) => put_varint(out, whole.slot().into()),
         }
     }
 
@@ -31,8 +31,8 @@ impl Wire for OnDemand {
         match number {
             1 => Ok(KeySpace::Raw.into()),
             2 => Ok(KeySpace::Txn.into()),
-            slot => Whole::at(slot)
-                .map(Self::Whole)
+            slot => Unsplittable::at(slot)
+                .map(Self::Unsplittable)
                 .ok_or(DecodeError { what, at, problem }),
         }
     }

@@ -229,7 +229,7 @@ pub(crate) const FORMS: &[Form] = &[
         again: peer_again,
     },
     row!("prepared row", Prepare, prepare),
-    row!("answer to a hold", Held, held),
-    row!("answer to a hold, with the clock", TimedHeld, timed_held),
-    row!("answer to a look", Looked, looked),
+    row!("answer to a hold", LockedSlots, held),
+    row!("answer to a hold, with the clock", TimedLockedSlots, timed_held),
+    row!("answer to a look", OptimisticAnswer, looked),
 ];

@@ -43,7 +43,7 @@ impl Gen {
                 return self.request(ForwardBody::Write(Op::Decide(Box::new(decide))));
             }
         };
-        let body = Across {
+        let body = CrossShard {
             stream: self.u64(),
             work,
         }
@@ -51,7 +51,7 @@ impl Gen {
         self.request(body)
     }
     pub(crate) fn hold_message(&mut self, kind: u64) -> PeerMessage {
-        let (at, batch, ticket) = (self.slot_address(), self.batch_id(), self.ticket());
+        let (at, batch, lock_token) = (self.slot_address(), self.batch_id(), self.lock_token());
         let answered = |answer| {
             PeerMessage::Response(Response {
                 id: 1,
@@ -59,11 +59,11 @@ impl Gen {
             })
         };
         let body = match kind % HOLD_MESSAGES {
-            0 => ForwardBody::Read(Query::Hold(Box::new(self.hold()))),
+            0 => ForwardBody::Read(Query::LockSlots(Box::new(self.hold()))),
             1 => ForwardBody::Read(Query::Release(Box::new(Release {
                 at,
                 batch,
-                ticket,
+                lock_token,
                 batch_writes: self.bool(),
             }))),
             2 => ForwardBody::Write(Op::Prepare(Box::new(self.prepare()))),
@@ -73,11 +73,11 @@ impl Gen {
                 commits: self.bool(),
             }))),
             4 => ForwardBody::Read(Query::Decision(batch)),
-            5 => ForwardBody::Read(Query::Look(Box::new(Look {
+            5 => ForwardBody::Read(Query::OptimisticRead(Box::new(OptimisticRead {
                 keys: self.list(Gen::bytes),
                 wants_values: self.bool(),
             }))),
-            6 => ForwardBody::Read(Query::SecondLook(Box::new(SecondLook {
+            6 => ForwardBody::Read(Query::ValidateRead(Box::new(ValidateRead {
                 slots: self.list(|g| g.next() as u16),
                 mark: self.look_mark(),
             }))),
@@ -90,7 +90,7 @@ impl Gen {
         Prepare {
             at: self.slot_address(),
             batch: self.batch_id(),
-            ticket: self.ticket(),
+            lock_token: self.lock_token(),
             flushes: self.bool(),
             changes: self.list(|g| (g.bytes(), g.option(Gen::bytes))),
             publications: self.list(Gen::publication),
@@ -103,9 +103,9 @@ impl Gen {
             frees_space: self.bool(),
         }
     }
-    pub(crate) fn held(&mut self) -> Held {
-        Held {
-            ticket: self.ticket(),
+    pub(crate) fn held(&mut self) -> LockedSlots {
+        LockedSlots {
+            lock_token: self.lock_token(),
             span: Span::from_slots(0..1 + self.below(16_384) as u16),
             shard_ms: self.u64(),
             generation: self.u64(),
@@ -126,20 +126,20 @@ impl Gen {
             view: None,
         }
     }
-    pub(crate) fn timed_held(&mut self) -> TimedHeld {
-        TimedHeld {
+    pub(crate) fn timed_held(&mut self) -> TimedLockedSlots {
+        TimedLockedSlots {
             held: self.held(),
             wall_ms: self.u64(),
         }
     }
-    pub(crate) fn looked(&mut self) -> Looked {
-        Looked {
+    pub(crate) fn looked(&mut self) -> OptimisticAnswer {
+        OptimisticAnswer {
             mark: self.look_mark(),
             answers: self.list(|g| g.option(|g| g.answer_row().answer)),
         }
     }
-    fn hold(&mut self) -> Hold {
-        Hold {
+    fn hold(&mut self) -> LockSlots {
+        LockSlots {
             is_whole: self.bool(),
             slots: self.list(|g| g.next() as u16),
             rows: self.list(Gen::bytes),
@@ -152,7 +152,7 @@ impl Gen {
             }),
             sessions: self.list(|g| (g.next() as u16, g.session_write())),
             watched: self.list(Gen::watched_key),
-            ..Hold::new(self.slot_address(), self.batch_id(), self.option(Gen::ticket))
+            ..LockSlots::new(self.slot_address(), self.batch_id(), self.option(Gen::lock_token))
         }
     }
     fn watched_key(&mut self) -> WatchedKey {
@@ -172,14 +172,14 @@ impl Gen {
             number: self.u64(),
         }
     }
-    fn ticket(&mut self) -> HoldTicket {
-        HoldTicket {
+    fn lock_token(&mut self) -> LockToken {
+        LockToken {
             shard: ShardId(self.u64()),
             term: self.term(),
         }
     }
-    fn look_mark(&mut self) -> LookMark {
-        LookMark {
+    fn look_mark(&mut self) -> ReadVersion {
+        ReadVersion {
             shard: ShardId(self.u64()),
             term: self.term(),
             index: self.index(),

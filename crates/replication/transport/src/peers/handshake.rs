@@ -26,9 +26,9 @@ impl<M: PeerCodec> Peers<M> {
     pub(super) fn begin_handshake(&self, connection: &mut Connection) {
         if let Some((target, channel)) = connection.dialed {
             connection.phase = Phase::AwaitHello;
-            let strand = connection.strand_of.map_or(0, |(_, number)| number);
+            let worker_link = connection.worker_link_of.map_or(0, |(_, number)| number);
             let hello = Hello {
-                strand,
+                worker_link,
                 ..self.hello(target, channel)
             };
             connection.greet(&self.greeting(GreetingBody::Hello(hello)));
@@ -55,13 +55,13 @@ impl<M: PeerCodec> Peers<M> {
                     }
                 } else if connection.dialed.is_some_and(|(store, _)| self.is_called(store)) {
                     return Err(GreetingError::Order.into());
-                } else if hello.strand > 0 || connection.strand_of.is_some() {
-                    self.greet_strand(connection, &hello, greeting.versions)?;
+                } else if hello.worker_link > 0 || connection.worker_link_of.is_some() {
+                    self.greet_worker_link(connection, &hello, greeting.versions)?;
                 } else if connection.dialed.is_some()
-                    && let count @ 1.. = self.strand_count(&hello, greeting.versions)
+                    && let count @ 1.. = self.worker_link_count(&hello, greeting.versions)
                 {
-                    connection.phase = Phase::AwaitStrands(Box::new(hello), greeting.versions);
-                    self.dial_strands(connection, count)?;
+                    connection.phase = Phase::AwaitWorkerLinks(Box::new(hello), greeting.versions);
+                    self.dial_worker_links(connection, count)?;
                 } else if connection.dialed.is_some() {
                     connection.greet(&self.greeting(GreetingBody::Accept));
                     self.establish(connection, hello, greeting.versions, out);
@@ -78,7 +78,7 @@ impl<M: PeerCodec> Peers<M> {
                 Ok(())
             }
             (Phase::AwaitAccept(hello), GreetingBody::Accept)
-                if connection.strands.len() == self.strand_count(&hello, greeting.versions) =>
+                if connection.worker_links.len() == self.worker_link_count(&hello, greeting.versions) =>
             {
                 // Checked again: another connection may have bound the id to another incarnation meanwhile.
                 match self.check(connection, greeting.versions, &hello) {
@@ -147,7 +147,7 @@ impl<M: PeerCodec> Peers<M> {
             peer_address: self.own_address().to_owned(),
             settings: self.settings.clone(),
             workers: self.workers.unwrap_or(1),
-            strand: 0,
+            worker_link: 0,
         }
     }
 
@@ -201,7 +201,7 @@ impl<M: PeerCodec> Peers<M> {
             tracing::info!(%store, ?channel, process, version, tls = connection.is_encrypted(), "peer connection ready");
         }
         if channel == Channel::Raft {
-            self.release_strands(connection, store);
+            self.release_worker_links(connection, store);
             out.push(PeerEvent::Up {
                 store,
                 process,

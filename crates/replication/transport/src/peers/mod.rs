@@ -28,7 +28,7 @@ use crate::connection::{Connection, PENDING_BYTES_MAX, Phase, READ_BYTES_MAX};
 use crate::greeting::{ADDRESS_BYTES_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 use crate::repeats::Repeats;
 use crate::resolve::{Resolve, SystemResolver};
-use crate::{Channel, PeerCodec, PeerConfig, PeerEvent, PeerStats, Strand};
+use crate::{Channel, PeerCodec, PeerConfig, PeerEvent, PeerStats, WorkerLink};
 use dialing::Dial;
 
 /// The most connections that may wait to be accepted. Linux reduces it to `net.core.somaxconn`.
@@ -42,10 +42,10 @@ pub struct Peers<M = PeerMessage> {
     bindings: Bindings,
     settings: String,
     tls: Option<PeerTls>,
-    /// `None` if the caller takes no strands.
+    /// `None` if the caller takes no worker links.
     workers: Option<u8>,
     /// For each [`PeerEvent::Up`], until they are taken.
-    strands: VecDeque<Vec<Strand>>,
+    worker_links: VecDeque<Vec<WorkerLink>>,
     registry: Registry,
     listener: TcpListener,
     /// Accepting failed because file descriptors or memory were short. The timer tries again.
@@ -165,7 +165,7 @@ impl<M: PeerCodec> Peers<M> {
             settings: String::new(),
             tls: None,
             workers: None,
-            strands: VecDeque::new(),
+            worker_links: VecDeque::new(),
             registry,
             listener,
             accept_again: false,
@@ -358,8 +358,8 @@ impl<M: PeerCodec> Peers<M> {
     /// dials.
     fn close(&mut self, mut connection: Connection, reason: &Close, out: &mut Vec<PeerEvent<M>>) {
         connection.deregister(&self.registry);
-        if let Some((channel, _)) = connection.strand_of {
-            return self.close_all(vec![(channel, Close::Strand(reason.to_string()))], out);
+        if let Some((channel, _)) = connection.worker_link_of {
+            return self.close_all(vec![(channel, Close::WorkerLink(reason.to_string()))], out);
         }
         let mut good = false;
         match connection.phase {
@@ -390,7 +390,7 @@ impl<M: PeerCodec> Peers<M> {
             Phase::Ended => {
                 tracing::debug!(dialed = ?connection.dialed, %reason, "peer connection closed");
             }
-            Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitStrands(..) | Phase::Resting => {
+            Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitWorkerLinks(..) | Phase::Resting => {
                 let (store, channel) = connection.dialed.unzip();
                 let what = "peer handshake failed";
                 if self.repeats.is_news(self.now_us, what, store, channel, reason) {

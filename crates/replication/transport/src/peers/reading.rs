@@ -70,7 +70,7 @@ impl<M: PeerCodec> Peers<M> {
                     return Ok(());
                 }
                 Phase::Resting => return Ok(()),
-                Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitStrands(..) => {
+                Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitWorkerLinks(..) => {
                     let Some(greeting) = connection.take_greeting()? else {
                         return Ok(());
                     };

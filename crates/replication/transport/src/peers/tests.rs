@@ -155,8 +155,8 @@ fn names_are_resolved_again_at_every_attempt() {
 }
 
 #[test]
-fn both_sides_have_all_strands_when_they_are_up_and_hear_when_one_breaks() {
-    let before = quorate_proto::Feature::Strands.since() - 1;
+fn both_sides_have_all_worker_links_when_they_are_up_and_hear_when_one_breaks() {
+    let before = quorate_proto::Feature::WorkerLinks.since() - 1;
     for (workers, version, count) in [
         ([4, 1], PROTOCOL_VERSION_MAX, 3),
         ([2, 3], PROTOCOL_VERSION_MAX, 2),
@@ -173,13 +173,13 @@ fn both_sides_have_all_strands_when_they_are_up_and_hear_when_one_breaks() {
             n[0].0.is_up(StoreId(2)) && n[1].0.is_up(StoreId(1))
         });
         let [(mut sender, _), (mut receiver, mut poll)] = nodes.each_mut().map(|(peers, _)| {
-            let (taken, poll) = (peers.take_strands(), Poll::new().unwrap());
-            assert!(taken.iter().map(Strand::number).eq(1..=count));
-            let mut strands = crate::Strands::new(poll.registry().try_clone().unwrap(), 0);
+            let (taken, poll) = (peers.take_worker_links(), Poll::new().unwrap());
+            assert!(taken.iter().map(WorkerLink::number).eq(1..=count));
+            let mut worker_links = crate::WorkerLinks::new(poll.registry().try_clone().unwrap(), 0);
             taken
                 .into_iter()
-                .for_each(|strand| strands.adopt(strand, 7, now_us));
-            (strands, poll)
+                .for_each(|worker_link| worker_links.adopt(worker_link, 7, now_us));
+            (worker_links, poll)
         });
         (1..=count).for_each(|number| sender.send(number, [(StoreId(2), message(number))].into_iter()));
         sender.on_timer(now_us, |_| None);

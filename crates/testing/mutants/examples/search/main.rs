@@ -20,9 +20,6 @@ use quorate_raft::mutants::activate;
 use quorate_sim::Profile;
 
 // The suites of the components, as they are; they expect their modules at the root.
-#[path = "../../../../frontends/resp/tests/across.rs"]
-#[allow(unused_imports, reason = "its other tests are not compiled here")]
-mod across;
 #[path = "../../../sim/tests/batches/mod.rs"]
 mod batches;
 #[path = "../../../../frontends/resp/tests/client_support/mod.rs"]
@@ -30,6 +27,9 @@ mod batches;
 mod client_support;
 #[path = "../../../../raft/tests/safety/cluster.rs"]
 mod cluster;
+#[path = "../../../../frontends/resp/tests/cross_shard.rs"]
+#[allow(unused_imports, reason = "its other tests are not compiled here")]
+mod cross_shard;
 #[path = "../../../sim/tests/lab/databases.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod databases;
@@ -79,6 +79,7 @@ mod session_streams;
 mod store {
     mod cluster;
     pub(crate) mod converting;
+    pub(crate) mod fast_path;
     #[allow(unused_imports, reason = "its other tests are not compiled here")]
     pub(crate) mod followers;
     pub(crate) mod health;
@@ -86,7 +87,6 @@ mod store {
     pub(crate) mod jobs;
     pub(crate) mod panics;
     pub(crate) mod scene;
-    pub(crate) mod shortcut;
 }
 #[path = "../../../sim/tests/lab/support.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
@@ -138,7 +138,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                 &store::holds::SCENES.concat()[..],
                 store::jobs::SCENES,
                 store::panics::SCENES,
-                store::shortcut::SCENES,
+                store::fast_path::SCENES,
                 store::converting::SCENES,
             ];
             store::scene::run(&scenes.concat(), seed)
@@ -149,13 +149,13 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
         "sessions" => component(&mut || {
             session_streams::run(seed);
             own_answers::run(seed);
-            across::run(seed);
+            cross_shard::run(seed);
         }),
         "workers" => component(&mut || match seed % 5 {
             0 => workers::send_late(),
             1 => log_set::damage_one_log(),
             2 => workers::hear_of_a_child_early(),
-            3 => workers::use_an_old_strand(),
+            3 => workers::use_an_old_worker_link(),
             _ => log_set::crash_at_each_step(),
         }),
         "batches" | "databases" | "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing"

@@ -121,7 +121,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "O2: of several writes of a connection that were with a leader that is gone, all are sent again and not only the last",
         suite: "everything",
         check: "clients see a linearizable history",
-        file: "crates/cluster/store/src/requests/lanes.rs",
+        file: "crates/cluster/store/src/requests/ordering_queues.rs",
         original: "`self.request.body = ForwardBody::Write(question);`",
         replacement: "",
     },

@@ -322,10 +322,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "order",
         name: "write-does-not-wait-for-reads",
-        breaks: "order on a connection: a write is sent while a read of its lane, sent before it, waits for its answer",
+        breaks: "order on a connection: a write is sent while a read of its ordering queue, sent before it, waits for its answer",
         suite: "everything",
         check: "a connection's requests take effect in order",
-        file: "crates/cluster/store/src/requests/lanes.rs",
+        file: "crates/cluster/store/src/requests/ordering_queues.rs",
         original: "ticket.write && `self.reads > 0`",
         replacement: "false",
     },
@@ -335,21 +335,21 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "order on a connection: a read whose answer was too long is made again behind the requests that wait",
         suite: "everything",
         check: "a connection's requests take effect in order",
-        file: "crates/cluster/store/src/requests/lanes.rs",
+        file: "crates/cluster/store/src/requests/ordering_queues.rs",
         original: "`routed.room = Room::Deferred;`",
         replacement: "routed.room = Room::Deferred;
-            let lane = self.lanes.get_mut(&ticket.lane).unwrap();
-            if let Some(next) = lane.waiting.iter_mut().find(|next| next.order > routed.order) && lane.reads == 1 {
+            let ordering_queue = self.ordering_queues.get_mut(&ticket.ordering_queue).unwrap();
+            if let Some(next) = ordering_queue.waiting.iter_mut().find(|next| next.order > routed.order) && ordering_queue.reads == 1 {
                 std::mem::swap(&mut next.order, &mut routed.order);
             }",
     },
     Mutant {
         area: "order",
         name: "read-does-not-wait-for-writes",
-        breaks: "order on a connection: a leader answers a read before the writes of its lane are applied",
+        breaks: "order on a connection: a leader answers a read before the writes of its ordering queue are applied",
         suite: "everything",
         check: "a connection's requests take effect in order",
-        file: "crates/cluster/store/src/requests/lanes.rs",
+        file: "crates/cluster/store/src/requests/ordering_queues.rs",
         original: "in_order: `busy` }",
         replacement: "false",
     },

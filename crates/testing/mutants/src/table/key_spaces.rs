@@ -109,7 +109,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a database that has keys gets an empty shard",
         suite: "databases",
         check: "a database with keys stays",
-        file: "crates/cluster/store/src/model/wholes.rs",
+        file: "crates/cluster/store/src/model/unsplittables.rs",
         original: "if `!apart::is_empty(view, shard.sessions, database)?` =>",
         replacement: "false",
     },
@@ -120,7 +120,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "databases",
         check: "no write stays behind",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "`model::wholes::of_op(&command.op)`",
+        original: "`model::unsplittables::of_op(&command.op)`",
         replacement: "None",
     },
     Mutant {
@@ -130,7 +130,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "databases",
         check: "a status is asked where the write ran",
         file: "crates/models/redis/src/apart.rs",
-        original: "Op::SettleAt(address) => `Whole::at(address.slot())`,",
+        original: "Op::SettleAt(address) => `Unsplittable::at(address.slot())`,",
         replacement: "None",
     },
     Mutant {
@@ -140,7 +140,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "databases",
         check: "shard",
         file: "crates/cluster/store/src/snapshots/receive.rs",
-        original: "`model::wholes::given_away(&staged.excerpt, staged.space)?`",
+        original: "`model::unsplittables::given_away(&staged.excerpt, staged.space)?`",
         replacement: "Default::default()",
     },
     Mutant {
@@ -149,8 +149,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a survivor that has missed the split of a database accepts keys for it, which nobody can read",
         suite: "databases",
         check: "left == right",
-        file: "crates/cluster/store/src/model/wholes.rs",
-        original: "if `!given_away.contains(Whole::Database(database))` {",
+        file: "crates/cluster/store/src/model/unsplittables.rs",
+        original: "if `!given_away.contains(Unsplittable::Database(database))` {",
         replacement: "false",
     },
     Mutant {

@@ -15,8 +15,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "links",
-        name: "circuit-with-strands",
-        breaks: "N2: workers send on strands of their own, which a circuit does not have",
+        name: "circuit-with-worker-links",
+        breaks: "N2: workers send on worker links of their own, which a circuit does not have",
         suite: "transactions",
         check: "every node serves commands over shards while one link is cut",
         file: "crates/cluster/store/src/host/peers.rs",

@@ -6,6 +6,7 @@ mod batches;
 mod clients;
 mod consensus;
 mod counts;
+mod fast_path;
 mod fields;
 mod followers;
 mod health;
@@ -23,7 +24,6 @@ mod queues;
 mod read_jobs;
 mod recovery;
 mod shards;
-mod shortcut;
 mod sleep;
 mod strings;
 mod trees;
@@ -38,14 +38,14 @@ mod zones;
 /// - `batches`: races of transactions over shards, `crates/testing/sim/tests/batches`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
 /// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/store/tests/store/health.rs`
-/// - `holds`: the scenes of holds, jobs and the shortcut, `crates/cluster/store/tests/store`
+/// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/store/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/testing/sim/tests/lab/key_spaces.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/replication/storage/tests/log_power_loss.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
-/// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `across.rs` and `own_answers.rs`
+/// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs` and `own_answers.rs`
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
@@ -98,7 +98,7 @@ pub fn mutants() -> Vec<Mutant> {
         persistence::MUTANTS,
         applies::MUTANTS,
         clients::MUTANTS,
-        shortcut::MUTANTS,
+        fast_path::MUTANTS,
         pipelines::MUTANTS,
         shards::MUTANTS,
         key_spaces::MUTANTS,

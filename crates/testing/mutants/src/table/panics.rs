@@ -9,7 +9,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C13: a pass takes an element that it has not fetched for absent",
         suite: "batches",
         check: "a process stops only for what its disks do",
-        file: "crates/models/redis/src/across/view.rs",
+        file: "crates/models/redis/src/cross_shard/view.rs",
         original: "return `Err(self.miss_element(&row))`;",
         replacement: "{ drop(self.miss_element(&row)); Ok(None) }",
     },

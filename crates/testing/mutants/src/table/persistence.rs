@@ -179,7 +179,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "a damaged replica is quarantined",
         file: "crates/cluster/store/src/membership/split.rs",
-        original: "`roster.orphans_term(child, own).is_none()`",
+        original: "`registry.orphans_term(child, own).is_none()`",
         replacement: "true",
     },
     Mutant {
@@ -189,8 +189,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "moves",
         check: "a damaged replica is quarantined",
         file: "crates/cluster/store/src/repair/losses.rs",
-        original: "`roster.replica_of(*shard) < Some(replica)`",
-        replacement: "roster.replica_of(*shard).is_none()",
+        original: "`registry.replica_of(*shard) < Some(replica)`",
+        replacement: "registry.replica_of(*shard).is_none()",
     },
     Mutant {
         area: "persistence",

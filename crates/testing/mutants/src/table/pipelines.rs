@@ -80,7 +80,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "sessions",
         check: "requests are sent in their order",
         file: "crates/frontends/resp/src/client/pipeline/trace.rs",
-        original: "let is_across = `[self.slot, earlier.slot].contains(&COORDINATOR_SLOT)`;",
+        original: "let is_cross_shard = `[self.slot, earlier.slot].contains(&COORDINATOR_SLOT)`;",
         replacement: "false",
     },
     Mutant {

@@ -65,12 +65,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "sleep",
-        name: "sleep-through-a-lost-pulse",
-        breaks: "Z3: a gap in the pulses wakes nobody",
+        name: "sleep-through-a-lost-coalesced-heartbeat",
+        breaks: "Z3: a gap in the coalesced heartbeats wakes nobody",
         suite: "scenes",
-        check: "a missing pulse wakes",
+        check: "a missing coalesced heartbeat wakes",
         file: "crates/cluster/store/src/store/naps.rs",
-        original: "`pulse.number != source.number + 1`",
+        original: "`coalesced_heartbeat.number != source.number + 1`",
         replacement: "false",
     },
     Mutant {

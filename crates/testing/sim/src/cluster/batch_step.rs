@@ -7,7 +7,7 @@ use quorate_raft::{Entry, Payload};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BatchStep {
     /// The coordinator holds slots, and reads.
-    Hold,
+    LockSlots,
     /// It lets go of a shard that it has only read.
     Release,
     /// A shard keeps the writes aside.
@@ -19,9 +19,9 @@ pub enum BatchStep {
     /// A prepared shard asks for the decision.
     Question,
     /// An MGET reads.
-    Look,
+    OptimisticRead,
     /// It asks whether that has changed.
-    SecondLook,
+    ValidateRead,
 }
 
 impl BatchStep {
@@ -33,11 +33,11 @@ impl BatchStep {
         };
         match &request.body {
             ForwardBody::Write(op) => Self::of_op(op),
-            ForwardBody::Read(Query::Hold(_)) => Some(Self::Hold),
+            ForwardBody::Read(Query::LockSlots(_)) => Some(Self::LockSlots),
             ForwardBody::Read(Query::Release(_)) => Some(Self::Release),
             ForwardBody::Read(Query::Decision(_)) => Some(Self::Question),
-            ForwardBody::Read(Query::Look(_)) => Some(Self::Look),
-            ForwardBody::Read(Query::SecondLook(_)) => Some(Self::SecondLook),
+            ForwardBody::Read(Query::OptimisticRead(_)) => Some(Self::OptimisticRead),
+            ForwardBody::Read(Query::ValidateRead(_)) => Some(Self::ValidateRead),
             _ => None,
         }
     }

@@ -45,7 +45,7 @@ impl Passing<'_> {
             | PeerMessage::Clients(_)
             | PeerMessage::Users(_)
             | PeerMessage::Atomic(_)
-            | PeerMessage::Pulse(_)
+            | PeerMessage::CoalescedHeartbeat(_)
             | PeerMessage::Circuit(_)
             | PeerMessage::Survivors(_) => None,
             PeerMessage::FirstRegion(first) => Some(first.shard),
@@ -132,7 +132,7 @@ pub enum MessageKind {
     /// Messages for subscribers, and who subscribes.
     PubSub,
     /// Stands in for the heartbeats of shards that sleep.
-    Pulse,
+    CoalescedHeartbeat,
     /// Of a connection through a third node.
     Circuit,
 }
@@ -175,7 +175,7 @@ impl MessageKind {
             PeerMessage::HeartbeatAnswer(_) => MessageKind::StoreHeartbeatAnswer,
             PeerMessage::Survivors(_) => MessageKind::Survivors,
             PeerMessage::Atomic(_) => MessageKind::Atomic,
-            PeerMessage::Pulse(_) => MessageKind::Pulse,
+            PeerMessage::CoalescedHeartbeat(_) => MessageKind::CoalescedHeartbeat,
             PeerMessage::Circuit(_) => MessageKind::Circuit,
             PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
             PeerMessage::Recover(_) | PeerMessage::RecoverWithout { .. } => MessageKind::Recover,

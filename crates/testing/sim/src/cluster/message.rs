@@ -86,7 +86,9 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
         },
         PeerMessage::Survivors(survivors) => 14 << 60 ^ survivors.len() as u64,
         PeerMessage::Atomic(is_on) => 15 << 60 ^ 1 << 58 ^ u64::from(*is_on),
-        PeerMessage::Pulse(pulse) => 15 << 60 ^ 1 << 57 ^ pulse.number << 20 ^ pulse.news.len() as u64,
+        PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) => {
+            15 << 60 ^ 1 << 57 ^ coalesced_heartbeat.number << 20 ^ coalesced_heartbeat.news.len() as u64
+        }
         PeerMessage::FirstRegion(first) => 15 << 60 ^ 1 << 59 ^ first.shard.0,
         PeerMessage::Circuit(circuit) => circuit.circuit,
         PeerMessage::Recover(recovery) | PeerMessage::RecoverWithout { recovery, .. } => {
@@ -162,7 +164,7 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::PubSub(message) => format!("{message:?}"),
         PeerMessage::Survivors(survivors) => format!("{survivors:?}"),
         PeerMessage::Atomic(is_on) => format!("atomic: {is_on}"),
-        PeerMessage::Pulse(pulse) => format!("{pulse:?}"),
+        PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) => format!("{coalesced_heartbeat:?}"),
         PeerMessage::FirstRegion(first) => format!("{first:?}"),
         PeerMessage::Circuit(circuit) => {
             let body =

@@ -4,7 +4,7 @@
 //! its own time. A message belongs to the connection that it was sent on and is delivered only while the
 //! receiver still regards that one as open. Consensus messages may be repeated and overtake each other;
 //! requests, answers and snapshot chunks keep their order (each on a channel of its own), as on a stream.
-//! That holds for one worker's messages: each has a strand of the connection, and strands keep no order with each other.
+//! That holds for one worker's messages: each has a worker link of the connection, and worker links keep no order with each other.
 
 use std::collections::BTreeMap;
 

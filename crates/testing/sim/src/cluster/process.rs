@@ -57,7 +57,7 @@ pub(crate) struct Process {
     /// The connections that are open, numbered as the workers will, and how many there have been.
     links: BTreeMap<StoreId, u64>,
     link_count: u64,
-    /// What has come on strands, by its reader. It waits while the first worker has yet to hand strands out.
+    /// What has come on worker links, by its reader. It waits while the first worker has yet to hand worker links out.
     unread: Vec<(usize, Input)>,
     pub(crate) relaying: Relaying,
     /// Of all workers, after the last turn.
@@ -201,7 +201,7 @@ impl Process {
     pub(crate) fn input_of(&self, from: StoreId, sender: usize, message: PeerMessage) -> Option<Input> {
         Some(match sender {
             0 => Input::Peer { from, message },
-            number => Input::Strand {
+            number => Input::WorkerLink {
                 from,
                 link: *self.links.get(&from)?,
                 number,
@@ -267,7 +267,7 @@ impl Process {
                 self.links.remove(store);
                 0
             }
-            Input::Strand { number, .. } => return self.unread.push((number % count, input)),
+            Input::WorkerLink { number, .. } => return self.unread.push((number % count, input)),
             Input::Client(request) => (request.stream % count as u64) as usize,
             Input::AskController { id, .. } => (id.0 % count as u64) as usize,
             Input::TransferLeader { shard, .. } => worker_of(*shard, count),

@@ -10,7 +10,7 @@ use quorate_resp::client::{
 };
 use quorate_resp::system::{CpuTimes, System};
 use quorate_storage::{Identity, StoreId};
-use quorate_store::{ClientOutcome, ClientRequest, Deferred, RequestId, RouteMode, Shortcut, Store, Times};
+use quorate_store::{ClientOutcome, ClientRequest, Deferred, FastPath, RequestId, RouteMode, Store, Times};
 
 use super::turn::{Connection, Stop, Turn};
 
@@ -18,7 +18,7 @@ use super::turn::{Connection, Stop, Turn};
 const CALLS_MAX: usize = 100_000;
 
 /// What a session needs of its worker.
-pub(super) trait Driver: Shortcut + 'static {
+pub(super) trait Driver: FastPath + 'static {
     fn store(&mut self) -> &mut Store;
     /// Hands a request to the store. A read whose answer has more than `room` bytes is deferred.
     fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop>;
@@ -183,7 +183,7 @@ impl Sessions {
         };
         let store = driver.store();
         if self.routes_version.replace(store.routes_version()) != Some(store.routes_version()) {
-            (view.routes, view.regions) = (store.routes(), store.whole_routes());
+            (view.routes, view.regions) = (store.routes(), store.unsplittable_routes());
         }
         (view.cluster_version, view.is_atomic) = (store.version(), store.is_atomic());
         view.config = open.limits;
@@ -192,7 +192,7 @@ impl Sessions {
         for _ in 0..CALLS_MAX {
             let mut requests = Vec::new();
             let mut context = ClientContext {
-                shortcut: Some(&mut *driver),
+                fast_path: Some(&mut *driver),
                 node: view,
                 wall_ms: times.wall_ms,
                 requests: &mut requests,

@@ -11,10 +11,10 @@ use quorate_proto::{Answer, ForwardBody, Op, Query};
 use quorate_raft::Entry;
 use quorate_storage::ShardId;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
-use quorate_storage::engine::{BatchSeq, Engine, ModelDisk};
+use quorate_storage::engine::{BatchSeq, ModelDisk};
 use quorate_storage::log::RaftLog;
 use quorate_store::{
-    ClientOutcome, ClientRequest, Input, LogToken, ReadFrom, RequestId, Shortcut, Store, Target, Times,
+    ClientOutcome, ClientRequest, FastPath, Input, LogToken, ReadFrom, RequestId, Store, Target, Times,
     WorkerMessage,
 };
 
@@ -103,7 +103,7 @@ impl Worker {
 
     /// The named clients of scripted scenarios have no connection. Two in three of their requests are offered to the fast
     /// path, so that the scenarios cover both paths.
-    fn takes_shortcut(&mut self, times: Times, request: &ClientRequest) -> bool {
+    fn takes_fast_path(&mut self, times: Times, request: &ClientRequest) -> bool {
         let &ClientRequest {
             id,
             stream,
@@ -170,7 +170,7 @@ impl Worker {
                 Input::Client(request) if has_no_room(request.id) && self.store.under_way() > 0 => {
                     self.store.read_within(times, request, 0)?
                 }
-                Input::Client(request) if self.takes_shortcut(times, &request) => {}
+                Input::Client(request) if self.takes_fast_path(times, &request) => {}
                 input => self.store.handle(times, input)?,
             }
         }
@@ -337,7 +337,7 @@ impl Worker {
 }
 
 /// The store's own fast path. The worker only stands between to count, and to see that each write is answered.
-impl Shortcut for Worker {
+impl FastPath for Worker {
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
         let answer = self.store.read(times, stream, slot, query)?;
         self.coverage.fast_reads += 1;

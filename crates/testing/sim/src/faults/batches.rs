@@ -16,7 +16,7 @@ enum When {
 }
 
 const AIMS: [(BatchStep, When); 12] = [
-    (BatchStep::Hold, When::Sent),
+    (BatchStep::LockSlots, When::Sent),
     (BatchStep::Release, When::Sent),
     (BatchStep::Prepare, When::Sent),
     (BatchStep::Prepare, When::Logged),
@@ -27,7 +27,7 @@ const AIMS: [(BatchStep, When); 12] = [
     (BatchStep::Finish, When::Logged),
     (BatchStep::Finish, When::Applied),
     (BatchStep::Question, When::Sent),
-    (BatchStep::SecondLook, When::Sent),
+    (BatchStep::ValidateRead, When::Sent),
 ];
 
 /// A fault that waits.

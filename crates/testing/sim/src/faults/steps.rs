@@ -1,6 +1,6 @@
 //! Faults of several steps.
 
-use quorate_proto::{Hold, Manage};
+use quorate_proto::{LockSlots, Manage};
 use quorate_storage::StoreId;
 
 use super::triggers::Due;
@@ -110,7 +110,9 @@ impl Faults {
             1 => self.power_loss(cluster, node),
             2 => self.inflict(cluster, Fault::BreakLink, node),
             3 => {
-                let for_us = self.rng.range(Hold::SILENCE_US_MAX / 2, Hold::SILENCE_US_MAX * 2);
+                let for_us = self
+                    .rng
+                    .range(LockSlots::SILENCE_US_MAX / 2, LockSlots::SILENCE_US_MAX * 2);
                 cluster.nodes[node].pause(&mut cluster.sim, for_us);
             }
             4 if cluster.sim.plan.uses(Fault::FullDisk) => self.fill_disk(cluster, node),

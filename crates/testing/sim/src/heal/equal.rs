@@ -45,8 +45,11 @@ pub(super) fn lacks(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<Opti
             coverage::check(node, &routes)?;
         }
         // One that lags behind hears of it.
-        let wholes = process.last().store.whole_routes();
-        let routes = routes.iter().chain(&wholes).map(|r| (r.shard, r.span.clone()));
+        let unsplittables = process.last().store.unsplittable_routes();
+        let routes = routes
+            .iter()
+            .chain(&unsplittables)
+            .map(|r| (r.shard, r.span.clone()));
         let regions = KeySpace::ALL
             .into_iter()
             .flat_map(|space| process.last().store.regions(space));

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use quorate_model_ordered as ordered;
 use quorate_request::Span;
 use quorate_storage::ShardId;
-use quorate_storage::engine::View as _;
 use quorate_store::SLOTS;
 use quorate_store::kv::{self, Space};
 use quorate_store::rsm::CONTROLLER;

@@ -115,7 +115,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::Ran(_)
         | Op::Noop
         | Op::Prepare(_)
-        | Op::Finish(_) | Op::Across(_) | Op::Decide(_)
+        | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_)
         | Op::DecideAndPublish { .. }
         | Op::Overdue(_)
         | Op::Sets { .. }

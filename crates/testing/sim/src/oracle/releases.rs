@@ -90,7 +90,7 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::Clients(_) => Some(Feature::ClientLists),
         PeerMessage::FirstRegion(_) => Some(Feature::OrderedKeys),
         PeerMessage::Atomic(_) => Some(Feature::CrossShard),
-        PeerMessage::Pulse(_) => Some(Feature::Sleep),
+        PeerMessage::CoalescedHeartbeat(_) => Some(Feature::Sleep),
         other if is_of_first_release(other) => None,
         _ => return CLUSTER_VERSION_MAX,
     };

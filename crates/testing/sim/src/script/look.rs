@@ -1,7 +1,6 @@
 //! The state of the cluster as a script sees it, and waiting for one.
 
 use quorate_raft::{Role, Term};
-use quorate_storage::engine::View;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{Counters, ReplicaStatus, kv};
 

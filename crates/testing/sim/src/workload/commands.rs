@@ -5,7 +5,7 @@
 
 use quorate_client_core::resp::Reply;
 use quorate_client_core::{
-    AttemptEnd, Command, Effect, Errand, Error, Mode, Moment, Once, Route, SessionId, Step,
+    AttemptEnd, BackgroundCall, Command, Effect, Error, Mode, Moment, Once, Route, SessionId, Step,
 };
 use quorate_proto::{Answer, ForwardBody, Op, UnknownReason};
 use quorate_request::session_id;
@@ -39,7 +39,7 @@ impl Workload {
     fn run(&mut self, now_us: u64, client: usize, effect: Effect, goal: Goal) {
         let slot = match &goal {
             Goal::Operation(wanted) | Goal::Status(wanted, _) => self.keys[wanted.operation.key].slot(),
-            Goal::Errand(_) => None,
+            Goal::BackgroundCall(_) => None,
         };
         self.last_command += 1;
         let number = self.last_command;
@@ -94,8 +94,13 @@ impl Workload {
                 self.running.insert(number, running);
             }
         }
-        for errand in self.clients[client].machine.take_errands() {
-            self.run(now_us, client, Effect::Read, Goal::Errand(errand));
+        for background_call in self.clients[client].machine.take_background_calls() {
+            self.run(
+                now_us,
+                client,
+                Effect::Read,
+                Goal::BackgroundCall(background_call),
+            );
         }
         Ok(())
     }
@@ -166,9 +171,9 @@ impl Workload {
         let id = RequestId(self.next_id);
         let (wanted, body, session) = match &running.goal {
             // It says nothing while it stands still.
-            Goal::Errand(_) if nodes[node].is_paused(now_us) => return Ok(id),
-            Goal::Errand(errand) => {
-                let reply = self.told_by_node(now_us, running.client, *errand, &nodes[node]);
+            Goal::BackgroundCall(_) if nodes[node].is_paused(now_us) => return Ok(id),
+            Goal::BackgroundCall(background_call) => {
+                let reply = self.told_by_node(now_us, running.client, *background_call, &nodes[node]);
                 return Err(AttemptEnd::Reply(reply));
             }
             Goal::Operation(wanted) => {
@@ -207,15 +212,21 @@ impl Workload {
     }
 
     /// What a node replies without its store.
-    fn told_by_node(&mut self, now_us: u64, client: usize, errand: Errand, node: &Node) -> Reply {
-        match errand {
-            Errand::OpenSession => {
+    fn told_by_node(
+        &mut self,
+        now_us: u64,
+        client: usize,
+        background_call: BackgroundCall,
+        node: &Node,
+    ) -> Reply {
+        match background_call {
+            BackgroundCall::OpenSession => {
                 let rng = &mut self.clients[client].rng;
                 let random = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
                 let id = session_id(node.clock.times(now_us).wall_ms, random);
                 Reply::Bulk(SessionId(id).to_string().into_bytes())
             }
-            Errand::ReadMap => {
+            BackgroundCall::ReadMap => {
                 let routes = node
                     .process
                     .iter()
@@ -256,10 +267,10 @@ impl Workload {
             ..
         } = running;
         match running.goal {
-            Goal::Errand(errand) => {
+            Goal::BackgroundCall(background_call) => {
                 let now = Moment::from_micros(now_us);
                 let machine = &mut self.clients[client].machine;
-                machine.errand_ended(errand, &command, result.ok().as_ref(), now);
+                machine.background_call_ended(background_call, &command, result.ok().as_ref(), now);
                 self.sessions_changed(client);
                 Ok(())
             }

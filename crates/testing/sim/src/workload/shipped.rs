@@ -1,7 +1,9 @@
 //! Quorate's client as a simulation runs it: `quorate-client` without its connections.
 
 use quorate_client_core::resp::Reply;
-use quorate_client_core::{AttemptEnd, Command, Errand, Error, Machine, Moment, Reason, Route, Settings};
+use quorate_client_core::{
+    AttemptEnd, BackgroundCall, Command, Error, Machine, Moment, Reason, Route, Settings,
+};
 use quorate_proto::{Answer, ForwardBody, Session, UnknownReason};
 use quorate_request::Identity;
 use quorate_store::{ClientOutcome, Refusal, RequestId, error_replies};
@@ -65,7 +67,7 @@ pub(super) enum Goal {
     /// Whether the write of this identity ran, which an application wanted.
     Status(Wanted, Identity),
     /// What the client asks for itself.
-    Errand(Errand),
+    BackgroundCall(BackgroundCall),
 }
 
 #[derive(Debug)]
@@ -133,7 +135,7 @@ impl Running {
     fn reply_to(&self, outcome: &ClientOutcome) -> Reply {
         let is_write = match &self.goal {
             Goal::Operation(wanted) => matches!(wanted.body, ForwardBody::Write(_)),
-            Goal::Status(..) | Goal::Errand(_) => false,
+            Goal::Status(..) | Goal::BackgroundCall(_) => false,
         };
         let text = match outcome {
             ClientOutcome::Done(Answer::Error(error)) => error.to_string().into_bytes(),

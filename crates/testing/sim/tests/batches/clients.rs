@@ -2,7 +2,7 @@
 
 use quorate_resp::client::PipelineOrder;
 use quorate_sim::Setup;
-use quorate_sim::script::BatchStep::{Hold, Look};
+use quorate_sim::script::BatchStep::{LockSlots, OptimisticRead};
 use quorate_sim::script::MessageKind;
 
 use super::Played;
@@ -44,7 +44,7 @@ fn two_attempts_meet_in_one_batch(seed: u64) -> Played {
         "multi; incr a; incr b; once {} 1 exec",
         stage.ask(A, "once open")?
     );
-    let (_, hold) = stage.stop_at(Hold, "mset c 1 f 1")?;
+    let (_, hold) = stage.stop_at(LockSlots, "mset c 1 f 1")?;
     let attempts = [A, B].map(|node| stage.send(node, &write));
     stage.pass(5)?;
     stage.deliver(hold);
@@ -82,7 +82,7 @@ fn an_mget_sees_a_write_that_was_proposed_before_it(seed: u64) -> Played {
     stage.slow_commits(SHARD_A, 30);
     let write = stage.send(A, "set a 1");
     stage.pass(5)?;
-    let (read, look) = stage.stop_at(Look, "mget a b")?;
+    let (read, look) = stage.stop_at(OptimisticRead, "mget a b")?;
     stage.reply(write)?;
     stage.check(B, "set b 1", "OK")?;
     stage.deliver(look);
@@ -107,7 +107,7 @@ fn a_watch_sees_a_write_of_its_own_batch(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let watches = ["watch a", "watch {a}other"].map(|watch| stage.send(B, watch));
     stage.pass(10)?;
-    let (_, hold) = stage.stop_at(Hold, "mset c 1 f 1")?;
+    let (_, hold) = stage.stop_at(LockSlots, "mset c 1 f 1")?;
     let write = stage.send(A, "multi; set a 1; del a; incr b; exec");
     stage.pass(5)?;
     let [broken, unbroken] = watches.map(|watch| stage.send_more(watch, "multi; incr b; exec"));
@@ -124,7 +124,7 @@ fn a_watch_sees_a_key_that_a_batch_has_made_and_flushed(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let watches = ["watch a", "watch b"].map(|watch| stage.send(B, watch));
     stage.pass(10)?;
-    let (_, hold) = stage.stop_at(Hold, "mset c 1 f 1")?;
+    let (_, hold) = stage.stop_at(LockSlots, "mset c 1 f 1")?;
     stage.send(A, "mset a 1 c 2");
     stage.pass(5)?;
     let flush = stage.send(A, "multi; set b 1; flushdb; exec");

@@ -1,7 +1,7 @@
 //! Which clock a transaction over shards goes by (T5 to T7).
 
 use quorate_sim::Violation;
-use quorate_sim::script::BatchStep::Hold;
+use quorate_sim::script::BatchStep::LockSlots;
 use quorate_sim::script::Verdict;
 
 use super::Played;
@@ -152,7 +152,7 @@ fn a_key_keeps_its_time_to_live_on_the_way_to_another_shard(seed: u64) -> Played
     Ok(())
 }
 
-/// The script finds out only in its first pass that it needs `b`, which is written before the Hold arrives. A long chain of
+/// The script finds out only in its first pass that it needs `b`, which is written before the LockSlots arrives. A long chain of
 /// other keys before that keeps the time from being chosen anew for each pass.
 fn a_script_sees_no_write_from_its_future(seed: u64) -> Played {
     for (wrong, links) in [
@@ -169,7 +169,7 @@ fn a_script_sees_no_write_from_its_future(seed: u64) -> Played {
             format!("local~k='{{a}}0'for~_=1,{links}~do~k=redis.call('get',k)if~not~k~then~return~end~end~");
         let reads =
             "return{now-(redis.call('get','b')or~0),redis.call('pttl','b'),redis.call('xadd','c','*','f',1)}";
-        let (script, hold) = stage.stop_at(Hold, &format!("eval {NOW}{chain}{reads} 2 a c"))?;
+        let (script, hold) = stage.stop_at(LockSlots, &format!("eval {NOW}{chain}{reads} 2 a c"))?;
         stage.pass(20)?;
         let write =
             format!("eval {NOW}redis.call('set','b',string.format('%d',now),'px',10000)return~now 1 b");
@@ -192,7 +192,7 @@ fn a_wrong_clock_moves_only_the_time_of_those_who_use_its_shard(seed: u64) -> Pl
         let script = format!("eval {NOW}redis.call('get','a')return~now 2 a c");
         stage.ask(A, &script)?;
         // Both transactions are in one batch.
-        let (_, hold) = stage.stop_at(Hold, "mset b 1 f 1")?;
+        let (_, hold) = stage.stop_at(LockSlots, "mset b 1 f 1")?;
         let (sent, now_ms) = (stage.send(A, &script), clock_of(&mut stage, A)?);
         stage.pass(5)?;
         stage.deliver(hold);
@@ -205,7 +205,7 @@ fn a_wrong_clock_moves_only_the_time_of_those_who_use_its_shard(seed: u64) -> Pl
 fn a_slow_answer_does_not_hide_a_wrong_clock(seed: u64) -> Played {
     let mut stage = stage_with(seed, (COORDINATOR, 100))?;
     stage.check(B, "set b 1 px 200", "OK")?;
-    let hold = stage.detain(|passing| passing.to == B && asks(passing, Hold));
+    let hold = stage.detain(|passing| passing.to == B && asks(passing, LockSlots));
     let sent = stage.send(A, "multi; incr a; get b; exec");
     stage.pass(130)?;
     stage.deliver(hold);

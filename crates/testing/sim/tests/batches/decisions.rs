@@ -1,7 +1,7 @@
 //! When a batch takes effect, and who may say how it has ended.
 
 use quorate_sim::SECOND;
-use quorate_sim::script::BatchStep::{Decide, Finish, Hold, Prepare, Question};
+use quorate_sim::script::BatchStep::{Decide, Finish, LockSlots, Prepare, Question};
 
 use super::Played;
 use super::stage::{A, B, COORDINATOR, INCREMENT, SHARD_A, Stage, appends, asks, expect, is_raft_of};
@@ -21,7 +21,7 @@ scenes! {
 fn all_slots_are_held_at_one_moment(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     for (first, reply) in [("ping", "PONG"), ("incr c", "1")] {
-        let (read, hold) = stage.stop_at(Hold, &format!("multi; {first}; get a; get b; exec"))?;
+        let (read, hold) = stage.stop_at(LockSlots, &format!("multi; {first}; get a; get b; exec"))?;
         stage.world.transfer_leader(SHARD_A, COORDINATOR)?;
         stage.check(A, "set a 1", "OK")?;
         stage.check(A, "set b 1", "OK")?;

@@ -1,6 +1,6 @@
 //! What meets a held or prepared slot.
 
-use quorate_sim::script::BatchStep::{Hold, Prepare};
+use quorate_sim::script::BatchStep::{LockSlots, Prepare};
 use quorate_sim::script::MessageKind;
 use quorate_sim::{Fault, SECOND, Setup};
 use quorate_store::kv::slot_of;
@@ -78,7 +78,7 @@ fn a_hold_waits_for_a_write_that_is_proposed(seed: u64) -> Played {
 /// The coordinator's machine stands still for less than an election timeout, and so does not give up its batch.
 fn a_hold_that_has_ended_does_not_come_back(seed: u64) -> Played {
     let mut stage = Stage::of(Setup::new(3).ticks(50, 2, 40).leases(false), seed)?;
-    let (sent, hold) = stage.stop_at(Hold, INCREMENT)?;
+    let (sent, hold) = stage.stop_at(LockSlots, INCREMENT)?;
     let (from, to, hold) = stage.lose(hold).remove(0);
     let prepare = stage.detain(|passing| passing.to == B && asks(passing, Prepare));
     stage.world.forge(from, to, hold.clone());

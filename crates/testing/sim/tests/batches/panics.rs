@@ -1,6 +1,6 @@
 //! What Redis's clients see of a bug that panics in their request (O4), and what follows a missed element.
 
-use quorate_sim::script::BatchStep::Hold;
+use quorate_sim::script::BatchStep::LockSlots;
 
 use super::Played;
 use super::stage::{A, B, COORDINATOR, INCREMENT, Stage, expect};
@@ -54,7 +54,7 @@ fn a_panic_in_a_hold_fails_one_transaction_of_its_batch(seed: u64) -> Played {
     );
     stage.world.panic_at_reads_of(Some(b"poison"));
     // The three wait for this one, and so come into one batch.
-    let (_, hold) = stage.stop_at(Hold, "mset c 1 f 1")?;
+    let (_, hold) = stage.stop_at(LockSlots, "mset c 1 f 1")?;
     let sent = [INCREMENT, &failing, INCREMENT].map(|commands| stage.send(A, commands));
     stage.pass(5)?;
     stage.deliver(hold);

@@ -1,6 +1,6 @@
 //! Transactions get through, whatever happens to others.
 
-use quorate_sim::script::BatchStep::{Decide, Finish, Hold, Prepare, Release};
+use quorate_sim::script::BatchStep::{Decide, Finish, LockSlots, Prepare, Release};
 use quorate_sim::script::Passing;
 use quorate_sim::{SECOND, Setup, TransactionPlan};
 
@@ -58,7 +58,7 @@ fn a_full_disk_takes_the_end_of_a_batch(seed: u64) -> Played {
 
 fn a_script_that_loops_leaves_nothing(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
-    let (_, hold) = stage.stop_at(Hold, "mset c 1 f 1")?;
+    let (_, hold) = stage.stop_at(LockSlots, "mset c 1 f 1")?;
     let script = stage.send(
         A,
         "eval redis.call('incr','a')redis.call('incr','b')while~1~do~end 2 a c",
@@ -83,7 +83,7 @@ fn a_deadline_passes_while_the_coordinator_is_paused(seed: u64) -> Played {
         .limits
         .request_timeout_ms = 1_500;
     let mut stage = Stage::of(setup, seed)?;
-    let hold = stage.detain(|passing| asks(passing, Hold));
+    let hold = stage.detain(|passing| asks(passing, LockSlots));
     let sent = stage.send(COORDINATOR, INCREMENT);
     stage.reach(&hold)?;
     stage.world.pause(COORDINATOR, 2 * SECOND);
@@ -120,7 +120,7 @@ fn contention_only_delays(seed: u64) -> Played {
 /// The client's node lives, so the client notices nothing. With an odd seed nodes lose power, and otherwise they are cut off.
 fn a_node_fails_at_each_step(seed: u64) -> Played {
     let steps: [fn(&Passing<'_>) -> bool; 7] = [
-        |passing| passing.to == B && asks(passing, Hold),
+        |passing| passing.to == B && asks(passing, LockSlots),
         |passing| asks(passing, Release),
         |passing| passing.to == B && asks(passing, Prepare),
         |passing| passing.from == B && appends(passing, Prepare),

@@ -1,7 +1,7 @@
 //! An empty database gets a shard of its own while clients use it.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, CommandError, ForwardBody, Manage, Op, Reply, Run, Whole};
+use quorate_proto::{Answer, CommandError, ForwardBody, Manage, Op, Reply, Run, Unsplittable};
 use quorate_request::DATABASES_SLOT;
 use quorate_sim::script::{MILLISECOND, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
@@ -135,7 +135,7 @@ fn answers_go_along(world: &mut World) -> Result<(), Violation> {
         let id = world.request_under(4, TARGET, body, session.write(seq, 1));
         outcome(world, id)
     };
-    let status = || ForwardBody::Write(Op::SettleAt(Whole::Database(3).address()));
+    let status = || ForwardBody::Write(Op::SettleAt(Unsplittable::Database(3).address()));
     assert_eq!(under(world, 1, command(3, "incrby n 7"))?, Some(int(7)));
     ask(world, command(3, "del n"))?;
     assert_eq!(ask(world, split(3))?, Answer::Ok);
@@ -183,7 +183,7 @@ fn a_replica_lags(world: &mut World, chance: &mut Chance) -> Result<(), Violatio
 }
 
 fn split(database: u8) -> ForwardBody {
-    ForwardBody::Manage(Manage::SplitAt(Whole::Database(database).address()))
+    ForwardBody::Manage(Manage::SplitAt(Unsplittable::Database(database).address()))
 }
 
 /// A write on one key.

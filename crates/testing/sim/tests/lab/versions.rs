@@ -268,7 +268,7 @@ fn k_26_a_lock_never_has_two_holders() {
                                 assert_eq!(lock.holder, None, "{me} has the lock as well");
                                 lock.holder = Some(id);
                                 lock.taken += 1;
-                                state = State::Holds;
+                                state = State::SlotLocks;
                             }
                             return Next::Sleep(chance.range(1, 20) * MILLISECOND);
                         }
@@ -277,9 +277,9 @@ fn k_26_a_lock_never_has_two_holders() {
                             state = State::Wants;
                             return Next::Sleep(chance.range(1, 20) * MILLISECOND);
                         }
-                        State::Holds | State::Wants => {}
+                        State::SlotLocks | State::Wants => {}
                     }
-                    let (expected, value) = if matches!(state, State::Holds) {
+                    let (expected, value) = if matches!(state, State::SlotLocks) {
                         assert_eq!(lock.borrow_mut().holder.take(), Some(id), "{me}");
                         state = State::Releases;
                         (me.as_str(), "free")
@@ -310,6 +310,6 @@ fn k_26_a_lock_never_has_two_holders() {
 enum State {
     Wants,
     Asks,
-    Holds,
+    SlotLocks,
     Releases,
 }

@@ -16,7 +16,7 @@ scenes! {
     x_23_a_follower_that_lags_keeps_the_shard_awake
     silence_is_noticed_as_soon_as_without_sleep
     a_leader_that_hears_nobody_steps_down
-    lost_pulses_wake_and_cause_no_election
+    lost_coalesced_heartbeats_wake_and_cause_no_election
     deadlines_of_keys_fields_and_sessions_wake
     what_is_left_of_a_deleted_key_is_swept_first
     requests_wake_and_listeners_do_not
@@ -75,7 +75,7 @@ impl Scene {
 
 fn x_14_idle_shards_send_nothing_and_wake_for_a_write_or_a_lost_leader(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::asleep(drowsy().shards(48), seed)?;
-    // In each of 25 intervals: 4 for the controller's shard, and at most 18 pulses. The others would add 192 if awake.
+    // In each of 25 intervals: 4 for the controller's shard, and at most 18 coalesced heartbeats. The others would add 192 if awake.
     let sent = scene.messages_in_a_second()?;
     assert!(sent < 25 * 26, "idle shards send no messages: {sent}");
     scene.ask(0, "set {t}k v", "OK")?;
@@ -137,13 +137,13 @@ fn silence_is_noticed_as_soon_as_without_sleep(seed: u64) -> Result<(), Violatio
     let faults: [fn(&mut World, [usize; 3]); 3] = [
         |world, [leader, ..]| world.pause(leader, SECOND),
         |world, [leader, others @ ..]| others.into_iter().for_each(|to| world.cut_one_way(leader, to)),
-        // The worker of shard 1 is stuck. If there are others, their pulses go on.
+        // The worker of shard 1 is stuck. If there are others, their coalesced heartbeats go on.
         |world, [leader, ..]| {
             let mut has_company = false;
             world.filter(move |passing| match passing.message {
-                PeerMessage::Pulse(pulse) if passing.from == leader => {
-                    has_company |= pulse.worker > 0;
-                    if pulse.worker == u8::from(has_company) {
+                PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) if passing.from == leader => {
+                    has_company |= coalesced_heartbeat.worker > 0;
+                    if coalesced_heartbeat.worker == u8::from(has_company) {
                         Verdict::Drop
                     } else {
                         Verdict::Pass
@@ -193,20 +193,22 @@ fn a_leader_that_hears_nobody_steps_down(seed: u64) -> Result<(), Violation> {
     scene.end()
 }
 
-fn lost_pulses_wake_and_cause_no_election(seed: u64) -> Result<(), Violation> {
+fn lost_coalesced_heartbeats_wake_and_cause_no_election(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::asleep(drowsy(), seed)?;
     let leaders = scene.world.leaders(1);
     for (sender, for_us) in [(0, 2 * TICK_US), (1, 2 * TICK_US), (1, SECOND)] {
         let from = scene.nodes[sender];
         let lossy = scene.world.filter(move |passing| match passing.kind() {
-            MessageKind::Pulse if passing.from == from => Verdict::Drop,
+            MessageKind::CoalescedHeartbeat if passing.from == from => Verdict::Drop,
             _ => Verdict::Pass,
         });
         scene.world.run_for(for_us + MILLISECOND)?;
         scene.world.unfilter(lossy);
         scene
             .world
-            .wait_until("a missing pulse wakes", TIMEOUT_US, |world| sleepers(world) < 3)?;
+            .wait_until("a missing coalesced heartbeat wakes", TIMEOUT_US, |world| {
+                sleepers(world) < 3
+            })?;
         scene.await_sleep()?;
         assert_eq!(scene.world.leaders(1), leaders);
     }

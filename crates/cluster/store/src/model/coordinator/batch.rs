@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorate_model_redis::across::{ClockReading, Draft, LocalTime, Signals};
-use quorate_proto::{Answer, BatchId, CommandError, Held, Outcome, TimedHeld, Work};
+use quorate_model_redis::cross_shard::{ClockReading, Draft, LocalTime, Signals};
+use quorate_proto::{Answer, BatchId, CommandError, LockedSlots, Outcome, TimedLockedSlots, Work};
 
 use super::decisions::Decisions;
 use super::io::{Outbox, Surroundings};
@@ -217,7 +217,7 @@ impl Batch {
         let needs = self.members.iter().flat_map(|member| &member.needs);
         let patience_ms = self.patience_ms(around);
         for (shard, mut hold) in self.participants.holds_for(around, needs) {
-            if hold.ticket.is_some() || !queue.is_silent(around, shard) {
+            if hold.lock_token.is_some() || !queue.is_silent(around, shard) {
                 if let Work::Moment { view, .. } = *self.members[0].transaction.work() {
                     (hold.opens_view, hold.listing) = (view == 0, (view > 0).then_some(view));
                 }
@@ -227,7 +227,7 @@ impl Batch {
         }
     }
 
-    /// The time that a shard has for a Hold.
+    /// The time that a shard has for a LockSlots.
     fn patience_ms(&self, around: &Surroundings<'_>) -> u32 {
         let failures = self.members.iter().map(|member| member.failures).max();
         let keys: usize = self
@@ -291,7 +291,7 @@ impl Batch {
         }
     }
 
-    /// Takes the outcome of a Hold for these slots, or for all.
+    /// Takes the outcome of a LockSlots for these slots, or for all.
     pub(super) fn held(&mut self, times: Times, slot: u16, slots: Option<&[u16]>, outcome: &ClientOutcome) {
         let ClientOutcome::Done(answer) = outcome else {
             return self.fail(End::Silent(slot));
@@ -304,9 +304,10 @@ impl Batch {
             }
             return self.fail(End::Refused);
         }
-        let timed = TimedHeld::of(answer).map(|TimedHeld { held, wall_ms }| (held, wall_ms, self.asked_us));
+        let timed = TimedLockedSlots::of(answer)
+            .map(|TimedLockedSlots { held, wall_ms }| (held, wall_ms, self.asked_us));
         // In earlier versions of the cluster a leader does not report its clock, and this node's stands for it.
-        let timed = timed.or_else(|| Some((Held::of(answer)?, times.wall_ms, times.mono_us)));
+        let timed = timed.or_else(|| Some((LockedSlots::of(answer)?, times.wall_ms, times.mono_us)));
         let Some((held, wall_ms, asked_us)) = timed.filter(|(held, ..)| self.participants.join(held)) else {
             return self.fail(End::Refused);
         };

@@ -56,7 +56,7 @@ pub(crate) struct Output {
 /// Why a shard was asked.
 pub(super) enum Purpose {
     /// With the slots, unless it is for all.
-    Hold(BatchId, Option<Vec<u16>>),
+    LockSlots(BatchId, Option<Vec<u16>>),
     /// Prepare or Release.
     Vote(BatchId),
     Commit(BatchId),
@@ -81,7 +81,7 @@ impl Outbox {
         self.asked.insert(id, (slot, purpose));
         self.output.requests.push(ClientRequest {
             id,
-            // In one lane a Finish would wait for the Hold that it is to end.
+            // In one ordering queue a Finish would wait for the LockSlots that it is to end.
             stream: id.0,
             target: Target::Slot(slot),
             body,

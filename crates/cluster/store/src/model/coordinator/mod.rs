@@ -172,7 +172,7 @@ impl Coordinator {
         };
         let is_ok = *outcome == ClientOutcome::Done(Answer::Ok);
         match (purpose, &mut self.batch) {
-            (Purpose::Hold(id, slots), Some(batch)) if batch.id == id => {
+            (Purpose::LockSlots(id, slots), Some(batch)) if batch.id == id => {
                 batch.held(times, slot, slots.as_deref(), outcome);
             }
             (Purpose::Vote(id), Some(batch)) if batch.id == id => batch.voted(slot, outcome, &mut self.out),
@@ -180,7 +180,7 @@ impl Coordinator {
             (Purpose::Probe(shard), _) => _ = self.queue.silent.insert(shard, Some(slot)),
             (Purpose::Commit(id), _) if is_ok => return self.decisions.shard_finished(id, slot),
             (Purpose::Commit(id), _) => return self.decisions.shard_failed(id, slot),
-            (Purpose::Hold(..) | Purpose::Vote(_) | Purpose::Notice, _) => return,
+            (Purpose::LockSlots(..) | Purpose::Vote(_) | Purpose::Notice, _) => return,
         }
         self.is_due = true;
     }

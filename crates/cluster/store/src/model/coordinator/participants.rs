@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use quorate_model_redis::across::{Draft, Need};
-use quorate_proto::{BatchId, Feature, ForwardBody, Held, Hold, HoldTicket, Op, Publication, Query, Release};
+use quorate_model_redis::cross_shard::{Draft, Need};
+use quorate_proto::{
+    BatchId, Feature, ForwardBody, LockSlots, LockToken, LockedSlots, Op, Publication, Query, Release,
+};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 
@@ -14,7 +16,7 @@ use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
 const HOLD_BYTES_MAX: usize = 512 << 10;
 
 /// A hold is renewed after so long.
-const RENEWAL_US: u64 = Hold::SILENCE_US_MAX / 4;
+const RENEWAL_US: u64 = LockSlots::SILENCE_US_MAX / 4;
 
 /// A Prepare has one more millisecond for so many bytes.
 const BYTES_PER_MS: usize = 4 << 10;
@@ -22,7 +24,7 @@ const BYTES_PER_MS: usize = 4 << 10;
 pub(super) struct Participants {
     batch: BatchId,
     /// The slots and the ticket of each, by its first slot.
-    held: BTreeMap<u16, (Range<u16>, HoldTicket)>,
+    held: BTreeMap<u16, (Range<u16>, LockToken)>,
     /// The slots by which the requests were routed that have not succeeded yet.
     awaited: BTreeSet<u16>,
     renewed_us: u64,
@@ -39,7 +41,7 @@ impl Participants {
             held: BTreeMap::new(),
             awaited: BTreeSet::new(),
             renewed_us: now_us,
-            silence_us: Hold::SILENCE_US_MAX,
+            silence_us: LockSlots::SILENCE_US_MAX,
             left_to_decision: Vec::new(),
         }
     }
@@ -48,7 +50,7 @@ impl Participants {
         self.awaited.is_empty()
     }
 
-    pub(super) fn of(&self, slot: u16) -> Option<&(Range<u16>, HoldTicket)> {
+    pub(super) fn of(&self, slot: u16) -> Option<&(Range<u16>, LockToken)> {
         let (_, participant) = self.held.range(..=slot).next_back()?;
         participant.0.contains(&slot).then_some(participant)
     }
@@ -58,20 +60,23 @@ impl Participants {
         &self,
         around: &Surroundings<'_>,
         needs: impl Iterator<Item = &'n Need>,
-    ) -> Vec<(ShardId, Hold)> {
+    ) -> Vec<(ShardId, LockSlots)> {
         let mut holds = BTreeMap::new();
         for need in needs {
             let slot = need.slot();
-            let ticket = self.of(slot).map(|(_, ticket)| *ticket);
-            let shard = ticket.map_or_else(|| (around.shard_of)(slot), |ticket| ticket.shard);
-            let (hold, bytes) = holds
-                .entry((shard, ticket.is_some()))
-                .or_insert_with(|| (Hold::new(Address::from_slot(slot), self.batch, ticket), 0));
+            let lock_token = self.of(slot).map(|(_, lock_token)| *lock_token);
+            let shard = lock_token.map_or_else(|| (around.shard_of)(slot), |lock_token| lock_token.shard);
+            let (hold, bytes) = holds.entry((shard, lock_token.is_some())).or_insert_with(|| {
+                (
+                    LockSlots::new(Address::from_slot(slot), self.batch, lock_token),
+                    0,
+                )
+            });
             if *bytes < HOLD_BYTES_MAX {
                 *bytes += need.add_to(hold);
             }
         }
-        let tidy = |((shard, _), (mut hold, _)): ((ShardId, bool), (Hold, usize))| {
+        let tidy = |((shard, _), (mut hold, _)): ((ShardId, bool), (LockSlots, usize))| {
             hold.slots.sort_unstable();
             hold.slots.dedup();
             hold.rows.sort_unstable();
@@ -84,25 +89,25 @@ impl Participants {
         holds.into_iter().map(tidy).collect()
     }
 
-    pub(super) fn hold(&mut self, mut hold: Hold, patience_ms: u32, out: &mut Outbox) {
+    pub(super) fn hold(&mut self, mut hold: LockSlots, patience_ms: u32, out: &mut Outbox) {
         self.silence_us = self.silence_us.max(2_000 * u64::from(patience_ms));
         hold.silence_us_max = self.silence_us;
         let (slot, slots) = (hold.at.slot(), (!hold.is_whole).then(|| hold.slots.clone()));
         self.awaited.insert(slot);
         out.ask(
             slot,
-            ForwardBody::Read(Query::Hold(Box::new(hold))),
+            ForwardBody::Read(Query::LockSlots(Box::new(hold))),
             patience_ms,
-            Purpose::Hold(self.batch, slots),
+            Purpose::LockSlots(self.batch, slots),
         );
     }
 
-    /// Sends a Hold that asks for nothing to the held shard of each slot, for the clock in its answer.
+    /// Sends a LockSlots that asks for nothing to the held shard of each slot, for the clock in its answer.
     pub(super) fn ask_for_clocks(&mut self, slots: &[u16], patience_ms: u32, out: &mut Outbox) {
         for slot in slots {
-            let ticket = self.of(*slot).map(|(_, ticket)| *ticket);
+            let lock_token = self.of(*slot).map(|(_, lock_token)| *lock_token);
             self.hold(
-                Hold::new(Address::from_slot(*slot), self.batch, ticket),
+                LockSlots::new(Address::from_slot(*slot), self.batch, lock_token),
                 patience_ms,
                 out,
             );
@@ -110,8 +115,8 @@ impl Participants {
     }
 
     /// Takes a ticket. Returns false if one of its slots was held under another, which is then broken (C3).
-    pub(super) fn join(&mut self, held: &Held) -> bool {
-        let new = (held.span.slots(), held.ticket);
+    pub(super) fn join(&mut self, held: &LockedSlots) -> bool {
+        let new = (held.span.slots(), held.lock_token);
         match self.held.range(..new.0.end).next_back() {
             Some((_, known)) if known.0.end > new.0.start => *known == new,
             _ => self.held.insert(new.0.start, new).is_none(),
@@ -131,12 +136,12 @@ impl Participants {
 
     /// Keeps the holds from timing out. One that is broken shows when its shard votes.
     fn renew(&self, out: &mut Outbox) {
-        for (slot, (_, ticket)) in &self.held {
-            let mut hold = Hold::new(Address::from_slot(*slot), self.batch, Some(*ticket));
+        for (slot, (_, lock_token)) in &self.held {
+            let mut hold = LockSlots::new(Address::from_slot(*slot), self.batch, Some(*lock_token));
             hold.silence_us_max = self.silence_us;
             out.ask(
                 *slot,
-                ForwardBody::Read(Query::Hold(Box::new(hold))),
+                ForwardBody::Read(Query::LockSlots(Box::new(hold))),
                 BACKGROUND_MS,
                 Purpose::Notice,
             );
@@ -174,8 +179,8 @@ impl Participants {
             .cloned()
             .collect();
         let (mut written, mut only_read) = (Vec::new(), Vec::new());
-        for (slots, ticket) in self.held.values() {
-            if let Some(mut prepare) = draft.prepare(slots, batch, *ticket) {
+        for (slots, lock_token) in self.held.values() {
+            if let Some(mut prepare) = draft.prepare(slots, batch, *lock_token) {
                 prepare.publications.retain(|sent| !is_left(sent));
                 out.ask(
                     slots.start,
@@ -185,14 +190,14 @@ impl Participants {
                 );
                 written.push(slots.start);
             } else {
-                only_read.push((slots.start, *ticket));
+                only_read.push((slots.start, *lock_token));
             }
         }
-        for (slot, ticket) in only_read {
+        for (slot, lock_token) in only_read {
             let release = Release {
                 at: Address::from_slot(slot),
                 batch,
-                ticket,
+                lock_token,
                 batch_writes: !written.is_empty(),
             };
             out.ask(

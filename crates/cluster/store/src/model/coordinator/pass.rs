@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_model_common::Space;
 use quorate_model_redis::EntryTime;
-use quorate_model_redis::across::{Draft, Need, Signals, Transaction};
+use quorate_model_redis::cross_shard::{Draft, Need, Signals, Transaction};
 use quorate_model_redis::scripts::{Runner, Setting};
 use quorate_proto::{BatchId, KeyEvents};
 use quorate_storage::engine::EngineError;

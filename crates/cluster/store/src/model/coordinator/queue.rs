@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use quorate_model_redis::across::{Need, Transaction};
-use quorate_proto::{Across, ForwardBody, Outcome, Query, Session, Work};
+use quorate_model_redis::cross_shard::{Need, Transaction};
+use quorate_proto::{CrossShard, ForwardBody, Outcome, Query, Session, Work};
 use quorate_storage::{ShardId, StoreId};
 
 use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
@@ -40,7 +40,7 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn new(
-        across: Across,
+        across: CrossShard,
         session: Option<Session>,
         waiter: Waiter,
         (since_us, deadline_us): (u64, u64),

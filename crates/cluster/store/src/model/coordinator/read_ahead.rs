@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model_redis::across::Draft;
-use quorate_proto::{Hold, RowRange};
+use quorate_model_redis::cross_shard::Draft;
+use quorate_proto::{LockSlots, RowRange};
 
 const SLOTS_MAX: usize = 1024;
 const RANGES_PER_SLOT_MAX: usize = 8;
@@ -31,7 +31,7 @@ impl ReadAhead {
     }
 
     /// What is used once is forgotten, unless it is learned again.
-    pub(super) fn add_to(&mut self, hold: &mut Hold) {
+    pub(super) fn add_to(&mut self, hold: &mut LockSlots) {
         hold.ranges
             .extend(hold.slots.iter().filter_map(|slot| self.0.remove(slot)).flatten());
     }

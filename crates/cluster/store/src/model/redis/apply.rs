@@ -54,11 +54,11 @@ impl Redis {
                 return kv::backup::load(&mut keys, &(*slot..descriptor.span.slots().end), records);
             }
             Op::CountKeys => {
-                kv::census::step(
+                kv::key_stats::step(
                     txn,
                     descriptor.spaces(),
                     descriptor.span.slots(),
-                    kv::census::STEP_ROWS,
+                    kv::key_stats::STEP_ROWS,
                 )?;
             }
             Op::Ran(ran) => return self.apply_effects(batch, descriptor, ran),

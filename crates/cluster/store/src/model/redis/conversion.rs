@@ -7,7 +7,7 @@ use quorate_proto::{Feature, Op};
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
 
-use super::participant::holds::Holds;
+use super::participant::holds::SlotLocks;
 use crate::model::context::{ShardState, Tick};
 use crate::pending::search::{Search, Searcher};
 
@@ -25,7 +25,7 @@ impl Conversion {
     pub(super) fn next(
         &mut self,
         generations: &mut Generations,
-        holds: &Holds,
+        holds: &SlotLocks,
         searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         tick: Tick,

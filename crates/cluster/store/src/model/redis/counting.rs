@@ -1,6 +1,6 @@
 //! A leader has its shard's keys counted for the first time, one entry after the other.
 
-use quorate_model_redis::census;
+use quorate_model_redis::key_stats;
 use quorate_proto::{Feature, Op};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
@@ -34,7 +34,7 @@ impl Counting {
             shard.descriptor.spaces(),
         );
         let found = self.search.run(searcher, move |rows| {
-            Ok(has_no_keys || census::is_complete(rows, spaces)?)
+            Ok(has_no_keys || key_stats::is_complete(rows, spaces)?)
         })?;
         let Some(is_complete) = found else {
             return Ok(None);

@@ -50,7 +50,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_model_common::{Space, Txn};
 use quorate_model_redis::watches::Watches;
-use quorate_model_redis::{Generations, census};
+use quorate_model_redis::{Generations, key_stats};
 use quorate_proto::EntryMark;
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
@@ -59,7 +59,7 @@ use self::chains::BrokenChains;
 use self::conversion::Conversion;
 use self::counting::Counting;
 use self::expiry::Expiry;
-use self::participant::holds::Holds;
+use self::participant::holds::SlotLocks;
 use self::participant::looks::Looks;
 use self::pubsub::unknown_through;
 use self::queue::Queue;
@@ -73,7 +73,7 @@ pub(crate) struct Redis {
     removals: Removals,
     queue: Queue,
     broken_chains: BrokenChains,
-    pub(super) holds: Holds,
+    pub(super) holds: SlotLocks,
     looks: Looks,
     counting: Counting,
     waits: Waits,
@@ -100,7 +100,7 @@ impl Redis {
             removals: Removals::default(),
             queue: Queue::default(),
             broken_chains: BrokenChains::default(),
-            holds: Holds::default(),
+            holds: SlotLocks::default(),
             looks: Looks::default(),
             counting: Counting::default(),
             waits: Waits::default(),
@@ -136,8 +136,8 @@ impl Redis {
         child: &Descriptor,
     ) -> Result<(), EngineError> {
         self.generations.copy_to(txn, child.sessions)?;
-        if child.span.as_whole().is_none() {
-            census::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
+        if child.span.as_unsplittable().is_none() {
+            key_stats::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_model_common::panics::contain;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime, watches};
-use quorate_proto::{Answer, BackupQuery, Look, Query, ScanPosition};
+use quorate_proto::{Answer, BackupQuery, OptimisticRead, Query, ScanPosition};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
@@ -56,9 +56,9 @@ impl Redis {
                 return Ok(listings.page(engine, (spaces, time), part, page, now_us));
             }
             Query::Backup(query) => return Ok(serve_backup(context, time, query)),
-            Query::Hold(ref hold) => return Ok(self.serve_hold(context, time, hold, read.deadline_us)),
-            Query::Look(ref look) => return Ok(self.serve_look(context, time, read, look)),
-            Query::SecondLook(ref look) => return Ok(Served::answer(self.looks.second(shard, look))),
+            Query::LockSlots(ref hold) => return Ok(self.serve_hold(context, time, hold, read.deadline_us)),
+            Query::OptimisticRead(ref look) => return Ok(self.serve_look(context, time, read, look)),
+            Query::ValidateRead(ref look) => return Ok(Served::answer(self.looks.second(shard, look))),
             Query::Run(_) | Query::RunIn(_) => {
                 if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
                     let first = (part, || -> Snapshot { engine.snapshot() });
@@ -160,7 +160,7 @@ impl Redis {
                 let part = (*number, shard.descriptor.shard, shard.raft.term());
                 context.services.listings.page_read(part, page, answer)
             }
-            (Step::Next(answer), Query::Hold(hold), _) => self.fetched(context, hold, answer),
+            (Step::Next(answer), Query::LockSlots(hold), _) => self.fetched(context, hold, answer),
             (_, query, _) => unreachable!("{query:?} has no such step"),
         })
     }
@@ -171,7 +171,7 @@ impl Redis {
         context: &Context<'_>,
         time: ReadTime,
         read: &PendingRead,
-        look: &Look,
+        look: &OptimisticRead,
     ) -> Served {
         let shard = &context.shard;
         // A read of one slot that came before the hold may show the state before the batch. This one could show it beside

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_proto::Answer::Int;
-use quorate_proto::{ForwardBody, Hold, Op, Prepare, Query, Run, ScanPosition, Wait};
+use quorate_proto::{ForwardBody, LockSlots, Op, Prepare, Query, Run, ScanPosition, Wait};
 use quorate_store::{ClientOutcome, ReadFrom, Refusal};
 
 use super::scene::*;
@@ -24,11 +24,14 @@ scenes! {
 }
 
 fn a_held_slot_serves_nothing_and_others_do(scene: &mut Scene) {
-    let ticket = scene.hold_a(1).ticket;
+    let lock_token = scene.hold_a(1).lock_token;
     assert_eq!(scene.store().held_slots(), 1);
     assert_eq!(scene.ask([put("a", "5"), incr("a"), get("a"), get("{a}x")]), []);
     assert_eq!(scene.ask([get("b"), incr("b")]), [value("2"), Int(3)]);
-    assert_eq!(scene.ask([release(1, ticket)]), [OK, OK, Int(6), value("6"), NIL]);
+    assert_eq!(
+        scene.ask([release(1, lock_token)]),
+        [OK, OK, Int(6), value("6"), NIL]
+    );
     assert_eq!(scene.store().held_slots(), 0);
 }
 
@@ -75,7 +78,7 @@ fn sweeps_leave_held_slots_alone(scene: &mut Scene) {
     }
 }
 
-/// The second client's pop waits for that of the first one, outside the queue that a Hold waits for.
+/// The second client's pop waits for that of the first one, outside the queue that a LockSlots waits for.
 fn a_pop_that_waited_for_another_passes_no_hold(scene: &mut Scene) {
     let pop = |seed| Run {
         seed,
@@ -101,10 +104,10 @@ fn a_pop_that_waited_for_another_passes_no_hold(scene: &mut Scene) {
 }
 
 fn a_hold_waits_for_earlier_writes_and_not_for_later_ones(scene: &mut Scene) {
-    let ticket = Some(scene.hold_a(1).ticket);
+    let lock_token = Some(scene.hold_a(1).lock_token);
     scene.stall(true);
-    let more = Hold {
-        ticket,
+    let more = LockSlots {
+        lock_token,
         ..hold(1, &["a", "b"])
     };
     assert_eq!(scene.ask([incr("a"), incr("b"), asking(more), incr("b")]), []);
@@ -132,8 +135,8 @@ fn silence_breaks_a_ticket_for_good(scene: &mut Scene) {
     assert_eq!(scene.ask([incr("a")]), []);
     for _ in 0..3 {
         assert_eq!(scene.after(9), []);
-        scene.held(Hold {
-            ticket: Some(prepare.ticket),
+        scene.held(LockSlots {
+            lock_token: Some(prepare.lock_token),
             ..hold(1, &[])
         });
     }
@@ -141,7 +144,7 @@ fn silence_breaks_a_ticket_for_good(scene: &mut Scene) {
     assert_eq!(scene.store().counters().holds_timed_out, 1);
     for late in [
         asking(hold(1, &["a"])),
-        release(1, prepare.ticket),
+        release(1, prepare.lock_token),
         preparing(prepare),
     ] {
         assert_eq!(scene.ask([late]), [NIL]);
@@ -169,8 +172,8 @@ fn a_ticket_means_nothing_to_the_next_leader(scene: &mut Scene) {
     scene.transfer(scene.followers()[0]);
     scene.cluster.tick(2);
     assert_eq!(scene.answers_at(old), [Int(2)]);
-    assert_ne!(scene.hold_a(1).ticket, prepare.ticket);
-    assert_eq!(scene.ask([release(1, prepare.ticket)]), [NIL]);
+    assert_ne!(scene.hold_a(1).lock_token, prepare.lock_token);
+    assert_eq!(scene.ask([release(1, prepare.lock_token)]), [NIL]);
     assert_eq!(scene.ask([preparing(prepare)]), [NIL]);
 }
 
@@ -192,9 +195,9 @@ fn a_batch_writes_only_what_it_holds(scene: &mut Scene) {
 }
 
 fn a_lease_confirms_no_release_of_a_batch_that_writes(scene: &mut Scene) {
-    let ticket = scene.hold_a(1).ticket;
+    let lock_token = scene.hold_a(1).lock_token;
     scene.cluster.cut(scene.leader);
-    assert_eq!(scene.ask([get("b"), release(1, ticket)]), [value("2")]);
+    assert_eq!(scene.ask([get("b"), release(1, lock_token)]), [value("2")]);
 }
 
 fn parked_requests_are_bounded_in_size_and_time(scene: &mut Scene) {

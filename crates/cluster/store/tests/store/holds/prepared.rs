@@ -2,7 +2,7 @@
 
 use quorate_proto::Answer::{Int, NeverRuns};
 use quorate_proto::{
-    ForwardBody, Hold, Op, Outcome, Prepare, PreparedAnswer, Publication, Query, Session, SessionWrite,
+    ForwardBody, LockSlots, Op, Outcome, Prepare, PreparedAnswer, Publication, Query, Session, SessionWrite,
     Split, Topic, TopicKind, Wait,
 };
 use quorate_raft::ReplicaId;
@@ -34,7 +34,7 @@ fn only_its_own_finish_ends_a_prepared_batch(scene: &mut Scene) {
     let prepare = scene.hold_a(2);
     assert_eq!(scene.ask([preparing(prepare.clone())]), [OK]);
     assert_eq!(scene.ask([asking(hold(3, &["a"])), incr("a")]), []);
-    assert_eq!(scene.ask([release(2, prepare.ticket)]), [NIL]);
+    assert_eq!(scene.ask([release(2, prepare.lock_token)]), [NIL]);
     assert_eq!(scene.ask([commit(1), abort(1)]), [OK, OK]);
     assert_eq!(scene.after(30), []);
     assert_eq!(
@@ -137,7 +137,7 @@ fn a_split_behind_a_prepare_is_void(scene: &mut Scene) {
 fn a_prepare_of_another_term_is_void(scene: &mut Scene) {
     scene.alter_entries(|op| {
         if let Op::Prepare(prepare) = op {
-            prepare.ticket.term.0 -= 1;
+            prepare.lock_token.term.0 -= 1;
         }
     });
     scene.prepare_a(1);
@@ -166,7 +166,7 @@ fn with_answer(scene: &mut Scene, number: u64) -> (Prepare, SessionWrite) {
         },
     );
     assert_eq!(scene.once(Session { seq: 1, ..session }, put("b", "2")), [OK]);
-    let held = scene.held(Hold {
+    let held = scene.held(LockSlots {
         sessions: vec![(slot, write)],
         ..hold(number, &[])
     });
@@ -202,7 +202,7 @@ fn status_waits_for_the_finish_also_at_a_new_leader(scene: &mut Scene) {
 fn a_later_batch_finds_the_answer(scene: &mut Scene) {
     let (prepare, write) = with_answer(scene, 1);
     assert_eq!(scene.ask([preparing(prepare), commit(1)]), [OK, OK]);
-    let held = scene.held(Hold {
+    let held = scene.held(LockSlots {
         sessions: vec![(kv::slot_of(b"b"), write)],
         ..hold(2, &[])
     });
@@ -243,7 +243,7 @@ fn the_count_of_generations_only_rises(scene: &mut Scene) {
 }
 
 fn a_flush_comes_before_the_rows(scene: &mut Scene) {
-    scene.held(Hold {
+    scene.held(LockSlots {
         is_whole: true,
         ..hold(1, &[])
     });

@@ -1,9 +1,9 @@
-//! What a Hold answers, and the two looks of a read that needs none.
+//! What a LockSlots answers, and the two looks of a read that needs none.
 
 use bytes::Bytes;
 use quorate_proto::{
-    Answer, ForwardBody, Held, Hold, Look, LookMark, Looked, Op, Query, Reply, ReplyWriter, RowRange, Run,
-    SecondLook, WatchedKey,
+    Answer, ForwardBody, LockSlots, LockedSlots, Op, OptimisticAnswer, OptimisticRead, Query, ReadVersion,
+    Reply, ReplyWriter, RowRange, Run, ValidateRead, WatchedKey,
 };
 use quorate_store::kv;
 
@@ -60,7 +60,7 @@ fn a_range_says_how_far_it_was_read(scene: &mut Scene) {
             ..all_keys()
         },
     ];
-    let held = scene.held(Hold {
+    let held = scene.held(LockSlots {
         ranges,
         ..hold(1, &[])
     });
@@ -87,13 +87,13 @@ fn an_answer_is_bounded_and_never_empty(scene: &mut Scene) {
     // One row, as older releases write a long string.
     let grow = Op::Ran(Box::new(quorate_proto::Ran {
         slot: kv::slot_of(b"a"),
-        changes: vec![(row("a"), Some(vec![0; Held::BYTES_MAX + 1].into()))],
+        changes: vec![(row("a"), Some(vec![0; LockedSlots::BYTES_MAX + 1].into()))],
         publications: Vec::new(),
         reply: Reply::of(|reply| reply.ok()),
     }));
     scene.ask([ForwardBody::Write(grow)]);
     for keys in [["a", "b"], ["b", "a"]] {
-        let held = scene.held(Hold {
+        let held = scene.held(LockSlots {
             ranges: vec![all_keys()],
             ..hold(1, &keys)
         });
@@ -110,7 +110,7 @@ fn what_a_split_has_taken_is_left_out(scene: &mut Scene) {
     assert_eq!(scene.ask([split()]), [OK]);
     assert_eq!(scene.ask([again(mark, &["b", "a"])]), [NIL]);
     assert_eq!(look(scene).answers, [Some(value("2")), None]);
-    let held = scene.held(Hold {
+    let held = scene.held(LockSlots {
         ranges: vec![all_keys()],
         ..hold(1, &["a", "b"])
     });
@@ -136,7 +136,7 @@ fn a_watch_is_judged_under_the_hold(scene: &mut Scene) {
     let watched = vec![watch(scene, "a"), watch(scene, "b")];
     let answers = scene.ask([
         put("a", "1"),
-        asking(Hold {
+        asking(LockSlots {
             watched,
             ..hold(1, &[])
         }),
@@ -167,23 +167,23 @@ fn a_finish_breaks_the_watch_of_a_parked_transaction(scene: &mut Scene) {
 }
 
 fn looking() -> ForwardBody {
-    ForwardBody::Read(Query::Look(Box::new(Look {
+    ForwardBody::Read(Query::OptimisticRead(Box::new(OptimisticRead {
         keys: vec!["b".into(), "a".into()],
         wants_values: true,
     })))
 }
 
-fn look(scene: &mut Scene) -> Looked {
-    Looked::of(&scene.ask([looking()])[0]).unwrap()
+fn look(scene: &mut Scene) -> OptimisticAnswer {
+    OptimisticAnswer::of(&scene.ask([looking()])[0]).unwrap()
 }
 
-fn again(mark: LookMark, keys: &[&str]) -> ForwardBody {
+fn again(mark: ReadVersion, keys: &[&str]) -> ForwardBody {
     let slots = keys.iter().map(|key| kv::slot_of(key.as_bytes())).collect();
-    ForwardBody::Read(Query::SecondLook(Box::new(SecondLook { slots, mark })))
+    ForwardBody::Read(Query::ValidateRead(Box::new(ValidateRead { slots, mark })))
 }
 
 fn a_second_look_sees_every_change_of_its_slots(scene: &mut Scene) {
-    let Looked { mark, answers } = look(scene);
+    let OptimisticAnswer { mark, answers } = look(scene);
     assert_eq!(answers, [Some(value("2")), Some(value("1"))]);
     assert_eq!(scene.ask([put("a", "1")]), [OK]);
     let later = look(scene).mark;
@@ -217,7 +217,7 @@ fn both_looks_wait_for_a_prepared_slot(scene: &mut Scene) {
     let answers = scene.ask([commit(1)]);
     assert_eq!(answers[..2], [OK, NIL]);
     assert_eq!(
-        Looked::of(&answers[2]).unwrap().answers,
+        OptimisticAnswer::of(&answers[2]).unwrap().answers,
         [Some(value("2")), Some(value("10"))]
     );
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{Across, Answer, COORDINATOR_SLOT, ForwardBody, Op, Query};
+use quorate_proto::{Answer, COORDINATOR_SLOT, CrossShard, ForwardBody, Op, Query};
 use quorate_store::kv::waits;
 use quorate_store::{ClientOutcome, Target};
 
@@ -33,7 +33,7 @@ impl Spread {
             target: Target::Slot(slot),
             body,
         };
-        let across = |run, writes| part(COORDINATOR_SLOT, Across::of(stream, 0, run).into_body(writes));
+        let across = |run, writes| part(COORDINATOR_SLOT, CrossShard::of(stream, 0, run).into_body(writes));
         match request.body {
             ForwardBody::Read(Query::Wait(wait)) => {
                 let ask = |(slot, wait)| {

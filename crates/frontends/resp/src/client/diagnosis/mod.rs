@@ -18,7 +18,7 @@ use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject};
 use quorate_random::scatter;
 
 use super::failure::Failure;
-use super::{ClientContext, ClientSession, Errand, Handled, Handler, commands, table};
+use super::{ClientContext, ClientSession, Handled, Handler, PendingAction, commands, table};
 use crate::wire::{Args, parse_i64};
 
 commands! {
@@ -144,7 +144,7 @@ pub(super) fn survey(session: &mut ClientSession, args: &Args, subject: Subject)
     if args.len() != 2 + usize::from(subject == Subject::Stop { reserves: true }) {
         return Err(Failure::Syntax);
     }
-    session.send_errand(|id| Errand::Clients {
+    session.send_pending_action(|id| PendingAction::Clients {
         id,
         query: ClientsQuery::Survey(subject),
         is_for_all_nodes: true,

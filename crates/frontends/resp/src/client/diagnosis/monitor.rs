@@ -11,7 +11,7 @@ use quorate_store::RouteMode;
 
 use super::{Diagnosis, lock, shown};
 use crate::client::{
-    ClientContext, ClientSession, Errand, Handled, Handler, SUBSCRIBER_BYTES_MAX, commands, table,
+    ClientContext, ClientSession, Handled, Handler, PendingAction, SUBSCRIBER_BYTES_MAX, commands, table,
 };
 use crate::wire::Args;
 
@@ -142,7 +142,7 @@ impl ClientSession {
 fn monitor(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
     session.diagnosing.is_monitor = true;
     let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;
-    session.send_errand(|id| Errand::Clients {
+    session.send_pending_action(|id| PendingAction::Clients {
         id,
         query: ClientsQuery::Monitor,
         is_for_all_nodes,

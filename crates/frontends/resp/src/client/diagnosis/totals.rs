@@ -4,7 +4,7 @@
 use quorate_store::RequestId;
 
 use super::{Diagnosis, lock};
-use crate::client::{ClientContext, ClientSession, Errand, Handled, table};
+use crate::client::{ClientContext, ClientSession, Handled, PendingAction, table};
 use crate::command_stats;
 use crate::wire::Args;
 
@@ -50,17 +50,17 @@ impl ClientSession {
     pub(in crate::client) fn awaits_totals(&mut self, args: &Args) -> bool {
         let waits = self.diagnosing.totals.is_none();
         if waits {
-            self.send_errand(|id| Errand::Totals { id });
+            self.send_pending_action(|id| PendingAction::Totals { id });
             self.order.put_off(args);
             self.counting.leave_untimed();
         }
         waits
     }
 
-    /// Goes on with the command of an [`Errand::Totals`].
+    /// Goes on with the command of an [`PendingAction::Totals`].
     pub fn complete_totals(&mut self, id: RequestId, totals: Totals, ctx: &mut ClientContext<'_>) {
         self.diagnosing.totals = Some(Box::new(totals));
-        self.complete_errand(id, |_| ());
+        self.complete_pending_action(id, |_| ());
         self.process(ctx);
     }
 

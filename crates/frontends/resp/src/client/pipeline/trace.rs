@@ -1,8 +1,8 @@
 //! Which requests of a connection must wait for which.
 
 use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, Work};
-use quorate_store::kv::across::home_slot;
 use quorate_store::kv::commands::{self, announcer_number};
+use quorate_store::kv::cross_shard::home_slot;
 use quorate_store::kv::scripts::ScriptCall;
 use quorate_store::{ClientRequest, Target};
 
@@ -40,7 +40,7 @@ pub(in crate::client) struct Trace {
 enum Role {
     Plain,
     /// A part of an MGET or an EXISTS.
-    Look,
+    OptimisticRead,
     /// The wait of a blocking pop, which writes when it is woken.
     Pop,
     /// The command that has this [`announcer_number`], or its wait if it blocks.
@@ -71,12 +71,12 @@ impl Trace {
     pub(super) fn of(request: &ClientRequest, crosses: bool) -> Self {
         let mut home = NO_SLOT;
         let (role, may_leave) = match &request.body {
-            ForwardBody::Read(Query::Look(_)) => (Role::Look, false),
+            ForwardBody::Read(Query::OptimisticRead(_)) => (Role::OptimisticRead, false),
             // The write of a blocking command follows its wait without passing the pipeline, so the wait stands for it.
             ForwardBody::Read(Query::Wait(wait)) => (role_of_wait(&wait.run), false),
             ForwardBody::Write(Op::Run(run)) => (role_of(run), crosses && has_script(run)),
             ForwardBody::Write(Op::RunIn(run_in)) => (role_of(&run_in.run), false),
-            ForwardBody::Write(Op::Across(across)) => match &across.work {
+            ForwardBody::Write(Op::CrossShard(across)) => match &across.work {
                 Work::Run { run, .. } => {
                     let role = role_of(run);
                     if role == Role::Program && !run.keys.is_empty() {
@@ -110,7 +110,7 @@ impl Trace {
     /// Whether it waits only for barriers, unless the order is full.
     #[inline]
     pub(super) fn is_plain(self) -> bool {
-        matches!(self.role, Role::Plain | Role::Look | Role::Pop) && self.slot != COORDINATOR_SLOT
+        matches!(self.role, Role::Plain | Role::OptimisticRead | Role::Pop) && self.slot != COORDINATOR_SLOT
     }
 
     /// Whether they differ at most in their slots.
@@ -140,13 +140,15 @@ impl Trace {
             return self.builds_on(earlier, order);
         }
         // Q2
-        let is_across = [self.slot, earlier.slot].contains(&COORDINATOR_SLOT);
-        is_across
+        let is_cross_shard = [self.slot, earlier.slot].contains(&COORDINATOR_SLOT);
+        is_cross_shard
             || match order {
                 // Q5
                 PipelineOrder::Slot => earlier.may_leave && !earlier.uses_declared_keys,
                 PipelineOrder::Work => self.may_leave || earlier.may_leave || self.builds_on(earlier, order),
-                PipelineOrder::Full => (self.role, earlier.role) != (Role::Look, Role::Look),
+                PipelineOrder::Full => {
+                    (self.role, earlier.role) != (Role::OptimisticRead, Role::OptimisticRead)
+                }
             }
     }
 
@@ -155,7 +157,7 @@ impl Trace {
         let announces = match (order, self.role) {
             (PipelineOrder::Full, Role::Pop | Role::Announces(_)) => true,
             (PipelineOrder::Full, _) => self.writes,
-            (PipelineOrder::Slot, _) | (_, Role::Plain | Role::Look | Role::Pop) => false,
+            (PipelineOrder::Slot, _) | (_, Role::Plain | Role::OptimisticRead | Role::Pop) => false,
             (_, Role::Announces(_)) => self.role != earlier.role,
             (_, Role::Program) => true,
         };

@@ -10,9 +10,9 @@ use quorate_acl::Login;
 use quorate_api::Access;
 use quorate_store::Standing;
 
-use super::{Redirect, TrackingErrand};
+use super::{Redirect, TrackingPendingAction};
 use crate::client::ring::Entry;
-use crate::client::{ClientSession, Errand};
+use crate::client::{ClientSession, PendingAction};
 use crate::wire::{Protocol, Writer};
 
 /// If more than this waits for replies, one invalidation of all keys replaces it.
@@ -187,11 +187,12 @@ impl ClientSession {
             let Some(invalidation) = invalidation else { return };
             if let Some(to) = tracking.redirect {
                 let connection = self.identity.id();
-                self.errands().push(Errand::Tracking(TrackingErrand::Pass {
-                    connection,
-                    to,
-                    invalidation,
-                }));
+                self.pending_actions()
+                    .push(PendingAction::Tracking(TrackingPendingAction::Pass {
+                        connection,
+                        to,
+                        invalidation,
+                    }));
             } else if self.protocol == Protocol::Resp3 {
                 invalidation.write(&mut Writer::new(self.output.tail(), self.protocol), self.protocol);
             }

@@ -27,7 +27,7 @@ impl ClientSession {
             return;
         };
         let changed = match &request.body {
-            ForwardBody::Write(Op::Across(across)) => match &across.work {
+            ForwardBody::Write(Op::CrossShard(across)) => match &across.work {
                 Work::Run { run, .. } => changed_by(run),
                 work => Some(Invalidation::Keys(work.keys().cloned().collect())),
             },

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::across::absent_if_missed;
 use crate::collections::Hash;
 use crate::commands::Stop;
+use crate::cross_shard::absent_if_missed;
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::value::Kind;

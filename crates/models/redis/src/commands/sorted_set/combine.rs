@@ -7,8 +7,8 @@ use quorate_proto::ReplyWriter;
 
 use super::range::put;
 use super::{Args, Done, Failure, Function, Scored, SortedSet, Stop, commands, number};
-use crate::across::absent_if_missed;
 use crate::collections::{Members, Ordered, Set};
+use crate::cross_shard::absent_if_missed;
 use crate::key_events::Class;
 use crate::keys::Keys;
 use crate::layout::slot_of;

@@ -7,10 +7,10 @@ use quorate_proto::ReplyWriter;
 use super::{
     at_most, close_group, consumer_or_new, ids, open_group, put_all, put_entries, put_entry, put_id,
 };
-use crate::across::absent_if_missed;
 use crate::collections::stream::{Consumer, Group, Id, Stream};
 use crate::commands::limits::check_reply;
 use crate::commands::{Args, Done, Failure, Function, Stop, Words, commands, unmarked};
+use crate::cross_shard::absent_if_missed;
 use crate::integer;
 use crate::keys::Keys;
 use crate::txn::Order;

@@ -1,11 +1,11 @@
-//! Answers a Hold, once the requests that came before it are through.
+//! Answers a LockSlots, once the requests that came before it are through.
 
 use quorate_model_common::Txn;
 use quorate_model_common::sessions::Standing;
 use quorate_model_redis::ReadTime;
 use quorate_model_redis::backup::Cursor;
 use quorate_model_redis::batches::Fetcher;
-use quorate_proto::{Answer, Feature, Held, Hold, Outcome, TimedHeld};
+use quorate_proto::{Answer, Feature, LockSlots, LockedSlots, Outcome, TimedLockedSlots};
 
 use super::holds::{Phase, ticket_of};
 use super::prepared::standing;
@@ -25,7 +25,7 @@ impl Redis {
         &mut self,
         context: &mut Context<'_>,
         time: ReadTime,
-        hold: &Hold,
+        hold: &LockSlots,
         deadline_us: u64,
     ) -> Served {
         let shard = &context.shard;
@@ -39,7 +39,7 @@ impl Redis {
         }
         batch.granted.get_or_insert_default().add(asked);
         // The coordinator is not silent while it waits for the rows.
-        batch.phase = Phase::Held {
+        batch.phase = Phase::Locked {
             until_us: deadline_us,
         };
         if let Some(number) = hold.listing {
@@ -59,19 +59,19 @@ impl Redis {
         Served::Reading(self.fetch(context, time, hold))
     }
 
-    /// The rows for a Hold were read. Returns them, unless the hold has ended meanwhile.
-    pub(crate) fn fetched(&mut self, context: &Context<'_>, hold: &Hold, held: Answer) -> Answer {
+    /// The rows for a LockSlots were read. Returns them, unless the hold has ended meanwhile.
+    pub(crate) fn fetched(&mut self, context: &Context<'_>, hold: &LockSlots, held: Answer) -> Answer {
         let shard = &context.shard;
         let Some(batch) = self.holds.unbroken(shard, hold.batch, ticket_of(shard)) else {
             return Answer::Nil;
         };
-        batch.phase = Phase::Held {
+        batch.phase = Phase::Locked {
             until_us: context.times.mono_us + hold.silence_us_max.min(SILENCE_US_LIMIT),
         };
         held
     }
 
-    fn fetch(&mut self, context: &Context<'_>, time: ReadTime, hold: &Hold) -> Box<Reading> {
+    fn fetch(&mut self, context: &Context<'_>, time: ReadTime, hold: &LockSlots) -> Box<Reading> {
         let (shard, without_rows) = (&context.shard, self.held_without_rows(context, time, hold));
         let (descriptor, hold, generations) =
             (shard.descriptor.clone(), hold.clone(), self.generations.clone());
@@ -84,7 +84,7 @@ impl Redis {
                 view,
                 descriptor.spaces(),
                 descriptor.span.slots(),
-                Held::BYTES_MAX,
+                LockedSlots::BYTES_MAX,
             );
             for (_, write) in hold
                 .sessions
@@ -105,14 +105,14 @@ impl Redis {
             }
             held.generation = generations.clone().last(&Txn::new(view))?;
             Ok(Found::Step(Step::Next(match wall_ms {
-                Some(wall_ms) => TimedHeld { held, wall_ms }.to_answer(),
+                Some(wall_ms) => TimedLockedSlots { held, wall_ms }.to_answer(),
                 None => held.to_answer(),
             })))
         })
     }
 
     /// The part of the answer that the leader has in memory.
-    fn held_without_rows(&mut self, context: &Context<'_>, time: ReadTime, hold: &Hold) -> Held {
+    fn held_without_rows(&mut self, context: &Context<'_>, time: ReadTime, hold: &LockSlots) -> LockedSlots {
         let (shard, descriptor) = (&context.shard, context.shard.descriptor);
         // V2: no entry that is under way writes these keys, so they need not wait to be judged.
         let watches = self.own_watches(shard);
@@ -132,8 +132,8 @@ impl Redis {
             );
             context.open_view(descriptor.span.start(), first, Opener::Batch)
         };
-        Held {
-            ticket: ticket_of(shard),
+        LockedSlots {
+            lock_token: ticket_of(shard),
             span: descriptor.span.clone(),
             shard_ms: shard.applied.stamp_ms,
             generation: 0,

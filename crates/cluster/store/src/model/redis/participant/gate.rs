@@ -1,7 +1,7 @@
 //! Decides which requests pass while a batch has slots of the shard, and takes the batch from one phase to the next.
 
 use quorate_model_redis::batches::slot_of_row;
-use quorate_proto::{Answer, Feature, Finish, Hold, Op, Prepare, Query, Release};
+use quorate_proto::{Answer, Feature, Finish, LockSlots, Op, Prepare, Query, Release};
 use quorate_raft::{Entry, Payload, Term};
 use quorate_storage::engine::EngineError;
 
@@ -38,11 +38,11 @@ impl Redis {
     /// Whether a read must go to [`Redis::hold_read`], even if it may overtake others.
     #[cold]
     pub(crate) fn stops_read(&mut self, shard: &ShardState<'_>, query: &Query) -> bool {
-        if let Query::Hold(hold) = query {
+        if let Query::LockSlots(hold) = query {
             // C2: only for further slots there are earlier writes to wait for.
             let batch = hold
-                .ticket
-                .and_then(|ticket| self.holds.unbroken(shard, hold.batch, ticket));
+                .lock_token
+                .and_then(|lock_token| self.holds.unbroken(shard, hold.batch, lock_token));
             return !batch.is_some_and(|batch| batch.was_granted(&Slots::asked_by(hold, shard.descriptor)));
         }
         self.holds.known_in != shard.raft.term()
@@ -53,7 +53,7 @@ impl Redis {
     pub(crate) fn hold_read(&mut self, shard: &ShardState<'_>, read: PendingRead) {
         let verdict = match &read.query {
             _ if self.holds.known_in != shard.raft.term() => Verdict::Park,
-            Query::Hold(hold) => self.mark(shard, hold, read.deadline_us),
+            Query::LockSlots(hold) => self.mark(shard, hold, read.deadline_us),
             // The follower then sends its reads here, where those of other slots pass.
             Query::ReadIndex if self.holds.slow_batch().is_some() => Verdict::Answer(Answer::Nil),
             query if self.holds.parks_read(query) => Verdict::Park,
@@ -97,9 +97,9 @@ impl Redis {
         }
     }
 
-    /// Marks the slots of a Hold, if it is the turn of its batch.
-    fn mark(&mut self, shard: &ShardState<'_>, hold: &Hold, deadline_us: u64) -> Verdict {
-        let is_new = hold.ticket.is_none() && Some(hold.batch) > self.holds.ended;
+    /// Marks the slots of a LockSlots, if it is the turn of its batch.
+    fn mark(&mut self, shard: &ShardState<'_>, hold: &LockSlots, deadline_us: u64) -> Verdict {
+        let is_new = hold.lock_token.is_none() && Some(hold.batch) > self.holds.ended;
         // The coordinator has given that one up.
         if is_new
             && self
@@ -110,7 +110,7 @@ impl Redis {
         {
             self.end_batch(shard);
         }
-        let phase = Phase::Held {
+        let phase = Phase::Locked {
             until_us: deadline_us,
         };
         match &self.holds.batch {
@@ -124,7 +124,7 @@ impl Redis {
         }
         let Some(batch) = self
             .holds
-            .unbroken(shard, hold.batch, hold.ticket.unwrap_or(ticket_of(shard)))
+            .unbroken(shard, hold.batch, hold.lock_token.unwrap_or(ticket_of(shard)))
         else {
             return BROKEN;
         };
@@ -135,7 +135,7 @@ impl Redis {
     }
 
     fn take_prepare(&mut self, shard: &ShardState<'_>, prepare: &Prepare) -> Verdict {
-        let Some(batch) = self.holds.unbroken(shard, prepare.batch, prepare.ticket) else {
+        let Some(batch) = self.holds.unbroken(shard, prepare.batch, prepare.lock_token) else {
             return BROKEN;
         };
         let written = Slots::written_by(prepare);
@@ -157,7 +157,7 @@ impl Redis {
         if batch.is_some() {
             self.end_batch(shard);
         }
-        // Its Hold may still be on the way.
+        // Its LockSlots may still be on the way.
         self.holds.ended = self.holds.ended.max(Some(finish.batch));
         Verdict::Answer(Answer::Ok)
     }
@@ -166,7 +166,7 @@ impl Redis {
     pub(crate) fn take_release(&mut self, shard: &ShardState<'_>, release: &Release) -> Answer {
         if self
             .holds
-            .unbroken(shard, release.batch, release.ticket)
+            .unbroken(shard, release.batch, release.lock_token)
             .is_none()
         {
             return Answer::Nil;
@@ -308,7 +308,8 @@ impl Redis {
     ) {
         if let Some(batch) = &mut self.holds.batch {
             batch.ticks += 1;
-            if matches!(batch.phase, Phase::Held { until_us } if deadlines.is_late(until_us, times.mono_us)) {
+            if matches!(batch.phase, Phase::Locked { until_us } if deadlines.is_late(until_us, times.mono_us))
+            {
                 self.holds.counts.timed_out += 1;
                 self.end_batch(shard);
             }

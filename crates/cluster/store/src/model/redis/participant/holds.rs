@@ -1,6 +1,6 @@
 //! What a leader knows about the batch that has slots of its shard.
 
-use quorate_proto::{BatchId, HoldTicket, Op, Query};
+use quorate_proto::{BatchId, LockToken, Op, Query};
 use quorate_raft::{Index, Term};
 
 use super::parking::{Parked, Parking};
@@ -15,7 +15,7 @@ const SLOW_TICKS: u64 = 2;
 
 /// It describes the end of the leader's log, not the applied state, and only within one term.
 #[derive(Default)]
-pub(crate) struct Holds {
+pub(crate) struct SlotLocks {
     /// The term of the leader as long as every request passes, and otherwise 0.
     pub(super) open_in: Term,
     /// The term in which the leader has found out what earlier ones have prepared (C5).
@@ -30,7 +30,7 @@ pub(crate) struct Holds {
     pub(super) parking: Parking,
     /// What the store is to answer or send back.
     pub(super) returned: Vec<Returned>,
-    pub(super) counts: HoldCounts,
+    pub(super) counts: LockCounts,
 }
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(super) struct Batch {
     pub(super) phase: Phase,
     /// Requests that come for these are parked.
     pub(super) marked: Slots,
-    /// Those for which a Hold was answered. Earlier requests are through, and nothing else writes them (C2).
+    /// Those for which a LockSlots was answered. Earlier requests are through, and nothing else writes them (C2).
     pub(super) granted: Option<Slots>,
     /// The last entry by which such an earlier request removes an expired key.
     pub(super) removals_until: Index,
@@ -48,7 +48,7 @@ pub(super) struct Batch {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
-    Held {
+    Locked {
         until_us: u64,
     },
     /// Its Prepare was taken, and may be in the log.
@@ -59,14 +59,14 @@ pub(super) enum Phase {
 
 /// What has happened since the last tick.
 #[derive(Debug, Default)]
-pub(crate) struct HoldCounts {
+pub(crate) struct LockCounts {
     pub(crate) begun: u64,
     pub(crate) timed_out: u64,
     pub(crate) parked: u64,
 }
 
-pub(super) fn ticket_of(shard: &ShardState<'_>) -> HoldTicket {
-    HoldTicket {
+pub(super) fn ticket_of(shard: &ShardState<'_>) -> LockToken {
+    LockToken {
         shard: shard.descriptor.shard,
         term: shard.raft.term(),
     }
@@ -85,7 +85,7 @@ impl Batch {
     }
 
     pub(super) fn is_unprepared(&self) -> bool {
-        matches!(self.phase, Phase::Held { .. })
+        matches!(self.phase, Phase::Locked { .. })
     }
 
     pub(super) fn was_granted(&self, slots: &Slots) -> bool {
@@ -93,7 +93,7 @@ impl Batch {
     }
 }
 
-impl Holds {
+impl SlotLocks {
     /// Whether a leader of this term lets every request pass.
     #[inline]
     pub(crate) fn is_open(&self, term: Term) -> bool {
@@ -105,9 +105,9 @@ impl Holds {
         &mut self,
         shard: &ShardState<'_>,
         id: BatchId,
-        ticket: HoldTicket,
+        lock_token: LockToken,
     ) -> Option<&mut Batch> {
-        let is_own = shard.serves() && self.known_in == shard.raft.term() && ticket == ticket_of(shard);
+        let is_own = shard.serves() && self.known_in == shard.raft.term() && lock_token == ticket_of(shard);
         self.batch
             .as_mut()
             .filter(|batch| is_own && batch.id == id && batch.is_unprepared())
@@ -175,7 +175,7 @@ impl Holds {
         (self.batch.as_ref()).map(|batch| (batch.marked.count(descriptor), batch.ticks))
     }
 
-    pub(crate) fn take_counts(&mut self) -> HoldCounts {
+    pub(crate) fn take_counts(&mut self) -> LockCounts {
         std::mem::take(&mut self.counts)
     }
 

@@ -5,7 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_model_redis::batches::slot_of_key_row;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
-use quorate_proto::{Answer, Held, Look, LookMark, Looked, Query, SecondLook};
+use quorate_proto::{
+    Answer, LockedSlots, OptimisticAnswer, OptimisticRead, Query, ReadVersion, ValidateRead,
+};
 use quorate_raft::Index;
 use quorate_storage::engine::Engine;
 
@@ -22,7 +24,7 @@ pub(crate) struct Looks(Option<Table>);
 #[derive(Debug)]
 struct Table {
     /// Nothing is known about earlier marks.
-    first: LookMark,
+    first: ReadVersion,
     /// The index of the latest mark.
     latest: Index,
     slots: Range<u16>,
@@ -38,7 +40,7 @@ impl Looks {
         engine: &dyn Engine,
         shard: &ShardState<'_>,
         time: ReadTime,
-        look: &Look,
+        look: &OptimisticRead,
     ) -> Box<Reading> {
         let (mark, spaces) = (self.mark(shard), shard.descriptor.spaces());
         let query_of = |key: Bytes| match () {
@@ -53,18 +55,23 @@ impl Looks {
                 let Some(query) = query else { continue };
                 let mut found = KeyCounts::default();
                 match kv::query_counting(view, spaces, time, query, &mut found)? {
-                    Read::Answer(answer) if bytes > 0 && bytes + answer.bytes() > Held::BYTES_MAX => break,
+                    Read::Answer(answer) if bytes > 0 && bytes + answer.bytes() > LockedSlots::BYTES_MAX => {
+                        break;
+                    }
                     Read::Answer(answer) => bytes += place.insert(answer).bytes(),
                     Read::ExpiredByWall { database, key } => return Ok(Found::Expired(database, key)),
                 }
                 counts += found;
             }
-            Ok(Found::Answer(Looked { mark, answers }.to_answer(), counts))
+            Ok(Found::Answer(
+                OptimisticAnswer { mark, answers }.to_answer(),
+                counts,
+            ))
         })
     }
 
-    fn mark(&mut self, shard: &ShardState<'_>) -> LookMark {
-        let mark = LookMark {
+    fn mark(&mut self, shard: &ShardState<'_>) -> ReadVersion {
+        let mark = ReadVersion {
             shard: shard.descriptor.shard,
             term: shard.applied.term,
             index: shard.applied.index,
@@ -83,7 +90,7 @@ impl Looks {
     }
 
     /// Answers a second look.
-    pub(crate) fn second(&self, shard: &ShardState<'_>, look: &SecondLook) -> Answer {
+    pub(crate) fn second(&self, shard: &ShardState<'_>, look: &ValidateRead) -> Answer {
         let mark = look.mark;
         // In another term, a snapshot may have brought changes.
         let knows = |table: &&Table| {

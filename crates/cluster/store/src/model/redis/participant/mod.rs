@@ -1,7 +1,7 @@
 //! A shard's part in transactions over shards (rules C).
 //!
 //! ```text
-//!          Hold            Prepare             Finish
+//!          LockSlots            Prepare             Finish
 //! free  --------->  held  --------->  prepared  --------->  free
 //!                     |
 //!                     +-- Release, Finish, silence, a newer batch -->  free
@@ -15,7 +15,7 @@
 //! | --- | --- |
 //! | `holds`, `slots`, `parking` | what a leader keeps: the batch, its slots, and the requests that wait for them |
 //! | `gate` | decides which requests pass, and takes the steps above |
-//! | `fetch` | answers a Hold |
+//! | `fetch` | answers a LockSlots |
 //! | `prepared` | applies Prepare and Finish |
 //! | `looks` | reads over shards that need no hold |
 

@@ -21,7 +21,7 @@ impl Parked {
         matches!(
             self,
             Self::Read(PendingRead {
-                query: Query::Hold(_),
+                query: Query::LockSlots(_),
                 ..
             })
         )

@@ -51,7 +51,7 @@ pub(crate) fn put(
     prepare: &Prepare,
 ) -> Result<Answer, EngineError> {
     // C7. Each term begins with an empty entry, so this one has the term of the one before.
-    if prepare.ticket.term != before.term || load(txn, of)?.is_some() {
+    if prepare.lock_token.term != before.term || load(txn, of)?.is_some() {
         return Ok(Answer::Nil);
     }
     // C10: a session can be forgotten without a write on the held slot.

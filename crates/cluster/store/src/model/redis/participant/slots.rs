@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_model_redis::batches::{slot_of_row, slots_of_range};
 use quorate_model_redis::{self as kv, DATABASES_SLOT};
-use quorate_proto::{BackupStep, Hold, Op, Prepare, Query, WatchedKey};
+use quorate_proto::{BackupStep, LockSlots, Op, Prepare, Query, WatchedKey};
 
 use crate::records::descriptor::Descriptor;
 
@@ -23,8 +23,8 @@ pub(super) fn slot_of_watch(watched: &WatchedKey) -> u16 {
 }
 
 impl Slots {
-    /// Those of this shard that a Hold needs.
-    pub(super) fn asked_by(hold: &Hold, descriptor: &Descriptor) -> Self {
+    /// Those of this shard that a LockSlots needs.
+    pub(super) fn asked_by(hold: &LockSlots, descriptor: &Descriptor) -> Self {
         let ranges = hold.ranges.iter().filter_map(slots_of_range);
         let named = (hold.slots.iter().copied())
             .chain(hold.rows.iter().filter_map(|row| slot_of_row(row)))
@@ -94,8 +94,8 @@ impl Slots {
             Query::Scan { .. } => true,
             Query::ScanIn(scan) if scan.database == 0 => true,
             Query::Backup(backup) => backup.step == BackupStep::Open,
-            Query::Look(look) => look.keys.iter().any(|key| self.has(kv::slot_of(key))),
-            Query::SecondLook(look) => look.slots.iter().any(|slot| self.has(*slot)),
+            Query::OptimisticRead(look) => look.keys.iter().any(|key| self.has(kv::slot_of(key))),
+            Query::ValidateRead(look) => look.slots.iter().any(|slot| self.has(*slot)),
             // These read an older view.
             Query::Rest(_) => false,
             Query::Listing { page, .. } if page.database == 0 => false,

@@ -38,7 +38,7 @@ impl Report {
             Some(Waiter::Session(routed)) => (Some(routed.ticket().id), None),
             Some(Waiter::Peer { store, id }) => (None, Some((*store, *id))),
             // The SETs of a client that tracks keys are never bundled.
-            Some(Waiter::None | Waiter::Bundle(_)) | None => (None, None),
+            Some(Waiter::None | Waiter::SetBatch(_)) | None => (None, None),
         };
         match keys.filter(|_| self.bytes <= REPORT_BYTES_MAX) {
             Some(keys) if keys.is_empty() => {}

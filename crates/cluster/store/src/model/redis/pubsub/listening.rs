@@ -6,7 +6,7 @@
 
 use quorate_proto::{
     ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, Published,
-    ShardProgress, Topic, Whole,
+    ShardProgress, Topic, Unsplittable,
 };
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
@@ -340,7 +340,7 @@ impl Listening {
         };
         if to != post.id() && !post.peer_knows(to, Feature::MessageOrder) {
             // An older store would take the coordinator for a shard with keys.
-            shards.retain(|replica| replica.span.as_whole() != Some(Whole::Coordinator));
+            shards.retain(|replica| replica.span.as_unsplittable() != Some(Unsplittable::Coordinator));
         }
         Echo {
             probe,

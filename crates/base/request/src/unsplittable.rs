@@ -1,0 +1,191 @@
+//! Key spaces that are one shard.
+
+use std::fmt;
+
+use crate::address::Address;
+use crate::key_space::KeySpace;
+use crate::span::Span;
+
+/// How many databases there are. The first one is number 0.
+pub const DATABASES: u8 = 16;
+
+/// The slot of [`Unsplittable::Coordinator`].
+pub const COORDINATOR_SLOT: u16 = 0x8000;
+
+/// A key space that is one shard. It is a single slot above those that keys hash to. So it never splits, and whatever goes
+/// by slots works in it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Unsplittable {
+    /// The decisions of transactions over shards.
+    Coordinator,
+    /// One of the databases 1 to 15.
+    Database(u8),
+}
+
+impl Unsplittable {
+    /// All that can exist, in order.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (COORDINATOR_SLOT..).map_while(Self::at)
+    }
+
+    /// The one that has this slot.
+    #[inline]
+    #[must_use]
+    pub fn at(slot: u16) -> Option<Self> {
+        match u8::try_from(slot.checked_sub(COORDINATOR_SLOT)?).ok()? {
+            0 => Some(Self::Coordinator),
+            database @ 1..DATABASES => Some(Self::Database(database)),
+            _ => None,
+        }
+    }
+
+    /// The database that has this slot.
+    #[inline]
+    #[must_use]
+    pub fn database_at(slot: u16) -> Option<u8> {
+        match Self::at(slot)? {
+            Self::Database(database) => Some(database),
+            Self::Coordinator => None,
+        }
+    }
+
+    /// Its only slot.
+    #[inline]
+    #[must_use]
+    pub const fn slot(self) -> u16 {
+        match self {
+            Self::Coordinator => COORDINATOR_SLOT,
+            Self::Database(database) => COORDINATOR_SLOT + database as u16,
+        }
+    }
+
+    /// Its only address.
+    #[inline]
+    #[must_use]
+    pub const fn address(self) -> Address {
+        Address::from_slot(self.slot())
+    }
+
+    /// The span of its shard.
+    #[must_use]
+    pub const fn span(self) -> Span {
+        Span::from_slots(self.slot()..self.slot() + 1)
+    }
+}
+
+impl fmt::Display for Unsplittable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Coordinator => f.write_str("coordinator"),
+            Self::Database(database) => write!(f, "db{database}"),
+        }
+    }
+}
+
+/// A set of [`Unsplittable`] key spaces. Bit `n` stands for database `n`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct UnsplittableSet(pub u16);
+
+impl UnsplittableSet {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+
+    /// The set with one more.
+    #[must_use]
+    pub fn with(self, whole: Unsplittable) -> Self {
+        Self(self.0 | Self::bit(whole))
+    }
+
+    /// Whether this is one of them.
+    #[must_use]
+    pub fn contains(self, whole: Unsplittable) -> bool {
+        self.0 & Self::bit(whole) != 0
+    }
+
+    /// The databases among them, in order.
+    pub fn databases(self) -> impl Iterator<Item = u8> {
+        (1..DATABASES).filter(move |database| self.contains(Unsplittable::Database(*database)))
+    }
+
+    fn bit(whole: Unsplittable) -> u16 {
+        1_u16.unbounded_shl((whole.slot() - COORDINATOR_SLOT).into())
+    }
+}
+
+/// A key space that a cluster does not begin with.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum OnDemand {
+    /// It stays one shard.
+    Unsplittable(Unsplittable),
+    /// It splits into ranges of keys.
+    Ordered(KeySpace),
+}
+
+impl OnDemand {
+    /// All that can exist, in the order of their spans.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Unsplittable::all()
+            .map(Self::Unsplittable)
+            .chain(KeySpace::ALL.map(Self::Ordered))
+    }
+
+    /// The one in which a span begins; `None` for hash slots.
+    #[must_use]
+    pub fn of(span: &Span) -> Option<Self> {
+        span.key_space()
+            .map(Self::Ordered)
+            .or(span.as_unsplittable().map(Self::Unsplittable))
+    }
+
+    /// The span of its first shard.
+    #[must_use]
+    pub fn span(self) -> Span {
+        match self {
+            Self::Unsplittable(whole) => whole.span(),
+            Self::Ordered(space) => Span::whole(space),
+        }
+    }
+}
+
+impl From<Unsplittable> for OnDemand {
+    fn from(whole: Unsplittable) -> Self {
+        Self::Unsplittable(whole)
+    }
+}
+
+impl From<KeySpace> for OnDemand {
+    fn from(space: KeySpace) -> Self {
+        Self::Ordered(space)
+    }
+}
+
+impl fmt::Display for OnDemand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unsplittable(whole) => whole.fmt(f),
+            Self::Ordered(space) => space.fmt(f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_spaces_lie_apart_and_whole_ones_cannot_be_split() {
+        let mut before = Span::ALL_SLOTS;
+        for space in OnDemand::all() {
+            let span = space.span();
+            assert!(
+                span.is_valid() && !span.has_hash_slots() && before.end() <= span.start(),
+                "{span}"
+            );
+            assert_eq!(OnDemand::of(&span), Some(space));
+            assert_eq!(span.can_split(), matches!(space, OnDemand::Ordered(_)), "{span}");
+            before = span;
+        }
+        assert!(!Span::from_slots(COORDINATOR_SLOT..COORDINATOR_SLOT + 2).is_valid());
+        assert!(!Unsplittable::Database(DATABASES).span().is_valid());
+    }
+}

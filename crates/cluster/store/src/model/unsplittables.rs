@@ -1,0 +1,121 @@
+//! Key spaces that leave their shard by a split, whole and empty: Redis's databases from 1 on.
+
+use quorate_model_common::{Space, Txn};
+use quorate_model_redis::{DATABASES_SLOT, apart};
+use quorate_proto::{CommandError, ForwardBody, Op, Query, Unsplittable, UnsplittableSet};
+use quorate_request::{Address, Span};
+use quorate_storage::engine::{EngineError, View, WriteBatch};
+
+use crate::records::descriptor::Descriptor;
+
+/// The one that a request follows, if it has left.
+pub(crate) fn of_body(body: &ForwardBody) -> Option<Unsplittable> {
+    match body {
+        ForwardBody::Write(op) => of_op(op),
+        ForwardBody::Read(query) => of_query(query),
+        ForwardBody::Manage(_) => None,
+    }
+}
+
+pub(crate) fn of_op(op: &Op) -> Option<Unsplittable> {
+    apart::unsplittable_of_op(op)
+}
+
+pub(crate) fn of_query(query: &Query) -> Option<Unsplittable> {
+    apart::unsplittable_of_query(query)
+}
+
+/// Those that have left a shard, by the rows in its space.
+pub(crate) fn given_away(view: &dyn View, space: Space) -> Result<UnsplittableSet, EngineError> {
+    apart::given_away(view, space)
+}
+
+/// The only row that [`given_away`] reads.
+pub(crate) fn row_of_given_away(space: Space) -> Vec<u8> {
+    apart::row_of_given_away(space)
+}
+
+/// Whether a split at this address would take one out of the shard.
+pub(crate) fn lies_in(shard: &Descriptor, border: &Address) -> bool {
+    shard.span.slots().contains(&DATABASES_SLOT)
+        && Unsplittable::database_at(border.slot())
+            .is_some_and(|database| !shard.given_away.contains(Unsplittable::Database(database)))
+}
+
+/// Why the shard's rows forbid a split at this address, if they do.
+pub(crate) fn objection(
+    view: &dyn View,
+    shard: &Descriptor,
+    border: &Address,
+) -> Result<Option<CommandError>, EngineError> {
+    Ok(match Unsplittable::database_at(border.slot()) {
+        Some(database) if !apart::is_empty(view, shard.sessions, database)? => {
+            Some(CommandError::DatabaseNotEmpty)
+        }
+        _ => None,
+    })
+}
+
+/// Writes the rows with which a shard without keys begins.
+pub(crate) fn begin(txn: &mut Txn<'_>, shard: &Descriptor) {
+    if let Some(database) = shard.span.database() {
+        apart::begin(txn, shard.sessions, database);
+    }
+}
+
+/// Writes into both shards which of them has the database.
+pub(super) fn split_off(
+    txn: &mut Txn<'_>,
+    parent: &Descriptor,
+    child: &Descriptor,
+) -> Result<(), EngineError> {
+    begin(txn, child);
+    child.span.database().map_or(Ok(()), |database| {
+        apart::give_away(txn, parent.sessions, database)
+    })
+}
+
+/// The databases among `apart`, if a shard with this span is the one that they were split off.
+pub(crate) fn taken_from(span: &Span, apart: UnsplittableSet) -> UnsplittableSet {
+    let databases = apart
+        .databases()
+        .filter(|_| span.slots().contains(&DATABASES_SLOT));
+    databases
+        .map(Unsplittable::Database)
+        .fold(UnsplittableSet::NONE, UnsplittableSet::with)
+}
+
+/// A shard's state after [`give_up`].
+#[derive(Debug)]
+pub(crate) struct GivenUp {
+    /// For its descriptor.
+    pub(crate) given_away: UnsplittableSet,
+    pub(crate) rows: WriteBatch,
+}
+
+/// Makes up for the splits of databases that a shard has missed. Requests for such a database go to its own shard, so a key
+/// that this shard moved into it could never be read. Keys that it still has here were deleted before the split.
+pub(crate) fn give_up(
+    view: &dyn View,
+    shard: &Descriptor,
+    apart: UnsplittableSet,
+) -> Result<GivenUp, EngineError> {
+    let (mut txn, mut given_away) = (Txn::new(view), shard.given_away);
+    for database in taken_from(&shard.span, apart).databases() {
+        if !given_away.contains(Unsplittable::Database(database)) {
+            apart::give_away(&mut txn, shard.sessions, database)?;
+            given_away = given_away.with(Unsplittable::Database(database));
+        }
+    }
+    let rows = txn.into_batch();
+    Ok(GivenUp { given_away, rows })
+}
+
+/// Gives a question the form that older nodes know. In their cluster no database has left the slot of the empty key.
+pub(crate) fn ask_as_before(question: &mut ForwardBody) {
+    if of_body(question).is_some() {
+        *question = ForwardBody::Write(Op::Settle {
+            key: Default::default(),
+        });
+    }
+}

@@ -1,0 +1,70 @@
+//! The short way for the most common requests: reads of one key under a lease, and plain SETs.
+//!
+//! It is open only if this worker leads the shard and nothing is unusual. Otherwise it changes nothing, and the caller makes
+//! an ordinary request.
+
+use quorate_model_common::Budgeted;
+use quorate_proto::{Answer, Op, PlainSet, Query};
+
+use super::Store;
+use crate::api::{FastPath, RequestId, Target};
+use crate::pending::routed::OrderingQueueKey;
+use crate::shards::router::Place;
+use crate::time::Times;
+
+/// A read by the fast path counts towards no turn's budget, so it must be small.
+const READ_ROWS_MAX: u64 = 64;
+
+impl Store {
+    /// The place of the replica that leads a slot's shard, and takes requests now.
+    #[inline]
+    fn leader_of_slot(&self, slot: u16) -> Option<usize> {
+        let Place::Here(at) = self.shards.place_of_slot(slot)? else {
+            return None;
+        };
+        let replica = &self.shards[at];
+        (replica.serves() && replica.raft.transferring_to().is_none() && replica.descriptor().has_slot(slot))
+            .then_some(at)
+    }
+}
+
+impl FastPath for Store {
+    fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
+        let at = self.leader_of_slot(slot)?;
+        let (host, replica, target) = (&mut self.host, &mut self.shards[at], Target::Slot(slot));
+        let is_next = !self
+            .requests
+            .has_ordering_queue(OrderingQueueKey { stream, target });
+        if !is_next || !replica.reads_at_once(host, times) || replica.stops_read(query) {
+            return None;
+        }
+        let view = Budgeted::new(&*host.engine, READ_ROWS_MAX);
+        let (_, shard) = replica.lend();
+        let answer = self.services.read_key(&view, &shard, times, query)?;
+        replica.count_leased_read(host);
+        Some(answer)
+    }
+
+    fn write(
+        &mut self,
+        times: Times,
+        id: RequestId,
+        stream: u64,
+        slot: u16,
+        op: &Op,
+        timeout_ms: u32,
+    ) -> bool {
+        let target = Target::Slot(slot);
+        if let Some(set) = PlainSet::of(op)
+            && let Some(at) = self.leader_of_slot(slot)
+            && self.shards[at].set_batchs(&self.host, op)
+            && let Some(ticket) =
+                self.requests
+                    .write_here(&self.host, id, OrderingQueueKey { stream, target })
+        {
+            self.shards[at].take_set(&mut self.host, times, (ticket, timeout_ms), (slot, set));
+            return true;
+        }
+        false
+    }
+}

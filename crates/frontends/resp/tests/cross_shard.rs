@@ -1,0 +1,491 @@
+//! What a session sends, and when, for commands and pipelines over several slots (rules Q).
+
+use std::collections::BTreeSet;
+
+use quorate_proto::{
+    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, ForwardBody, Op, Query, Reply, UnknownReason,
+};
+use quorate_resp::client::PipelineOrder;
+use quorate_store::kv::commands::{self, Spec, spec::PipelineRole};
+use quorate_store::kv::slot_of;
+use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode, Target};
+
+use crate::client_support::{FakeStore, Harness, view};
+
+const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
+const LEFT: ClientOutcome = ClientOutcome::NotApplied(Refusal::LeavesSlot);
+
+/// A session that expects short replies, and has the scripts `x` and `y`.
+fn session(order: PipelineOrder) -> Harness {
+    let mut node = Harness::new(view(&[0, 8192]), 1);
+    (node.view.cluster_version, node.view.config.pipeline_order) = (CLUSTER_VERSION_MAX, order);
+    for text in ["x", "y"].repeat(8) {
+        node.line(&format!("EVAL {text} 0"));
+        while let Some(request) = node.take().pop() {
+            let found = Reply::of(|reply| reply.bulk(text.as_bytes()));
+            node.complete(&request, ClientOutcome::Done(Answer::Reply(found)));
+        }
+    }
+    node.output();
+    node
+}
+
+/// One of the cases, for the search for mutants.
+#[allow(dead_code, reason = "only that search calls it")]
+pub(crate) fn run(seed: u64) {
+    let cases = [
+        a_pipeline_waits_where_its_order_asks_for_it,
+        every_write_keeps_the_order_that_it_declares,
+        only_a_script_that_shows_its_keys_is_overtaken,
+        work_is_not_announced_behind_a_write_that_failed,
+        a_script_that_leaves_its_slot_is_sent_on_with_those_behind_it,
+        a_script_is_not_sent_on_once_a_later_one_has_run,
+        mget_is_a_transaction_if_a_key_changes_between_its_looks,
+    ];
+    cases[seed as usize % cases.len()]();
+}
+
+#[track_caller]
+fn expect_sent(sent: &str, expected: &str) {
+    assert!(
+        sent == expected,
+        "requests are sent in their order: {sent:?}, not {expected:?}"
+    );
+}
+
+fn send(node: &mut Harness, pipeline: &str) {
+    node.line(&pipeline.replace("; ", "\r\n"));
+}
+
+/// For each request the key that has its slot, or `*` for the coordinator.
+fn shown(requests: &[ClientRequest]) -> String {
+    let name = |request: &ClientRequest| {
+        let mut keys = (b'a'..=b'z')
+            .map(|key| (slot_of(&[key]), key))
+            .chain([(COORDINATOR_SLOT, b'*')]);
+        keys.find(|(slot, _)| request.target == Target::Slot(*slot))
+            .map_or('?', |(_, key)| key.into())
+    };
+    requests.iter().map(name).collect()
+}
+
+/// Answers all that is under way, again and again. Returns what was under way together.
+fn waves(node: &mut Harness, mut outcome: impl FnMut(&ClientRequest) -> ClientOutcome) -> String {
+    let mut waves = Vec::new();
+    while let requests @ [_, ..] = &node.take()[..] {
+        waves.push(shown(requests));
+        requests
+            .iter()
+            .for_each(|request| node.complete(request, outcome(request)));
+    }
+    waves.join(" ")
+}
+
+#[cfg_attr(test, test)]
+fn a_pipeline_waits_where_its_order_asks_for_it() {
+    for (pipeline, expected) in [
+        ("SET a 1; SET b 1; GET c", ["abc", "abc", "a b c"]),
+        (
+            "HSET a f 1; LPUSH q a; HSET b f 1; LPUSH q b",
+            ["aqbq", "ab qq", "a q b q"],
+        ),
+        ("SET a 1; ZADD q 1 a; ZCARD q; GET b", ["aqqb", "ab qq", "a qq b"]),
+        (
+            "GET a; LPUSH b 1; LPUSH c 1; SADD d 1",
+            ["abcd", "abc d", "a b c d"],
+        ),
+        ("SET a 1; LPUSH a 1; LPUSH b 1", ["aab", "aa b", "aa b"]),
+        ("SET a 1; MULTI; SET b 1; EXEC", ["ab", "a b", "a b"]),
+        (
+            "EVAL x 1 a; EVAL x 1 a; EVAL x 1 b; GET c",
+            ["aabc", "aa b c", "aa b c"],
+        ),
+        ("SET a 1; EVAL x 1 a; GET a", ["aa a"; 3]),
+        (
+            "GET a; RENAME a b; RENAME b c; GET c",
+            ["a ** c", "a ** c", "a * * c"],
+        ),
+        (
+            "RENAME c d; EVAL x 2 a b; EVAL x 2 a c; EVAL x 2 b c",
+            ["****", "* ** *", "* ** *"],
+        ),
+    ] {
+        let orders = [PipelineOrder::Slot, PipelineOrder::Work, PipelineOrder::Full];
+        for (order, expected) in orders.into_iter().zip(expected) {
+            let mut node = session(order);
+            send(&mut node, pipeline);
+            expect_sent(&waves(&mut node, |_| OK), expected);
+            assert!(node.session.has_answered());
+        }
+    }
+}
+
+fn writes() -> impl Iterator<Item = &'static Spec> {
+    commands::all().filter(|spec| spec.writes && spec.name != "xgroup")
+}
+
+/// A request that gets as far as a shard. All its keys are named `1`, which also serves as any number.
+fn example(spec: &Spec) -> String {
+    let arguments = match spec.name {
+        "blmove" => "1 1 LEFT LEFT 1".into(),
+        "blmpop" => "1 1 1 LEFT".into(),
+        "bzmpop" => "1 1 1 MIN".into(),
+        "xreadgroup" => "GROUP g c BLOCK 1 STREAMS 1 >".into(),
+        "getex" => "1 PERSIST".into(),
+        name => "1 ".repeat(spec.arity.unsigned_abs() as usize - name.split('|').count()),
+    };
+    format!("{} {arguments}", spec.name.replace('|', " "))
+}
+
+#[cfg_attr(test, test)]
+fn every_write_keeps_the_order_that_it_declares() {
+    for spec in writes().filter(|spec| !spec.alone) {
+        for order in [PipelineOrder::Work, PipelineOrder::Full] {
+            let mut node = session(order);
+            send(&mut node, &format!("LPOP a; {}", example(spec)));
+            let follows = spec.order == PipelineRole::Announces || order == PipelineOrder::Full;
+            let first = node.take();
+            expect_sent(
+                &format!("{} {}", spec.name, shown(&first)),
+                &format!("{} {}", spec.name, if follows { "a" } else { "a?" }),
+            );
+            if follows {
+                node.complete(&first[0], ClientOutcome::NotApplied(Refusal::Busy));
+                let output = node.output();
+                let is_refused = node.take().is_empty() && output.contains("-NOTAPPLIED an earlier write");
+                assert!(
+                    is_refused,
+                    "requests are sent in their order: {} behind {output}",
+                    spec.name
+                );
+            }
+        }
+    }
+}
+
+/// Redis marks the commands that can add data with `denyoom`, which is a second opinion on the declarations.
+#[test]
+fn what_can_add_an_element_announces_work_and_the_manual_lists_it() {
+    let mut names = BTreeSet::new();
+    for spec in writes() {
+        let is_on_records = ["string", "bitmap", "hash", "hyperloglog"].contains(&spec.group);
+        if spec.order == PipelineRole::Announces {
+            names.extend(spec.name.split('|').next().map(str::to_uppercase));
+        } else {
+            let adds = spec.has_flag("denyoom") && spec.name != "xsetid";
+            assert!(is_on_records || !adds, "{}", spec.name);
+        }
+    }
+    let list = Vec::from_iter(names).join(" ");
+    let page = include_str!("../../../../docs/guarantees.md").replace('\n', " ");
+    assert!(
+        page.contains(&format!("```text {list} ```")),
+        "docs/guarantees.md lacks\n{list}"
+    );
+}
+
+#[cfg_attr(test, test)]
+fn only_a_script_that_shows_its_keys_is_overtaken() {
+    let shows_its_keys = [
+        "return 1",
+        "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call(\"pexpire\", KEYS[1], tonumber(ARGV[1])) end",
+        "local key, other = KEYS[1], KEYS[#KEYS] local seen = {} seen[key] = 1 redis.call('rename', key, other)",
+        "for _, key in ipairs(KEYS) do redis.pcall('del', key) end return redis.status_reply('OK')",
+        "redis.call('hset', KEYS[1], unpack(ARGV)) -- redis.call('get', 'b')\nredis.call('time')",
+        "--[==[ redis.call('get', 'b') ]==] redis.call('xgroup', 'create', KEYS[1], 'it\\'s, (', [[redis]])",
+    ];
+    let may_use_others = [
+        "redis.call('get', 'b')",
+        "redis.call('get', ARGV[1])",
+        "redis.call('get', KEYS[1] .. 'b')",
+        "redis.call(ARGV[1], KEYS[1])",
+        "redis.call('get' .. '', 'b')",
+        "redis.call('\\103et', 'b')",
+        "redis.call('rename', KEYS[1], 'b')",
+        "redis.call('del', KEYS[1], unpack(ARGV))",
+        "redis.call('mset', KEYS[1], unpack(ARGV))",
+        "redis.call('bitop', unpack(ARGV))",
+        "redis.call('zunionstore', KEYS[1], ARGV[1], 'b')",
+        "redis.call('sort', KEYS[1], 'by', '*')",
+        "redis.call('copy', KEYS[1], KEYS[1], 'db', 1)",
+        "redis.call('keys', '*')",
+        "redis.call('select', 1)",
+        "local key = KEYS[1] .. 'b' redis.call('get', key)",
+        "local key = KEYS[2] or 'b' redis.call('get', key)",
+        "local one, key = KEYS[1], 'b' redis.call('get', key)",
+        "local key = KEYS[1] key = 'b' redis.call('get', key)",
+        "local key, t = KEYS[1], {} key, t[1].x = 'b' redis.call('get', key)",
+        "local key, t = KEYS[1], {} key, (t).x = 'b' redis.call('get', key)",
+        "local key = KEYS[1] key, f'x'.y = 'b' redis.call('get', key)",
+        "local key = KEYS[1] key, t:f{}.y = 'b' redis.call('get', key)",
+        "local key = KEYS[1] local function f(key) redis.call('get', key) end f('b')",
+        "local key = KEYS[1] for _, key in ipairs(ARGV) do redis.call('get', key) end",
+        "for key in ipairs(KEYS) do redis.call('get', key) end",
+        "for key = KEYS[1], 9 do redis.call('get', key) end",
+        "KEYS[1] = 'b' redis.call('get', KEYS[1])",
+        "local KEYS = ARGV redis.call('get', KEYS[1])",
+        "table.insert(KEYS, 1, 'b') redis.call('get', KEYS[1])",
+        "local call = redis.call call('get', 'b')",
+        "local r = redis r.call('get', 'b')",
+        "redis['call']('get', 'b')",
+        "_G['red' .. 'is'].call('get', 'b')",
+        "loadstring(ARGV[1])()",
+        "local s = '\\\\' redis.call('get', 'b') --'",
+        "redis.call('get', KEYS[1]",
+        "redis.call(",
+        "redis.call()",
+        "local s = [[",
+    ];
+    for (scripts, expected) in [(&shows_its_keys[..], "abc"), (&may_use_others[..], "a bc")] {
+        for script in scripts {
+            let mut node = session(PipelineOrder::Slot);
+            let length = script.len();
+            node.send(
+                format!("*4\r\n$4\r\nEVAL\r\n${length}\r\n{script}\r\n$1\r\n1\r\n$1\r\na\r\n").as_bytes(),
+            );
+            send(&mut node, "EVAL x 1 b; GET c");
+            let found = Answer::Reply(Reply::of(|reply| reply.bulk(script.as_bytes())));
+            let sent = waves(&mut node, |_| ClientOutcome::Done(found.clone()));
+            // A script that is new to the node is first kept by the shard that has the texts.
+            let sent = sent.trim_start_matches(['?', ' ']);
+            expect_sent(&format!("{script}: {sent}"), &format!("{script}: {expected}"));
+        }
+    }
+}
+
+#[cfg_attr(test, test)]
+fn work_is_not_announced_behind_a_write_that_failed() {
+    for failure in [
+        ClientOutcome::NotApplied(Refusal::Busy),
+        ClientOutcome::Unknown(UnknownReason::Timeout),
+    ] {
+        let mut node = session(PipelineOrder::Work);
+        send(&mut node, "HSET a f 1; LPUSH q a; LLEN q; PUBLISH news a");
+        let mut first = Some(failure);
+        expect_sent(&waves(&mut node, |_| first.take().unwrap_or(OK)), "a q");
+        assert_eq!(node.output().matches("-NOTAPPLIED an earlier write").count(), 2);
+        // Now the client knows.
+        send(&mut node, "LPUSH q a");
+        assert_eq!(waves(&mut node, |_| OK), "q");
+    }
+}
+
+#[cfg_attr(test, test)]
+fn a_script_that_leaves_its_slot_is_sent_on_with_those_behind_it() {
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "EVAL x 1 a; EVAL y 1 a; GET a");
+    for request in node.take() {
+        expect_sent(&shown(&node.requests), "");
+        node.complete(&request, LEFT);
+    }
+    assert!(node.requests.is_sorted_by_key(|request| request.id));
+    expect_sent(&waves(&mut node, |_| OK), "** a");
+    assert_eq!(node.output(), "+OK\r\n".repeat(3));
+    send(&mut node, "EVAL x 1 b; EVAL y 1 b");
+    assert_eq!(
+        waves(&mut node, |_| OK),
+        "* b",
+        "only the first is known to leave"
+    );
+}
+
+#[cfg_attr(test, test)]
+fn a_script_is_not_sent_on_once_a_later_one_has_run() {
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "EVAL x 1 a; EVAL y 1 a");
+    let mut first = Some(LEFT);
+    expect_sent(&waves(&mut node, |_| first.take().unwrap_or(OK)), "aa");
+    assert!(node.output().starts_with("-NOTAPPLIED a later command"));
+}
+
+#[cfg_attr(test, test)]
+fn mget_is_a_transaction_if_a_key_changes_between_its_looks() {
+    let (mut node, mut other) = (session(PipelineOrder::Work), session(PipelineOrder::Work));
+    let mut store = FakeStore::new(node.view.routes.clone());
+    other.ask(&mut store, "MSET a 1 b 1");
+    for (value, expected) in [(1, "ba a"), (2, "ba * a")] {
+        send(&mut node, "MGET a b; GET c; INCRBY a 0");
+        let looks = node.take();
+        expect_sent(&shown(&looks), "abc");
+        for request in looks {
+            node.complete(&request, ClientOutcome::Done(store.answer(&request, 0)));
+            if value == 2 {
+                other.ask(&mut store, "MSET a 2 b 2");
+            }
+        }
+        let waves = waves(&mut node, |request| ClientOutcome::Done(store.answer(request, 0)));
+        let replies = format!("*2\r\n$1\r\n{value}\r\n$1\r\n{value}\r\n$-1\r\n:{value}\r\n");
+        expect_sent(&waves, expected);
+        assert_eq!(node.output(), replies);
+    }
+}
+
+#[test]
+fn a_pop_waits_at_each_slot_and_leaves_them_all() {
+    let is_leave = |request: &ClientRequest| matches!(request.body, ForwardBody::Read(Query::Leave { .. }));
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "BLPOP a b {a}2 0");
+    let waits = node.take();
+    assert_eq!(shown(&waits), "ba");
+    node.complete(&waits[0], OK);
+    // Too late: it has been left.
+    node.complete(&waits[1], OK);
+    let next = node.take();
+    assert!(shown(&next) == "a*" && is_leave(&next[0]), "{next:?}");
+    node.complete(&next[1], OK);
+    assert!(shown(&node.requests) == "b" && node.take().iter().all(is_leave));
+    assert_eq!(node.output(), "+OK\r\n");
+
+    let keys = String::from_iter((0..2000).map(|key| format!("{key} ")));
+    send(&mut node, &format!("BLPOP {keys}0; BLPOP a b 0"));
+    assert!(node.output().contains("at most 1024 slots"));
+    node.take();
+    node.session.hang_up();
+    node.send(b"");
+    assert!(shown(&node.requests) == "ba" && node.requests.iter().all(is_leave));
+}
+
+#[test]
+fn slots_are_crossed_from_version_10_on_and_never_in_cluster_mode() {
+    for command in [
+        "RENAME a b",
+        "MSETNX a 1 b 1",
+        "WATCH a b",
+        "BLPOP a b 0",
+        "EVAL x 2 a b",
+        "MULTI; GET a; GET b; EXEC",
+    ] {
+        for (version, mode, crosses) in [
+            (9, "proxy", false),
+            (10, "cluster", false),
+            (10, "proxy", true),
+            (10, "direct", true),
+        ] {
+            let mut node = session(PipelineOrder::Work);
+            node.view.cluster_version = version;
+            send(&mut node, &format!("QUORATE MODE {mode}; {command}"));
+            assert_eq!(
+                node.output().contains("-CROSSSLOT"),
+                !crosses,
+                "{command}, {mode}"
+            );
+            assert_eq!(node.requests.is_empty(), !crosses);
+            assert!(
+                node.requests
+                    .iter()
+                    .all(|request| request.mode == RouteMode::Proxy)
+            );
+        }
+    }
+}
+
+#[test]
+fn the_setting_makes_writes_over_slots_one_request() {
+    for (command, apart, atomic) in [
+        ("MSET a 1 b 1", "ab", "*"),
+        ("UNLINK a {a}2", "aa", "a"),
+        ("FLUSHDB", "??", "*"),
+    ] {
+        for (is_atomic, expected) in [(false, apart), (true, atomic)] {
+            let mut node = session(PipelineOrder::Work);
+            node.view.is_atomic = is_atomic;
+            send(&mut node, command);
+            assert_eq!(waves(&mut node, |_| OK), expected, "{command}");
+        }
+    }
+}
+
+#[test]
+fn no_two_commands_of_a_connection_draw_the_same_random_numbers() {
+    // The connection is never idle, and has more scripts than a chain has links.
+    for (line, count) in [("SPOP a", 100), ("EVAL x 1 a", 66_000)] {
+        let (mut node, mut seeds) = (session(PipelineOrder::Work), BTreeSet::new());
+        node.line(line);
+        for nth in 0..count {
+            node.wall_ms += u64::from(nth < 100);
+            node.line(line);
+            let request = node.requests.remove(0);
+            let ForwardBody::Write(Op::Run(run)) = &request.body else {
+                panic!("{request:?}")
+            };
+            assert!(seeds.insert(run.seed), "{line}, number {nth}");
+            node.complete(&request, OK);
+            node.output();
+        }
+    }
+}
+
+#[test]
+fn a_write_over_slots_invalidates_the_cache_of_its_own_client_with_the_reply() {
+    for options in ["", "NOLOOP"] {
+        let mut node = session(PipelineOrder::Work);
+        node.view.is_atomic = true;
+        let mut store = FakeStore::new(node.view.routes.clone());
+        node.ask(&mut store, "HELLO 3");
+        node.ask(&mut store, &format!("CLIENT TRACKING ON {options}"));
+        for (commands, expected) in [
+            ("MSET a 1 b 1", "ab"),
+            ("MULTI; INCR a; INCR b; EXEC", "ab"),
+            ("BLPOP a b 0", "ab"),
+            ("FLUSHDB", "_"),
+            ("EVAL_RO y 1 a", ""),
+            ("EVAL x 1 a", "_"),
+            // By now it is known to leave its slot.
+            ("EVAL x 1 a", "_"),
+            ("SUNION a b", ""),
+        ] {
+            node.ask(&mut store, "GET a");
+            send(&mut node, commands);
+            assert!(!node.output().contains("invalidate"), "{commands}");
+            waves(&mut node, |request| match request.body {
+                ForwardBody::Write(Op::Run(_)) => LEFT,
+                _ => OK,
+            });
+            let output = node.output();
+            let told = String::from_iter(output.lines().filter(|line| line.len() == 1));
+            assert!(output.starts_with("+OK"), "{commands}: {output}");
+            assert_eq!(told, if options.is_empty() { expected } else { "" }, "{commands}");
+        }
+    }
+}
+
+#[test]
+fn an_mget_that_is_too_long_for_a_transaction_goes_key_by_key_unless_the_cluster_is_atomic() {
+    for (is_atomic, expected) in [
+        (false, "*2\r\n$1\r\n1\r\n$1\r\n2\r\n"),
+        (true, "-ERR too long\r\n"),
+    ] {
+        let mut node = session(PipelineOrder::Work);
+        let mut store = FakeStore::new(node.view.routes.clone());
+        node.ask(&mut store, "MSET a 1 b 2");
+        node.view.is_atomic = is_atomic;
+        send(&mut node, "MGET a b");
+        waves(&mut node, |request| {
+            ClientOutcome::Done(match request.body {
+                ForwardBody::Read(Query::ValidateRead(_)) => Answer::Nil,
+                ForwardBody::Read(Query::CrossShard(_)) => {
+                    Answer::Reply(Reply::of(|reply| reply.error(b"ERR too long")))
+                }
+                _ => store.answer(request, 0),
+            })
+        });
+        assert_eq!(node.output(), expected);
+    }
+}
+
+/// Seed 445 of the profile `transactions`. Two reads of other slots had passed the script, and so the third was let go too.
+#[test]
+fn a_read_waits_for_the_script_of_its_slot_although_others_have_passed() {
+    let mut node = session(PipelineOrder::Slot);
+    send(&mut node, "EVAL x 1 a; GET b; GET c; GET a");
+    expect_sent(&waves(&mut node, |_| OK), "abc a");
+}
+
+/// Seed 726 of the profile `transactions`. The last push needs only the transaction, whose refusal counted for nothing.
+#[test]
+fn work_is_not_announced_behind_a_write_that_the_pipeline_has_refused() {
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "LPUSH a 1; MULTI; SET b 1; EXEC; LPUSH q b");
+    let mut first = Some(ClientOutcome::NotApplied(Refusal::Busy));
+    expect_sent(&waves(&mut node, |_| first.take().unwrap_or(OK)), "a");
+}

@@ -1,0 +1,76 @@
+//! Which commands a session offers to the store's fast path, and that their replies keep their places.
+
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, PlainSet, Query};
+use quorate_resp::client::ClientContext;
+use quorate_store::{ClientOutcome, FastPath, RequestId, Times};
+
+use crate::client_support::{Harness, view};
+
+/// Takes all that it can.
+#[derive(Default)]
+struct Open {
+    reads: usize,
+    writes: Vec<RequestId>,
+}
+
+impl FastPath for Open {
+    fn read(&mut self, _: Times, _: u64, _: u16, _: &Query) -> Option<Answer> {
+        self.reads += 1;
+        Some(Answer::Nil)
+    }
+
+    fn write(&mut self, _: Times, id: RequestId, _: u64, _: u16, op: &Op, _: u32) -> bool {
+        PlainSet::of(op).inspect(|_| self.writes.push(id)).is_some()
+    }
+}
+
+/// Sends `first` the ordinary way, and then the lines of `pipeline` at once.
+fn offer(first: &str, pipeline: &str) -> (Harness, Open) {
+    let (mut client, mut store) = (Harness::new(view(&[0]), 1), Open::default());
+    client.view.cluster_version = CLUSTER_VERSION_MAX;
+    for line in first.lines() {
+        client.line(line);
+    }
+    client.output();
+    client.session.receive(pipeline.as_bytes());
+    client.session.process(&mut ClientContext {
+        node: &client.view,
+        wall_ms: client.wall_ms,
+        requests: &mut client.requests,
+        node_commands: &mut client.node_commands,
+        fast_path: Some(&mut store),
+    });
+    (client, store)
+}
+
+#[test]
+fn replies_keep_their_order_and_a_push_follows_the_set() {
+    let (mut client, store) = offer("", "GET a\nSET b 1\nGET a\nLPUSH queue b\n");
+    assert_eq!((store.reads, client.take().len()), (2, 0));
+    assert_eq!(client.output(), "$-1\r\n");
+    client
+        .with(|session, context| session.complete(store.writes[0], ClientOutcome::Done(Answer::Ok), context));
+    assert_eq!(client.output(), "+OK\r\n$-1\r\n");
+    assert_eq!(client.take().len(), 1);
+}
+
+#[test]
+fn nothing_is_offered_that_would_overtake_or_needs_more_than_an_answer() {
+    for first in [
+        "INCR a",
+        "RENAME b c",
+        "INCR b\nLPUSH {a}queue b",
+        "MULTI",
+        "SELECT 1",
+        "HELLO 3\nCLIENT TRACKING ON",
+    ] {
+        let (_, store) = offer(first, "GET a\nSET a 1\n");
+        assert_eq!((store.reads, store.writes.len()), (0, 0), "{first}");
+    }
+}
+
+#[test]
+fn a_long_pipeline_of_reads_lets_other_clients_in() {
+    let (client, store) = offer("", &"GET a\n".repeat(1000));
+    assert!(client.session.paused() && (1..1000).contains(&store.reads));
+}

@@ -1,0 +1,235 @@
+//! What a batch has got from its shards, and what it still needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, Range};
+
+use bytes::Bytes;
+use quorate_proto::{Answer, LockSlots, LockedSlots, Outcome, RowRange, Session, SessionWrite, WatchedKey};
+
+use super::clocks::{ClockReading, Clocks};
+use super::rows;
+use crate::collections::Tree;
+use crate::layout::{self, DATABASES_SLOT};
+
+/// What a row takes in memory besides its bytes, about.
+const ROW_BYTES: usize = 96;
+
+/// What a transaction needs of a shard. Each holds the slot that it concerns.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Need {
+    /// Nothing but that.
+    Slot(u16),
+    /// All slots of the shards that have these.
+    Shards(Range<u16>),
+    /// A row.
+    Row(Bytes),
+    /// The first rows of a range.
+    Range(RowRange),
+    /// Whether a write whose answer belongs to this slot has run.
+    Session(u16, SessionWrite),
+    /// Whether a key has changed.
+    Watch(WatchedKey),
+}
+
+impl Need {
+    /// A key's row without its string.
+    pub(super) fn outline(row: Bytes) -> Self {
+        Self::Range(RowRange {
+            end: [&row[..], &[0]].concat().into(),
+            start: row,
+            is_descending: false,
+            limit: 2,
+            omits_strings: true,
+        })
+    }
+
+    /// The slot whose shard is to be asked.
+    #[must_use]
+    pub fn slot(&self) -> u16 {
+        match self {
+            Self::Slot(slot) | Self::Shards(Range { start: slot, .. }) | Self::Session(slot, _) => *slot,
+            Self::Row(row) | Self::Range(RowRange { start: row, .. }) => rows::slot_of(row),
+            Self::Watch(watch) if watch.database == 0 => layout::slot_of(&watch.key),
+            Self::Watch(_) => DATABASES_SLOT,
+        }
+    }
+
+    /// Adds it to a request. Returns about how many bytes that has grown by.
+    pub fn add_to(&self, hold: &mut LockSlots) -> usize {
+        let bytes = match self {
+            Self::Shards(_) => {
+                hold.is_whole = true;
+                return 0;
+            }
+            Self::Slot(_) => 0,
+            Self::Row(row) => {
+                hold.rows.push(row.clone());
+                row.len()
+            }
+            Self::Range(range) => {
+                hold.ranges.push(range.clone());
+                range.start.len() + range.end.len()
+            }
+            Self::Session(slot, write) => {
+                hold.sessions.push((*slot, *write));
+                0
+            }
+            Self::Watch(watch) => {
+                hold.watched.push(watch.clone());
+                watch.key.len()
+            }
+        };
+        hold.slots.push(self.slot());
+        ROW_BYTES + bytes
+    }
+}
+
+/// What was read under a batch's holds. None of it changes while they last.
+#[derive(Debug, Default)]
+pub struct Fetched {
+    slots: BTreeSet<u16>,
+    unsplittable_shards: Vec<Range<u16>>,
+    /// The rows that were asked for one by one.
+    pub(super) rows: BTreeMap<Bytes, Option<Bytes>>,
+    /// All rows of `ranges`. Keys are here without their strings.
+    pub(super) listed: BTreeMap<Bytes, Bytes>,
+    /// The ends by the starts. No two touch.
+    ranges: BTreeMap<Bytes, Bytes>,
+    sessions: BTreeMap<(u128, u64, u32), Option<Outcome>>,
+    pub(super) verdicts: BTreeMap<WatchedKey, u128>,
+    /// No collection of a held slot has a higher one.
+    pub(super) generation: u64,
+    pub(super) clocks: Clocks,
+    /// What the shards have answered that were asked for a view.
+    pub(super) views: Vec<Answer>,
+    bytes: usize,
+    page_bytes: usize,
+}
+
+impl Fetched {
+    /// Takes the answer to a request for these slots, or for all.
+    pub fn add(&mut self, slots: Option<&[u16]>, held: LockedSlots, clock: ClockReading) {
+        let span = held.span.slots();
+        let is_new = |slot: &u16| span.contains(slot) && !self.slots.contains(slot);
+        let has_new_slots = self.unsplittable_shard(span.start).is_none()
+            && slots.is_none_or(|slots| slots.iter().any(is_new));
+        self.clocks.read(&held, clock, has_new_slots);
+        match slots {
+            Some(slots) => self.slots.extend(slots.iter().filter(|slot| span.contains(slot))),
+            None => self.unsplittable_shards.push(span),
+        }
+        self.generation = self.generation.max(held.generation);
+        for (row, value) in held.rows {
+            self.note(&row, value.as_ref());
+            self.rows.insert(row, value);
+        }
+        for range in held.ranges {
+            for (row, value) in range.rows {
+                self.note(&row, Some(&value));
+                self.listed.insert(row, value);
+            }
+            self.cover(range.start, range.end);
+        }
+        for (write, outcome) in held.sessions {
+            self.sessions.insert(name_of(&write.session), outcome);
+        }
+        self.verdicts.extend(held.watched);
+        self.views.extend(held.view);
+    }
+
+    fn note(&mut self, row: &[u8], value: Option<&Bytes>) {
+        let bytes = ROW_BYTES + row.len() + value.map_or(0, Bytes::len);
+        self.bytes += bytes;
+        if rows::collection_of(row).is_some_and(|(prefix, _)| Tree::has_row(&row[prefix.len()..])) {
+            self.page_bytes += bytes;
+        }
+    }
+
+    fn cover(&mut self, start: Bytes, end: Bytes) {
+        if start >= end {
+            return;
+        }
+        let (start, end) = (self.known_before(&start).clone(), self.known_from(&end).clone());
+        while let Some((inner, _)) = self.ranges.range::<Bytes, _>(&start..&end).next() {
+            self.ranges.remove(&inner.clone());
+        }
+        self.ranges.insert(start, end);
+    }
+
+    /// The end of the range from `start` on of which all rows are known.
+    pub(super) fn known_from<'a>(&'a self, start: &'a Bytes) -> &'a Bytes {
+        let before = self.ranges.range::<Bytes, _>(..=start).next_back();
+        before.map_or(start, |(_, end)| end.max(start))
+    }
+
+    /// The start of the range up to `end` of which all rows are known.
+    pub(super) fn known_before<'a>(&'a self, end: &'a Bytes) -> &'a Bytes {
+        match self.ranges.range::<Bytes, _>(..end).next_back() {
+            Some((start, reached)) if reached >= end => start,
+            _ => end,
+        }
+    }
+
+    pub(super) fn standing(&self, write: &SessionWrite) -> Option<&Option<Outcome>> {
+        self.sessions.get(&name_of(&write.session))
+    }
+
+    /// The slots of the shard that has this one, if all are held.
+    pub(super) fn unsplittable_shard(&self, slot: u16) -> Option<&Range<u16>> {
+        self.unsplittable_shards.iter().find(|span| span.contains(&slot))
+    }
+
+    /// Whether something of a need is left. It is then reduced to that.
+    pub fn lacks(&self, need: &mut Need) -> bool {
+        match need {
+            Need::Slot(slot) => !self.slots.contains(slot) && self.unsplittable_shard(*slot).is_none(),
+            Need::Shards(slots) => {
+                while slots.start < slots.end
+                    && let Some(held) = self.unsplittable_shard(slots.start)
+                {
+                    slots.start = held.end;
+                }
+                slots.start < slots.end
+            }
+            Need::Row(row) => !self.rows.contains_key(row),
+            Need::Session(_, write) => self.standing(write).is_none(),
+            Need::Watch(watch) => !self.verdicts.contains_key(watch),
+            // Elements may be long, so one answer is enough for another pass.
+            Need::Range(range) if range.is_descending => *self.known_before(&range.end) == range.end,
+            Need::Range(range) if !range.omits_strings => *self.known_from(&range.start) == range.start,
+            // A list of keys goes on in the next shard.
+            Need::Range(range) => {
+                let reached = self.known_from(&range.start).clone();
+                let known = (Bound::Included(&range.start), Bound::Excluded(&reached));
+                let rows = self.listed.range::<Bytes, _>(known).take(range.limit as usize);
+                range.limit -= rows.count() as u32;
+                range.start = reached;
+                range.limit > 0 && range.start < range.end
+            }
+        }
+    }
+
+    /// An element that is known to be there.
+    pub(super) fn element(&self, row: &[u8]) -> Option<Bytes> {
+        self.rows
+            .get(row)
+            .map_or_else(|| self.listed.get(row), Option::as_ref)
+            .cloned()
+    }
+
+    /// The part of [`Self::bytes`] that the rows of trees take.
+    #[must_use]
+    pub fn page_bytes(&self) -> usize {
+        self.page_bytes
+    }
+
+    /// The memory that the rows take.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+fn name_of(session: &Session) -> (u128, u64, u32) {
+    (session.client, session.seq, session.position)
+}

@@ -1,0 +1,386 @@
+//! One request to the coordinator.
+
+use bytes::Bytes;
+use quorate_proto::{
+    Answer, CrossShard, Op, Outcome, PreparedAnswer, Publication, Reply, ReplyWriter, Run, RunIn, Session,
+    SessionRefusal, SessionWrite, SetCondition, SetExpiry, WatchedKey, Work,
+};
+use quorate_request::{SLOTS, Unsplittable};
+use quorate_storage::engine::EngineError;
+
+use super::fetched::Need;
+use super::rows::{FETCHED, without_space};
+use super::view::PartialView;
+use crate::collections::Generations;
+use crate::databases::{DATABASES, Databases};
+use crate::keys::Keys;
+use crate::layout::{DATABASES_SLOT, data_key, slot_of};
+use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
+use crate::sessions::fingerprint;
+use crate::txn::Txn;
+use crate::{apply_to, commands, home, integer};
+
+pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
+
+/// A request, ready to be run as often as it takes.
+#[derive(Debug)]
+pub struct Transaction {
+    work: Work,
+    /// Its writes in the client's session, each with the slot that has its answer (C10). None for a read.
+    writes: Vec<(u16, SessionWrite)>,
+    pub(super) omits_strings: bool,
+}
+
+/// What a transaction does besides changing rows.
+#[derive(Debug)]
+pub(super) struct Effects {
+    pub(super) outcome: Outcome,
+    pub(super) publications: Vec<Publication>,
+    pub(super) answers: Vec<PreparedAnswer>,
+}
+
+impl Effects {
+    /// What it publishes and replies.
+    pub(super) fn bytes(&self) -> usize {
+        let replied = if let Outcome::Done(answer) = &self.outcome {
+            answer.bytes()
+        } else {
+            0
+        };
+        self.publications.iter().map(Publication::bytes).sum::<usize>() + replied
+    }
+}
+
+impl From<Outcome> for Effects {
+    fn from(outcome: Outcome) -> Self {
+        Self {
+            outcome,
+            publications: Vec::new(),
+            answers: Vec::new(),
+        }
+    }
+}
+
+impl Transaction {
+    /// One that runs at most once if it has a session.
+    #[must_use]
+    pub fn new(work: Work, session: Option<Session>) -> Self {
+        let writes = session.into_iter().flat_map(|first| {
+            let positions = (0..).map(move |nth| first.position.wrapping_add(nth));
+            identities(&work)
+                .into_iter()
+                .zip(positions)
+                .map(move |((slot, fingerprint), position)| {
+                    let session = Session { position, ..first };
+                    (slot, SessionWrite { session, fingerprint })
+                })
+        });
+        let is_blind = |args: &Vec<Bytes>| {
+            let spec = args.first().and_then(|name| commands::find(name));
+            spec.is_some_and(|spec| spec.ignores_strings)
+        };
+        Self {
+            writes: writes.collect(),
+            omits_strings: match &work {
+                Work::Run { run, .. } => run.watched.is_empty() && run.commands.iter().all(is_blind),
+                Work::Each(_) | Work::Settle { .. } | Work::Moment { .. } => true,
+            },
+            work,
+        }
+    }
+
+    /// What was asked.
+    #[must_use]
+    pub fn work(&self) -> &Work {
+        &self.work
+    }
+
+    /// Its session, and its number in that.
+    #[must_use]
+    pub fn identity(&self) -> Option<(u128, u64)> {
+        self.writes
+            .first()
+            .map(|(_, write)| (write.session.client, write.session.seq))
+    }
+
+    /// Whether SCRIPT KILL concerns it.
+    #[must_use]
+    pub fn has_script(&self) -> bool {
+        matches!(&self.work, Work::Run { run, .. } if run.commands.iter().any(|args| ScriptCall::of(args).is_some()))
+    }
+
+    /// Whether a full store takes it (H1).
+    pub(super) fn frees_space(&self, wall_ms: u64) -> bool {
+        match &self.work {
+            Work::Run { run, .. } => self.writes.is_empty() || commands::frees_space(&run.commands, wall_ms),
+            Work::Each(pairs) => pairs.iter().all(|(_, value)| value.is_none()),
+            Work::Settle { .. } | Work::Moment { .. } => true,
+        }
+    }
+
+    /// The slot whose shard publishes something. What concerns a key must stay in order with that key's later changes.
+    pub(super) fn publisher_of(&self, publication: &Publication) -> u16 {
+        match (publication, &self.work) {
+            (Publication::KeyEvent { database: 0, key, .. }, _)
+            | (Publication::Read { key, .. }, Work::Run { database: 0, .. }) => slot_of(key),
+            (Publication::KeyEvent { .. } | Publication::Read { .. }, _) => DATABASES_SLOT,
+            (Publication::Message { .. } | Publication::Overdue(_), work) => home_slot(work),
+        }
+    }
+
+    /// What it is known to need before it has run.
+    #[must_use]
+    pub fn needs(&self) -> Vec<Need> {
+        let mut needs = Vec::from_iter(
+            self.writes
+                .iter()
+                .map(|(slot, write)| Need::Session(*slot, *write)),
+        );
+        let row_of = |database, key: &Bytes| match database {
+            0 if self.omits_strings => Need::outline(without_space(&data_key(FETCHED, key))),
+            0 => Need::Row(without_space(&data_key(FETCHED, key))),
+            _ => Need::Row(Bytes::from_static(&[home::TABLE])),
+        };
+        match &self.work {
+            Work::Run {
+                database,
+                watched_in,
+                run,
+            } => {
+                needs.extend(run.keys.iter().map(|key| row_of(*database, key)));
+                for watch in watches(*watched_in, run) {
+                    needs.extend([row_of(*watched_in, &watch.key), Need::Watch(watch)]);
+                }
+            }
+            Work::Each(pairs) => needs.extend(pairs.iter().map(|(key, _)| row_of(0, key))),
+            Work::Settle { .. } => {}
+            Work::Moment { databases, .. } => {
+                let own = databases
+                    .iter()
+                    .map(|database| Unsplittable::Database(*database).slot());
+                needs.push(Need::Shards(0..SLOTS));
+                needs.extend(own.map(|slot| Need::Shards(slot..slot + 1)));
+            }
+        }
+        needs
+    }
+
+    /// Runs it on `txn`, which is empty and lies on `earlier`, the changes of the batch so far.
+    pub(super) fn run(
+        &self,
+        (txn, earlier, view): (&mut Txn<'_>, &Txn<'_>, &PartialView<'_>),
+        setting: Setting<'_>,
+        runner: &mut dyn Runner,
+    ) -> Result<Result<Effects, &'static str>, EngineError> {
+        let (answer, publications) = match (&self.work, self.settled(view, 0)?) {
+            (Work::Each(pairs), _) => return self.write_each(txn, view, setting, pairs).map(Ok),
+            (Work::Settle { .. }, Some(Outcome::Session(SessionRefusal::NeverRuns))) => {
+                return Ok(Ok(Outcome::Done(Answer::NeverRuns).into()));
+            }
+            (_, Some(outcome)) => return Ok(Ok(outcome.into())),
+            (Work::Settle { .. }, None) => (Answer::NeverRuns, Vec::new()),
+            (Work::Moment { .. }, None) => {
+                let mut needs = self.needs();
+                needs.retain_mut(|need| view.fetched.lacks(need));
+                needs.into_iter().for_each(|need| view.note(need));
+                (all_views(&view.fetched.views), Vec::new())
+            }
+            (
+                Work::Run {
+                    database,
+                    watched_in,
+                    run,
+                },
+                None,
+            ) => {
+                // Behind a SELECT that has failed, the other commands would run in the wrong database.
+                let selected = run.commands.iter().filter_map(|args| selected_by(args));
+                for database in [*database, *watched_in].into_iter().chain(selected) {
+                    if database > 0 && !Databases::load(txn, setting.spaces.sessions)?.has(database) {
+                        return Ok(Err(crate::apart::REFUSAL));
+                    }
+                }
+                let verdicts = judge(earlier, view, setting, *watched_in, run)?;
+                let mut place = Place::cross_shard(*database, &view.clock);
+                match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
+                    Some((reply, publications)) => (Answer::Reply(reply), publications),
+                    None => return Ok(Err(TOO_MUCH)),
+                }
+            }
+        };
+        Ok(Ok(Effects {
+            publications,
+            answers: Vec::from_iter(self.record(0, &answer)),
+            outcome: Outcome::Done(answer),
+        }))
+    }
+
+    /// The effects with which it changes nothing and replies with an error, unless it has run before.
+    pub(super) fn refuse(&self, view: &PartialView<'_>, error: &str) -> Result<Effects, EngineError> {
+        if let Some(outcome) = self.settled(view, 0)? {
+            return Ok(outcome.into());
+        }
+        let answer = Answer::Reply(Reply::of(|reply| reply.error(error.as_bytes())));
+        Ok(Effects {
+            answers: Vec::from_iter(self.record(0, &answer)),
+            ..Outcome::Done(answer).into()
+        })
+    }
+
+    /// The outcome that one of its writes has had before.
+    fn settled(&self, view: &PartialView<'_>, nth: usize) -> Result<Option<Outcome>, EngineError> {
+        let Some((slot, write)) = self.writes.get(nth) else {
+            return Ok(None);
+        };
+        let standing = view.fetched.standing(write).cloned();
+        standing.ok_or_else(|| view.miss(Need::Session(*slot, *write)))
+    }
+
+    fn record(&self, nth: usize, answer: &Answer) -> Option<PreparedAnswer> {
+        let ((slot, write), answer) = (*self.writes.get(nth)?, answer.clone());
+        Some(PreparedAnswer { slot, write, answer })
+    }
+
+    /// Some of the keys may have been written one by one, by an earlier attempt.
+    fn write_each(
+        &self,
+        txn: &mut Txn<'_>,
+        view: &PartialView<'_>,
+        setting: Setting<'_>,
+        pairs: &[(Bytes, Option<Bytes>)],
+    ) -> Result<Effects, EngineError> {
+        let mut known = Vec::new();
+        for nth in 0..pairs.len() {
+            known.push(match self.settled(view, nth)? {
+                None => None,
+                Some(Outcome::Done(answer @ (Answer::Ok | Answer::Int(_)))) => Some(answer),
+                Some(refusal) => return Ok(refusal.into()),
+            });
+        }
+        let mut generations = Generations::new(FETCHED)
+            .with_new_forms(setting.cluster_version >= quorate_proto::Feature::LargeKeys.since());
+        let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
+        keys.key_events = setting.key_events;
+        keys.clock = Some(&view.clock);
+        keys.upkeep_left = scripts::effects::UPKEEP_BYTES_MAX;
+        let (mut answers, mut deleted) = (Vec::new(), None);
+        for (nth, (pair, known)) in pairs.iter().zip(known).enumerate() {
+            let answer = match known {
+                Some(answer) => answer,
+                None => apply_to(&mut keys, &op_of(pair))
+                    .inspect(|answer| answers.extend(self.record(nth, answer)))?,
+            };
+            if let Answer::Int(count) = answer {
+                *deleted.get_or_insert(0) += count;
+            }
+        }
+        *setting.counts.borrow_mut() += keys.counts;
+        Ok(Effects {
+            outcome: Outcome::Done(deleted.map_or(Answer::Ok, Answer::Int)),
+            publications: keys.publications,
+            answers,
+        })
+    }
+}
+
+/// An array of the shards' replies, or the first refusal.
+fn all_views(views: &[Answer]) -> Answer {
+    let mut all = ReplyWriter::default();
+    all.array(views.len());
+    for view in views {
+        match view {
+            Answer::Reply(reply) => all.reply(reply),
+            refusal => return refusal.clone(),
+        }
+    }
+    Answer::Reply(all.finish())
+}
+
+/// The database that a command selects.
+#[must_use]
+pub fn selected_by(args: &[Bytes]) -> Option<u8> {
+    match args {
+        [name, number] if name.eq_ignore_ascii_case(b"select") => u8::try_from(integer::parse(number)?)
+            .ok()
+            .filter(|database| *database < DATABASES),
+        _ => None,
+    }
+}
+
+fn watches(database: u8, run: &Run) -> impl Iterator<Item = WatchedKey> {
+    let watched = run.watched.iter().cloned();
+    watched.map(move |(key, mark)| WatchedKey { database, key, mark })
+}
+
+/// The verdicts of the shards, which know nothing of the batch's earlier transactions (V2).
+fn judge(
+    earlier: &Txn<'_>,
+    view: &PartialView<'_>,
+    setting: Setting<'_>,
+    database: u8,
+    run: &Run,
+) -> Result<Vec<(Bytes, u128)>, EngineError> {
+    let is_broken = crate::watches::are_written(earlier, setting.spaces, database, &run.watched)?;
+    let verdict = |watch: WatchedKey| match view.fetched.verdicts.get(&watch) {
+        _ if is_broken => Ok((watch.key, crate::watches::BROKEN)),
+        Some(verdict) => Ok((watch.key, *verdict)),
+        None => Err(view.miss(Need::Watch(watch))),
+    };
+    watches(database, run).map(verdict).collect()
+}
+
+fn op_of((key, value): &(Bytes, Option<Bytes>)) -> Op {
+    let key = key.clone();
+    match value.clone() {
+        None => Op::Delete { key },
+        Some(value) => Op::Set {
+            key,
+            value,
+            expiry: SetExpiry::Clear,
+            condition: SetCondition::Always,
+            get: false,
+        },
+    }
+}
+
+/// Slot and fingerprint of each of its writes: those that they have without the coordinator, so a repeat may go either way.
+fn identities(work: &Work) -> Vec<(u16, u64)> {
+    match work {
+        Work::Run { database, run, .. } => {
+            let op = match (*database, run.clone()) {
+                (0, run) => Op::Run(Box::new(run)),
+                (database, run) => Op::RunIn(Box::new(RunIn { database, run })),
+            };
+            vec![(home_slot(work), fingerprint(&op))]
+        }
+        Work::Each(pairs) => Vec::from_iter(
+            pairs
+                .iter()
+                .map(|pair| (slot_of(&pair.0), fingerprint(&op_of(pair)))),
+        ),
+        Work::Settle { slot, fingerprint } => vec![(*slot, *fingerprint)],
+        Work::Moment { .. } => Vec::new(),
+    }
+}
+
+/// The slot that has its answer.
+#[must_use]
+pub fn home_slot(work: &Work) -> u16 {
+    match work {
+        Work::Run { database: 1.., .. } => DATABASES_SLOT,
+        Work::Settle { slot, .. } => *slot,
+        _ => work.keys().next().map_or(DATABASES_SLOT, |key| slot_of(key)),
+    }
+}
+
+/// The question whether commands have run.
+#[must_use]
+pub fn question_about(across: &CrossShard) -> Option<Op> {
+    let [(slot, fingerprint)] = identities(&across.work)[..] else {
+        return None;
+    };
+    Some(Op::CrossShard(Box::new(CrossShard {
+        stream: across.stream,
+        work: Work::Settle { slot, fingerprint },
+    })))
+}

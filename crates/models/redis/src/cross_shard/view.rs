@@ -1,0 +1,317 @@
+//! The fetched rows as commands read them. What is missing is noted.
+//!
+//! A missing key is guessed, so that one pass finds many misses: whatever a key holds, the database is one that commands could
+//! have left. That is not true of the elements of a collection, so their reads [fail](super::misses), as does a range where it is
+//! not known.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use quorate_proto::RowRange;
+use quorate_request::SLOTS;
+use quorate_storage::engine::{EngineError, Pairs, View};
+
+use super::clocks::TransactionClock;
+use super::fetched::{Fetched, Need};
+use super::misses::{missed, missed_element};
+use super::rows::{FETCHED, FLUSHED, collection_of, space_of, with_space, without_space};
+use super::speculation::Speculation;
+use crate::collections::Tree;
+use crate::key_stats::Question;
+use crate::times::EntryTime;
+use crate::{home, layout};
+
+/// A range that is missed is asked for with so many rows, and so many more for each that the pass has read there.
+const AHEAD_ROWS: u32 = 32;
+const AHEAD_FACTOR: u32 = 4;
+const AHEAD_ROWS_MAX: u32 = 1 << 16;
+
+/// The way down a tree takes a pass for each page, and these are no small steps.
+const DESCENT_PASSES: u32 = 6;
+
+/// A pass goes on behind no further miss once the rows that it has missed have such long names together.
+const MISSED_BYTES_MAX: usize = 4 << 20;
+
+/// A collection with the first byte of a name, which tells its parts apart, and whether it is read backwards.
+pub(super) type Region = (Bytes, bool);
+
+/// The last range that was read in a region, and the rows of all that were.
+type Reads = (RowRange, Rc<Cell<u32>>);
+
+pub(super) struct PartialView<'a> {
+    pub(super) fetched: &'a Fetched,
+    pub(super) clock: TransactionClock<'a>,
+    /// The last generation that was given out.
+    generation: u64,
+    has_missed: &'a AtomicBool,
+    /// Whether the transaction that runs looks at no string.
+    pub(super) omits_strings: Cell<bool>,
+    /// If it is set, keys are guessed by it and not to be absent.
+    pub(super) speculation: RefCell<Option<Speculation>>,
+    /// Whether all stores know a [`Question`].
+    pub(super) may_ask_counts: bool,
+    needs: RefCell<Vec<Need>>,
+    missed_bytes: Cell<usize>,
+    /// The elements among `needs`. Each change of a tree misses the same upper pages.
+    missed_elements: RefCell<BTreeSet<Bytes>>,
+    /// The regions of the ranges of elements among `needs`. Further ranges there would mostly fetch the same rows again.
+    missed_regions: RefCell<BTreeSet<Region>>,
+    reads: RefCell<BTreeMap<Region, Reads>>,
+}
+
+impl<'a> PartialView<'a> {
+    pub(super) fn new(fetched: &'a Fetched, given: u64, has_missed: &'a AtomicBool) -> Self {
+        Self {
+            fetched,
+            clock: TransactionClock::new(&fetched.clocks),
+            generation: given.max(fetched.generation),
+            has_missed,
+            omits_strings: Cell::default(),
+            speculation: RefCell::default(),
+            may_ask_counts: false,
+            needs: RefCell::default(),
+            missed_bytes: Cell::default(),
+            missed_elements: RefCell::default(),
+            missed_regions: RefCell::default(),
+            reads: RefCell::default(),
+        }
+    }
+
+    pub(super) fn note(&self, need: Need) {
+        self.has_missed.store(true, Ordering::Relaxed);
+        self.needs.borrow_mut().push(need);
+    }
+
+    /// Notes a need without which the transaction cannot go on.
+    pub(super) fn miss(&self, need: Need) -> EngineError {
+        self.note(need);
+        missed()
+    }
+
+    /// Counts a missed row, and returns whether the pass may go on behind it.
+    fn affords_miss(&self, row: &[u8]) -> bool {
+        self.missed_bytes.set(self.missed_bytes.get() + row.len());
+        self.missed_bytes.get() <= MISSED_BYTES_MAX
+    }
+
+    fn miss_element(&self, row: &Bytes) -> EngineError {
+        if self.missed_elements.borrow_mut().insert(row.clone()) {
+            self.note(Need::Row(row.clone()));
+        }
+        if self.affords_miss(row) {
+            missed_element()
+        } else {
+            missed()
+        }
+    }
+
+    fn miss_range(&self, region: &Region, range: RowRange) -> EngineError {
+        if collection_of(&range.start).is_none() {
+            return self.miss(Need::Range(range));
+        }
+        let goes_on = self.affords_miss(&range.start);
+        if self.missed_regions.borrow_mut().insert(region.clone()) {
+            self.note(Need::Range(range));
+        }
+        if goes_on { missed_element() } else { missed() }
+    }
+
+    /// Asks for the elements on both sides of the first one that was missed, for a transaction that walks a collection in small steps.
+    pub(super) fn read_around(&self, doublings: u32) {
+        let first = self.needs.borrow().iter().find_map(|need| match need {
+            Need::Row(row) | Need::Range(RowRange { start: row, .. }) => {
+                collection_of(row).map(|_| row.clone())
+            }
+            _ => None,
+        });
+        let row = first.unwrap_or_default();
+        let Some((prefix, generation)) = collection_of(&row) else {
+            return;
+        };
+        let is_page = Tree::has_row(&row[prefix.len()..]);
+        let Some(doublings) = doublings.checked_sub(if is_page { DESCENT_PASSES } else { 0 }) else {
+            return;
+        };
+        let behind = [
+            &prefix[..prefix.len() - size_of::<u64>()],
+            &(generation + 1).to_be_bytes(),
+        ]
+        .concat();
+        let sides = [
+            (row.slice_ref(prefix), row.clone(), true),
+            (row.clone(), behind.into(), false),
+        ];
+        for (start, end, is_descending) in sides.into_iter().filter(|(start, end, _)| start < end) {
+            self.note(Need::Range(RowRange {
+                start,
+                end,
+                is_descending,
+                limit: (AHEAD_ROWS << doublings.min(16)).min(AHEAD_ROWS_MAX),
+                omits_strings: false,
+            }));
+        }
+    }
+
+    pub(super) fn has_missed(&self) -> bool {
+        self.has_missed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_needs(&self) -> bool {
+        !self.needs.borrow().is_empty()
+    }
+
+    pub(super) fn take_needs(&self) -> Vec<Need> {
+        self.missed_elements.take();
+        self.missed_regions.take();
+        self.needs.take()
+    }
+
+    /// The ranges of elements that were read, each with the number of rows as its limit.
+    pub(super) fn take_reads(&self) -> impl Iterator<Item = (Region, RowRange)> + use<> {
+        let reads = self.reads.take().into_iter();
+        reads
+            .map(|(region, (range, rows))| {
+                (
+                    region,
+                    RowRange {
+                        limit: rows.get(),
+                        ..range
+                    },
+                )
+            })
+            .filter(|(_, range)| !range.omits_strings)
+    }
+
+    /// Whether it is an element of a collection that this batch has spread, so that no shard has it.
+    fn is_new(&self, row: &[u8]) -> bool {
+        collection_of(row).is_some_and(|(_, generation)| generation > self.fetched.generation)
+    }
+
+    /// For a row that is no element.
+    fn guess(&self, row: Bytes) -> Result<Option<Bytes>, EngineError> {
+        let guess = match self.speculation.borrow_mut().as_mut() {
+            Some(speculation) => speculation.guess(&row).map(Some),
+            None => [layout::DATA, home::KEY].contains(&row[0]).then_some(None),
+        };
+        let guess = guess.filter(|_| self.affords_miss(&row));
+        let is_outline = row[0] == layout::DATA && self.omits_strings.get();
+        self.note(if is_outline {
+            Need::outline(row)
+        } else {
+            Need::Row(row)
+        });
+        guess.ok_or_else(missed)
+    }
+
+    /// Puts a [`Question`] to the shards of its database, and adds their answers up.
+    fn count(&self, row: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if !self.may_ask_counts {
+            return Ok(None);
+        }
+        let (mut slot, mut sum, mut miss) = (0, Some(0), None);
+        while slot < SLOTS {
+            let asked = Question::for_slot(row, slot, self.clock.of(slot).map(EntryTime::read));
+            slot = match self.fetched.unsplittable_shard(slot) {
+                _ if row[0] == home::COUNT => SLOTS,
+                Some(slots) => slots.end,
+                None => return Err(self.miss(Need::Shards(slot..SLOTS))),
+            };
+            match self.fetched.rows.get(&asked) {
+                Some(value) => sum = sum.and_then(|sum| Some(sum + Question::number_in(value.as_ref()?)?)),
+                None => miss = Some(self.miss(Need::Row(asked))),
+            }
+        }
+        miss.map_or(Ok(sum.map(Question::value_of)), Err)
+    }
+
+    fn range(&self, start: &[u8], end: &[u8], is_descending: bool) -> Pairs<'_> {
+        let is_flushed = space_of(start) != FETCHED;
+        let end = match space_of(end) {
+            FETCHED => without_space(end),
+            _ => [&start[..1], &SLOTS.to_be_bytes()].concat().into(),
+        };
+        let start = without_space(start);
+        if is_flushed || start >= end || self.is_new(&start) {
+            return Box::new(iter::empty());
+        }
+        let collection = collection_of(&start).map(|(prefix, _)| prefix);
+        let region = start.slice(..start.len().min(collection.map_or(0, <[u8]>::len) + 1));
+        let region = (region, is_descending);
+        let mut rest = RowRange {
+            omits_strings: collection.is_none(),
+            start: start.clone(),
+            end: end.clone(),
+            is_descending,
+            limit: AHEAD_ROWS,
+        };
+        let count = self.note_read(region.clone(), &rest);
+        let known: Box<dyn Iterator<Item = (&Bytes, &Bytes)>> = if is_descending {
+            rest.end = self.fetched.known_before(&end).max(&start).clone();
+            Box::new(self.fetched.listed.range(rest.end.clone()..end).rev())
+        } else {
+            rest.start = self.fetched.known_from(&start).min(&end).clone();
+            Box::new(self.fetched.listed.range(start..rest.start.clone()))
+        };
+        let rest = (rest.start < rest.end).then_some(rest);
+        let counted = Rc::clone(&count);
+        let known = known.map(move |(row, value)| {
+            counted.set(counted.get().saturating_add(1));
+            Ok((with_space(row), value.clone()))
+        });
+        Box::new(known.chain(rest.into_iter().map(move |mut rest| {
+            rest.limit += count.get().saturating_mul(AHEAD_FACTOR).min(AHEAD_ROWS_MAX);
+            Err(self.miss_range(&region, rest))
+        })))
+    }
+
+    /// Returns the count of the region's rows.
+    fn note_read(&self, region: Region, range: &RowRange) -> Rc<Cell<u32>> {
+        let mut reads = self.reads.borrow_mut();
+        let count = reads
+            .get(&region)
+            .map_or_else(Rc::default, |(_, count)| Rc::clone(count));
+        reads.insert(region, (range.clone(), Rc::clone(&count)));
+        count
+    }
+}
+
+impl View for PartialView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if key[0] == layout::GENERATIONS {
+            return Ok(Some(Bytes::copy_from_slice(&self.generation.to_le_bytes())));
+        }
+        let row = without_space(key);
+        if key[0] == FLUSHED || space_of(key) != FETCHED || self.is_new(&row) {
+            return Ok(None);
+        }
+        if Question::of(&row).is_some() {
+            return self.count(&row);
+        }
+        if let Some(value) = self.fetched.rows.get(&row) {
+            if let (Some(speculation), Some(value)) = (self.speculation.borrow_mut().as_mut(), value) {
+                speculation.found(&row, value);
+            }
+            return Ok(value.clone());
+        }
+        let is_element = collection_of(&row).is_some();
+        if (is_element || self.omits_strings.get()) && *self.fetched.known_from(&row) != row {
+            return Ok(self.fetched.listed.get(&row).cloned());
+        }
+        if is_element {
+            return Err(self.miss_element(&row));
+        }
+        self.guess(row)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.range(start, end, false)
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.range(start, end, true)
+    }
+}

@@ -1,0 +1,230 @@
+//! The connections that a worker has for itself.
+
+use std::collections::BTreeMap;
+
+use mio::event::Event;
+use mio::{Registry, Token};
+use quorate_proto::PeerMessage;
+use quorate_storage::StoreId;
+
+use crate::PeerStats;
+use crate::close::Close;
+use crate::connection::{Connection, PAUSE_US_MIN, PENDING_BYTES_MAX, READ_BYTES_MAX};
+use crate::inbox::ReadEnd;
+
+/// A further connection beside the Raft channel to a store, on its way to the thread that drives it.
+///
+/// Two nodes have one for each worker but the first, by the node that has more. They begin with the channel, and the
+/// caller [ends the channel](crate::Peers::sever) if one of them breaks. Messages on different ones keep no order.
+pub struct WorkerLink {
+    pub(crate) store: StoreId,
+    pub(crate) number: usize,
+    pub(crate) frame_bytes_max: usize,
+    pub(crate) connection: Box<Connection>,
+}
+
+impl WorkerLink {
+    /// Counted from 1, and the same on both sides.
+    #[must_use]
+    pub fn number(&self) -> usize {
+        self.number
+    }
+
+    fn tell(&self, link: u64, what: Result<PeerMessage, String>) -> WorkerLinkEvent {
+        WorkerLinkEvent {
+            store: self.store,
+            link,
+            number: self.number,
+            what,
+        }
+    }
+
+    /// Reads until the socket is empty, or has had its share.
+    fn read(&mut self, link: u64, is_ending: bool, around: &mut Around) -> Result<(), Close> {
+        let (store, number, mut total) = (self.store, self.number, 0);
+        loop {
+            let end = self.connection.read(self.frame_bytes_max, &mut around.stats)?;
+            // Also without new bytes: some may have come with the handshake.
+            self.connection
+                .take_messages(self.frame_bytes_max, &mut around.stats, |message| {
+                    around.events.push(WorkerLinkEvent {
+                        store,
+                        link,
+                        number,
+                        what: Ok(message),
+                    });
+                })?;
+            match end {
+                ReadEnd::WouldBlock => return Ok(()),
+                ReadEnd::Eof => return Err(Close::Eof),
+                ReadEnd::Full(bytes) | ReadEnd::Short(bytes) => total += bytes,
+            }
+            self.connection.heard_us = around.now_us;
+            if matches!(end, ReadEnd::Short(_)) && !is_ending {
+                return Ok(());
+            }
+            if total >= READ_BYTES_MAX {
+                return Ok(self.connection.report_again(&around.registry)?);
+            }
+        }
+    }
+
+    fn write(&mut self, around: &mut Around) -> Result<(), Close> {
+        if self.connection.overflowed {
+            return Err(Close::Overflow(PENDING_BYTES_MAX));
+        }
+        Ok(self
+            .connection
+            .write(&around.registry, around.now_us, &mut around.stats)?)
+    }
+
+    fn work(&mut self, link: u64, event: &Event, around: &mut Around) -> Result<(), Close> {
+        self.read(link, event.is_read_closed() || event.is_error(), around)?;
+        if event.is_writable() {
+            self.connection.unblock()?;
+            self.write(around)?;
+        }
+        Ok(())
+    }
+}
+
+/// What has happened on a worker link.
+#[derive(Clone, PartialEq, Debug)]
+pub struct WorkerLinkEvent {
+    /// The peer.
+    pub store: StoreId,
+    /// As in [`WorkerLinks::adopt`].
+    pub link: u64,
+    /// See [`WorkerLink::number`].
+    pub number: usize,
+    /// A message, or why the worker link has broken.
+    pub what: Result<PeerMessage, String>,
+}
+
+/// The worker links that one thread drives, as another drives [`Peers`](crate::Peers).
+pub struct WorkerLinks {
+    /// By store and number, each with its link.
+    all: BTreeMap<(StoreId, usize), (u64, WorkerLink)>,
+    /// Tokens are not reused, so a late event finds nothing.
+    next_token: usize,
+    timer_us: u64,
+    around: Around,
+}
+
+/// What all worker links of a thread work with.
+struct Around {
+    registry: Registry,
+    now_us: u64,
+    stats: PeerStats,
+    events: Vec<WorkerLinkEvent>,
+}
+
+impl Around {
+    /// Reports a failure. Returns whether the worker link stays.
+    fn survives(&mut self, link: u64, worker_link: &WorkerLink, result: Result<(), Close>) -> bool {
+        let Err(reason) = result else { return true };
+        self.events.push(worker_link.tell(link, Err(reason.to_string())));
+        false
+    }
+}
+
+impl WorkerLinks {
+    /// It uses the tokens from this one on.
+    #[must_use]
+    pub fn new(registry: Registry, first_token: usize) -> Self {
+        Self {
+            all: BTreeMap::new(),
+            next_token: first_token,
+            timer_us: 0,
+            around: Around {
+                registry,
+                now_us: 0,
+                stats: PeerStats::default(),
+                events: Vec::new(),
+            },
+        }
+    }
+
+    /// Takes a worker link, in place of an earlier one. `link` is the caller's number for the channel that it has begun with.
+    pub fn adopt(&mut self, mut worker_link: WorkerLink, link: u64, now_us: u64) {
+        let (place, token) = ((worker_link.store, worker_link.number), Token(self.next_token));
+        self.next_token += 1;
+        self.all.remove(&place);
+        let result = worker_link
+            .connection
+            .register(&self.around.registry, token, now_us);
+        if self
+            .around
+            .survives(link, &worker_link, result.map_err(Close::from))
+        {
+            self.all.insert(place, (link, worker_link));
+        }
+    }
+
+    /// Handles a readiness event.
+    pub fn on_event(&mut self, event: &Event, now_us: u64) {
+        let around = &mut self.around;
+        around.now_us = now_us;
+        self.all.retain(|_, (link, worker_link)| {
+            if worker_link.connection.token != event.token() {
+                return true;
+            }
+            let result = worker_link.work(*link, event, around);
+            around.survives(*link, worker_link, result)
+        });
+    }
+
+    /// Sends pings, and closes the worker links that are silent or whose link is not the `current` one of their store.
+    pub fn on_timer(&mut self, now_us: u64, current: impl Fn(StoreId) -> Option<u64>) {
+        let was_paused = now_us.saturating_sub(std::mem::replace(&mut self.timer_us, now_us)) >= PAUSE_US_MIN;
+        let around = &mut self.around;
+        around.now_us = now_us;
+        self.all
+            .retain(|(store, _), (link, _)| current(*store) == Some(*link));
+        self.all.retain(|_, (link, worker_link)| {
+            let result = worker_link
+                .connection
+                .keep_alive(now_us, was_paused)
+                .and_then(|()| worker_link.write(around));
+            around.survives(*link, worker_link, result)
+        });
+    }
+
+    /// Sends messages on the worker links with this number, with one write for each. Without a worker link they are lost.
+    pub fn send(&mut self, number: usize, messages: impl Iterator<Item = (StoreId, PeerMessage)>) {
+        for (to, message) in messages {
+            if let Some((_, worker_link)) = self.all.get_mut(&(to, number))
+                && !worker_link.connection.overflowed
+            {
+                if let Err(too_long) = worker_link.connection.push(worker_link.frame_bytes_max, &message) {
+                    tracing::error!(%to, bytes = too_long.0, "message too long for a frame, dropped");
+                }
+                worker_link.connection.overflowed = worker_link.connection.pending() > PENDING_BYTES_MAX;
+            }
+        }
+        self.all.retain(|_, (link, worker_link)| {
+            let result = worker_link.write(&mut self.around);
+            self.around.survives(*link, worker_link, result)
+        });
+    }
+
+    /// What has happened, in order. The caller takes it out.
+    #[inline]
+    pub fn events(&mut self) -> &mut Vec<WorkerLinkEvent> {
+        &mut self.around.events
+    }
+
+    /// Bytes read and written since the start.
+    #[must_use]
+    pub fn bytes(&self) -> (u64, u64) {
+        (self.around.stats.bytes_in, self.around.stats.bytes_out)
+    }
+
+    /// Frees the buffers that are empty.
+    pub fn free_buffers(&mut self) {
+        self.all
+            .values_mut()
+            .for_each(|(_, worker_link)| worker_link.connection.free_buffers());
+        self.around.events.shrink_to_fit();
+    }
+}

@@ -1,0 +1,47 @@
+//! A worker's own connections to the other nodes (K3).
+
+use quorate_store::Input;
+use quorate_transport::WorkerLinkEvent;
+
+use super::Reactor;
+use crate::run::RunError;
+
+impl Reactor {
+    #[inline]
+    pub(super) fn take_worker_link_events(&mut self) -> Result<(), RunError> {
+        if self.worker_links.events().is_empty() {
+            return Ok(());
+        }
+        let mut events = std::mem::take(self.worker_links.events());
+        for WorkerLinkEvent {
+            store,
+            link,
+            number,
+            what,
+        } in events.drain(..)
+        {
+            match what {
+                Ok(message) => self.store.handle(
+                    self.times,
+                    Input::WorkerLink {
+                        from: store,
+                        link,
+                        number,
+                        message,
+                    },
+                )?,
+                // Messages may be lost, and stores learn of that only as the end of the whole connection.
+                Err(reason) => self.on_worker(0, move |first| {
+                    if let Some(links) = &mut first.links
+                        && first.store.link(store) == Some(link)
+                    {
+                        links.sever(store, reason);
+                    }
+                    Ok(())
+                })?,
+            }
+        }
+        *self.worker_links.events() = events;
+        Ok(())
+    }
+}
