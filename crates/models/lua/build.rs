@@ -4,7 +4,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// A file, a text that occurs once in it, and what takes its place.
+/// The patches: a file, a text that occurs exactly once in it, and its replacement.
 const PATCHES: &[(&str, &str, &str)] = &[
     // Lua interns every string and hashes at most 32 of its bytes, so similar ones take quadratic time. Redis hashes all
     // bytes too, which gives `pairs` the same order.
@@ -62,11 +62,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         fs::write(patched.join(file), text.replace(old, new))?;
     }
     files.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
-    // The same sources give the same binary.
+    // Sorted, so that the build is reproducible.
     files.sort();
     let mut build = cc::Build::new();
     if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() {
-        // Scripts have a time limit in tests too.
+        // Optimize even in debug builds, since scripts have a time limit in tests too.
         build.opt_level(2).define("LUA_USE_APICHECK", None);
     }
     build

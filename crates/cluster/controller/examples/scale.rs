@@ -1,10 +1,10 @@
-//! What the controller's machine costs in a large cluster: 100 stores, and as many shards as there are slots.
+//! Benchmarks the controller's state machine in a large cluster: 100 stores, and one shard per slot.
 //!
 //! ```text
 //! cargo run --release -p quorate-controller --example scale
 //! ```
 //!
-//! One thread, no log and no network: what a leader of the controller does with commands and heartbeats.
+//! Measures how a leader handles commands and heartbeats, on one thread, without a log or a network.
 
 use std::time::Instant;
 

@@ -1,20 +1,20 @@
-//! Shares shards out over groups. A pure function, so every replica computes the same.
+//! Distributes shards evenly over groups of stores, with as few moves as possible. A pure function, so every replica
+//! computes the same result.
 
 use std::collections::BTreeMap;
 
 use quorate_proto::GroupId;
 use quorate_storage::ShardId;
 
-/// Returns the shards that change their group, with the new one, in ascending order. Afterwards every shard has a group
-/// that exists, and no group has two shards more than another. No other way to get there moves fewer shards. Without
-/// groups nothing moves.
+/// Returns the shards that change their group, each with its new group, in ascending order. Afterwards every shard
+/// belongs to an existing group, and the groups' shard counts differ by at most one. Without groups nothing moves.
 ///
-/// `owners` has the group of each shard now; one that is not in `groups` counts as none. If the shares cannot be equal,
-/// the groups that hold most now get the larger ones, and of equal groups the one with the lower id. A group gives its
-/// highest shards away.
+/// `owners` has the current group of each shard; a group that is not in `groups` counts as none. If the shares cannot
+/// be equal, the groups that currently hold the most get the larger ones, with ties going to the lower id. A group
+/// gives away its highest shards.
 ///
-/// Why the number is the least: a shard without a group must get one, and a group must give away what is above its
-/// share.
+/// The number of moves is minimal, because only unavoidable ones are made: a shard without a group must get one, and a
+/// group must give away what exceeds its share.
 #[must_use]
 pub fn balance(groups: &[GroupId], owners: &BTreeMap<ShardId, Option<GroupId>>) -> Vec<(ShardId, GroupId)> {
     let mut held: BTreeMap<GroupId, Vec<ShardId>> = groups.iter().map(|group| (*group, Vec::new())).collect();
@@ -109,8 +109,8 @@ mod tests {
         assert_eq!(moves(&[1, 2, 3], &[(4, 2), (5, 2)]), [(5, 1)]);
     }
 
-    /// Every way that up to 7 shards can lie over up to 4 groups, of which some have gone: balanced, and with the
-    /// fewest moves, which is counted here by trying all assignments.
+    /// Checks every assignment of up to 6 shards to up to 4 groups, some of which have left. The result must be
+    /// balanced, and have as few moves as a brute-force search finds.
     #[test]
     fn no_assignment_that_is_balanced_moves_fewer() {
         for shards in 0..=6u32 {

@@ -1,15 +1,16 @@
-//! All configs that the cluster has had.
+//! The history of configs. A config is a numbered version of the desired placement: the stores of each group, and the
+//! group of each shard.
 
 use quorate_proto::{Config, Delta, GroupId};
 
-/// The newest config, and how it came about.
+/// The newest config, and the deltas that led to it.
 ///
-/// Invariant: applied one after the other, the deltas turn the first config into the newest.
+/// Invariant: applying the deltas in order to the first config yields the newest.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct History {
     /// Config 0.
     first: Config,
-    /// What config `n + 1` changed of config `n`.
+    /// Element `n` turns config `n` into config `n + 1`.
     deltas: Vec<Delta>,
     newest: Config,
 }
@@ -32,8 +33,8 @@ impl History {
         &self.newest
     }
 
-    /// The config with this number; the newest for -1 and for a number that is too high. Older ones are computed from
-    /// the first, so they take a step for each config in between.
+    /// The config with this number, or the newest for -1 or a number that is too high. Older configs are recomputed
+    /// from the first, in time proportional to their number.
     #[must_use]
     pub fn query(&self, num: i64) -> Config {
         match usize::try_from(num) {
@@ -46,7 +47,7 @@ impl History {
         }
     }
 
-    /// What the configs changed, from config 1 on.
+    /// The changes made by each config, from config 1 on.
     #[must_use]
     pub fn deltas(&self) -> &[Delta] {
         &self.deltas

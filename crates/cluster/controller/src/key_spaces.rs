@@ -1,7 +1,8 @@
-//! Makes the key spaces that a cluster does not begin with (docs/adr/0019).
+//! Creates on-demand key spaces, such as `raw` and `txn`, which a new cluster does not have (docs/adr/0019).
 //!
-//! A key space begins with one shard. One entry fixes its id and its replicas, and puts it into the config. Its stores are
-//! told with each heartbeat, until the shard has reported. From then on it is a shard like any other.
+//! A key space starts as a single shard. One log entry fixes that shard's id and replicas, and adds it to the config.
+//! Its stores are told to create it after each heartbeat, until the shard has reported. From then on it is a shard like
+//! any other.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,9 @@ use crate::rows;
 use crate::state::Controller;
 
 impl Controller {
-    /// The stores for the first shard of a key space: in the group with the fewest shards in which a majority of them is up.
-    /// `None` if there is no such group, or this leader cannot rule out that the key space exists.
+    /// Chooses the stores for the first shard of a key space, from the group with the fewest shards in which a majority
+    /// of the chosen stores is up. `None` if there is no such group, or if this leader cannot rule out that the key
+    /// space exists.
     pub(crate) fn stores_for(&self, leadership: Leadership, space: OnDemand) -> Option<Vec<StoreId>> {
         let overview = self.heard_in(leadership)?;
         if !overview.is_warm(leadership.now_us) || overview.map.has_part_of(space) {
@@ -53,7 +55,7 @@ impl Controller {
         choices.min().map(|(_, chosen)| chosen)
     }
 
-    /// Makes a key space on these stores, unless it exists.
+    /// Creates a key space on these stores, unless it exists.
     pub(crate) fn make_key_space(
         &mut self,
         space: OnDemand,
@@ -80,7 +82,8 @@ impl Controller {
         Ok(Answer::Ok)
     }
 
-    /// Records a key space that has shards already. So no store is told to create one.
+    /// Records a key space that already has shards. The member list is left empty, so that no store is told to create
+    /// one.
     pub(crate) fn record_key_space(&mut self, first: &FirstRegion, rows: &mut RowChanges) -> Answer {
         if !self.key_spaces.contains_key(&first.space) {
             let group = first.members.first().and_then(|(_, store)| self.group_of(*store));
@@ -138,7 +141,7 @@ impl Controller {
         unknown.filter_map(record).collect()
     }
 
-    /// First shards of which a store may still have to create its replica.
+    /// The first shards of new key spaces for which `store` may still have to create its replica.
     pub(crate) fn first_regions_on(&self, overview: &Overview, store: StoreId) -> Vec<FirstRegion> {
         let is_due = |first: &&FirstRegion| {
             first.members.iter().any(|(_, on)| *on == store)

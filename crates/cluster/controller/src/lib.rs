@@ -1,21 +1,25 @@
-//! The controller: the replicated state machine of shard 0, which knows what the cluster consists of.
+//! The controller: Quorate's counterpart of TiKV's Placement Driver. It tracks the cluster's stores and shards,
+//! allocates ids and timestamps, and schedules replicas and leaders.
 //!
-//! [`Controller`] implements [`StateMachine`](quorate_store::rsm::StateMachine): `quorate-store` drives it with the
-//! commands of shard 0's log and keeps its rows. Nothing here does I/O or reads a clock.
+//! The controller is not a separate service, but the replicated state machine of shard 0. [`Controller`] implements
+//! [`StateMachine`](quorate_store::rsm::StateMachine); `quorate-store` feeds it the commands of that shard's log and
+//! stores its rows. Nothing here does I/O or reads a clock.
 //!
-//! Some of its state is replicated, because it must not be forgotten or given out twice: what the cluster began with;
-//! the next id; the stores, with the incarnation that each id belongs to (P7), addresses, labels and what they are used
-//! for; the window of timestamps; and the configs, which say what stores form a group and which group is to hold a
-//! shard.
+//! State that must never be lost or handed out twice is **replicated**: the cluster's initial parameters; the next id;
+//! the stores, with their incarnations (P7), addresses, labels and service states; the window of timestamps; the users;
+//! and the configs, which say which stores form a group and which group should hold each shard.
 //!
-//! The rest can be asked for again, so the leader keeps it in memory only: where the shards are ([`ShardMap`]) and
-//! which stores are up ([`Liveness`]). It learns both from heartbeats ([`Overview`]), and a new leader starts from
-//! nothing. From this the schedulers ([`operators`]) decide which stores are to hold and lead a shard. The stores get
+//! State that can be learned again is kept **in the leader's memory** only ([`Overview`]): where the shards are
+//! ([`ShardMap`]) and which stores are up ([`Liveness`]). A new leader starts empty, and rebuilds it from heartbeats.
+//!
+//! The schedulers ([`operators`]) compare the desired placement with the reported one, and produce [`Operators`]. These
+//! reach each shard's leader in the answers to its heartbeats, and are valid for only one epoch of the shard. So a
+//! stale or unavailable controller does no harm.
 //! these decisions with the answers to their heartbeats ([`Operators`]).
 //!
 //! | to change | look at |
 //! | --- | --- |
-//! | what a command does to the replicated state | `state`, `placement` (groups), `stores`, `recovery`, `safe_point`, `users`, `versions` |
+//! | how shards are distributed over groups | `balance` |
 //! | how shards are shared out over groups | `balance` |
 //! | when a replica is added, moved or replaced | `schedule` |
 //! | what a heartbeat does | `overview`, `shard_map`, `liveness` |

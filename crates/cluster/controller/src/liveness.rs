@@ -1,5 +1,5 @@
-//! Which stores are up. Each leader of the controller judges that by its own clock, from the heartbeats that it got
-//! itself.
+//! The failure detector for stores. Each leader of the controller decides by its own clock, from the heartbeats that it
+//! has received itself.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use quorate_storage::StoreId;
 /// one second at default settings.
 pub const DOWN_AFTER_US: u64 = 10_000_000;
 
-/// Microseconds between two heartbeats of a process that count as a gap. Reports about shards without a leader are
-/// valid for as long.
+/// A pause of this many microseconds between two heartbeats counts as a gap. Reports about leaderless shards are valid
+/// for equally long.
 pub(crate) const GAP_US: u64 = 5_000_000;
 
 /// The newest heartbeat of each store, and when it came.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Liveness {
-    /// When this replica began to lead. What an earlier leader heard does not count: another clock measured it.
+    /// When this replica became leader. What earlier leaders heard does not count, because they used other clocks.
     since_us: u64,
     stores: BTreeMap<StoreId, Heard>,
 }
@@ -41,7 +41,8 @@ impl Liveness {
         }
     }
 
-    /// Takes a heartbeat. Returns false if a newer one of the same process came before it.
+    /// Records a heartbeat. Returns false if it is a duplicate, or a newer one from the same process has already
+    /// arrived.
     pub fn hear(&mut self, now_us: u64, seq: u64, last: &StoreHeartbeat) -> bool {
         let before = self.stores.get(&last.store);
         let before = before.filter(|before| before.last.process == last.process);
@@ -72,8 +73,8 @@ impl Liveness {
         now_us.saturating_sub(since_us)
     }
 
-    /// Microseconds for which heartbeats of a store's process have come without a gap, up to now. In that time it could
-    /// report everything that it has to report.
+    /// For how many microseconds a store's current process has been sending heartbeats without a gap. Used to tell
+    /// whether it has had time to report everything.
     #[must_use]
     pub fn steady_us(&self, now_us: u64, store: StoreId) -> u64 {
         let heard = self.stores.get(&store);

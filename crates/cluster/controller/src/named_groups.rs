@@ -1,6 +1,7 @@
-//! Stores that name their group. It is formed once they can hold all replicas of a shard.
+//! Automatic grouping by label: a store may name its group, and the group is formed once enough stores have named it to
+//! hold all replicas of a shard.
 //!
-//! This happens only when a store comes or names another group, so it never undoes what an operator has done since.
+//! This is evaluated only when a store joins or changes its label, so it never undoes an operator's later changes.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ impl Controller {
         self.version() >= Feature::NamedGroups.since()
     }
 
-    /// A store that names a group waits for the cluster's version, because it would end up in another group.
+    /// Refuses to admit a store that names a group until the cluster version supports that, because it would end up in
+    /// the wrong group.
     pub(crate) fn precheck_named_group(&self, record: &StoreRecord) -> Result<(), CommandError> {
         if record.labels.contains_key(GROUP) && !self.knows_named_groups() {
             return Err(CommandError::NotHeardYet);
@@ -36,7 +38,8 @@ impl Controller {
         (number > 0).then_some(GroupId(number))
     }
 
-    /// Puts a store that is in no group into this one. `None` while too few wait for it.
+    /// The change that puts an ungrouped store into `group`. `None` if the group does not exist and too few stores have
+    /// named it.
     pub(crate) fn enter_group(&self, store: StoreId, group: GroupId) -> Option<Delta> {
         let config = self.history.newest();
         let waits = |store: &StoreId| {
@@ -59,7 +62,7 @@ impl Controller {
         } else {
             return None;
         };
-        // Beyond the limits on groups it stays in none, which `ctl stores` shows.
+        // If that would exceed the limits on groups, the store stays ungrouped, which `ctl stores` shows.
         placement::change(config, &command).ok()?
     }
 }

@@ -18,9 +18,9 @@ use crate::recovery::Survivors;
 use crate::schedule::{self, COLD, Circumstances, Cluster, Operators, Task};
 use crate::shard_map::{Known, ShardMap};
 
-/// Microseconds for which a store must have drained before it can be removed. A replica that was sent to it earlier has
-/// arrived by then, or never will: a change that an operator asked for is given up after `request_timeout_ms`, 5
-/// seconds by default, and one of the schedulers earlier.
+/// Microseconds for which a store must have been draining before it can be removed. By then, any replica that was being
+/// moved to it has arrived or never will: a manual change is abandoned after `request_timeout_ms` (5 seconds by
+/// default), and a scheduled one sooner.
 pub const SETTLE_US: u64 = 6_000_000;
 
 /// The shard map and the stores' liveness as learned in one term, and what the schedulers decided from them.
@@ -32,9 +32,9 @@ pub struct Overview {
     pub map: ShardMap,
     /// Which stores are up.
     pub liveness: Liveness,
-    /// What is left of shards that have no leader.
+    /// The surviving replicas of leaderless shards.
     pub survivors: Survivors,
-    /// What the schedulers want.
+    /// The schedulers' operators that are in progress.
     pub operators: Operators,
     /// When this replica began to lead.
     since_us: u64,
@@ -42,9 +42,11 @@ pub struct Overview {
     draining: BTreeMap<StoreId, u64>,
     /// When the schedulers last ran.
     round_us: Option<u64>,
-    /// Set if they found nothing to do then, and no report has told them anything new since. Another run would find the same.
+    /// The inputs of the last run of the schedulers, if it found nothing to do and no report has changed since. While
+    /// they stay the same, further runs are skipped.
     content_in: Option<Circumstances>,
-    /// Whether all shards were cold in that run. Until one is not, loads decide nothing.
+    /// Whether all shards had a negligible load in that run. If so, changes of load below that threshold can be
+    /// ignored.
     were_all_cold: bool,
 }
 
@@ -66,7 +68,7 @@ impl Overview {
         }
     }
 
-    /// Whether it belongs to this term.
+    /// Whether this overview was built in the term of `leadership`.
     #[must_use]
     pub fn is_of(&self, leadership: Leadership) -> bool {
         self.term == leadership.term
@@ -95,19 +97,19 @@ impl Overview {
         Some(refused)
     }
 
-    /// Exactly these stores are draining.
+    /// Sets the stores that are draining, keeping the start times of those already known.
     pub(crate) fn note_draining(&mut self, now_us: u64, draining: impl Iterator<Item = StoreId>) {
         let since = |store| (store, self.draining.get(&store).copied().unwrap_or(now_us));
         self.draining = draining.map(since).collect();
     }
 
-    /// A store begins or ceases to drain.
+    /// Restarts a store's draining time, because it has started or stopped draining.
     pub(crate) fn service_changed(&mut self, store: StoreId) {
         self.draining.remove(&store);
     }
 
-    /// Whether no replica can be on its way to a draining store any more. That is so once [`SETTLE_US`] have passed,
-    /// and the leaders of all shards, and the store itself unless it is down, have sent a heartbeat after that.
+    /// Whether it is certain that no replica is still being moved to a draining store. That requires [`SETTLE_US`] to
+    /// have passed, and a later heartbeat from the leaders of all shards, and from the store itself unless it is down.
     pub(crate) fn has_settled(&self, now_us: u64, store: StoreId) -> bool {
         let Some(since_us) = self.draining.get(&store) else {
             return false;
@@ -127,7 +129,7 @@ impl Overview {
         tasks.any(|task| matches!(task, Task::Members { add, .. } if add.contains(&store)))
     }
 
-    /// Whether the schedulers are to run again: `every_us` have passed, and enough of the cluster is known.
+    /// Whether the schedulers should run again: `every_us` have passed, and enough of the cluster is known.
     #[must_use]
     pub fn is_round_due(&self, now_us: u64, every_us: u64) -> bool {
         let is_due = self.round_us.is_none_or(|round_us| now_us >= round_us + every_us);
@@ -159,7 +161,7 @@ impl Overview {
         self.content_in = circumstances.filter(|_| self.operators.is_idle(now_us));
     }
 
-    /// What a store is to do with the shards that it leads.
+    /// The orders for the shards that a store leads.
     #[must_use]
     pub fn orders(&self, store: StoreId) -> Vec<Order> {
         let leads = |shard: ShardId| {
@@ -214,8 +216,8 @@ impl Overview {
     }
 }
 
-/// Whether a report tells the schedulers nothing new. They do not look at sizes. The controller's load is its heartbeats,
-/// which vary a little all the time.
+/// Whether a report changes nothing that the schedulers use. They ignore sizes, and also the controller's own load,
+/// which consists of heartbeats and always varies a little.
 fn is_placed_alike(known: &Known, told: &ShardHeartbeat, were_all_cold: bool) -> bool {
     let last = &known.last;
     let is_alike = |load| load == known.load || were_all_cold && load < COLD;

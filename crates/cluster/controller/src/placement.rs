@@ -1,4 +1,6 @@
-//! How each command changes the [`Config`]: groups join and leave, shards are moved and split.
+//! How each placement command changes the [`Config`], the desired assignment of stores to groups and of shards to
+//! groups. Groups join and leave, and shards are moved and split, as in the shard controller of MIT 6.5840. The
+//! schedulers then move replicas to match.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,11 +39,11 @@ pub(crate) fn first_configs(first: &FirstState) -> History {
     history
 }
 
-/// Adjusts the groups to a node that is new, or has got or lost the role `store`.
+/// Adjusts the groups for a node that is new, or has gained or lost the role `store`.
 ///
-/// If there is a single group, a node with the role joins it, so that nobody needs to know of groups who does not use
-/// them. Nodes without the role leave their group, unless no node in it has the role: the first node of a cluster may
-/// be alone for a while.
+/// If there is only one group, a node with the role joins it, so that users who do not need groups never have to know
+/// about them. Nodes without the role leave their group, unless no node in it has the role: the first node of a cluster
+/// may be alone for a while.
 pub(crate) fn by_role(config: &Config, store: StoreId, has_role: impl Fn(StoreId) -> bool) -> Option<Delta> {
     let mut own = config.groups.iter().filter(|(_, stores)| stores.contains(&store));
     let (group, before) = match (own.next(), config.groups.len()) {
@@ -134,7 +136,7 @@ fn join(config: &Config, groups: &Groups) -> Result<Delta, CommandError> {
     Ok(grouped(config, groups))
 }
 
-/// Adds these groups, and shares the shards out over all.
+/// Adds these groups, and rebalances the shards over all groups.
 fn grouped(config: &Config, groups: &Groups) -> Delta {
     let mut all = config.groups.clone();
     all.extend(groups.clone());
@@ -229,10 +231,10 @@ fn split(config: &Config, parent: ShardId, child: ShardId, border: &Address) -> 
     })
 }
 
-/// Splits that heartbeats have reported and that the config lacks.
+/// Commands that record the splits which heartbeats have reported and the config lacks.
 ///
-/// They may be reported in any order. Each takes its slots from the shard that has them by the config so far: its
-/// parent, or the parent's parent.
+/// Splits may be reported in any order. So each new shard is split from whichever shard has its span in the current
+/// config, which may be an earlier ancestor than its parent.
 pub(crate) fn unrecorded(config: &Config, map: &ShardMap) -> Vec<PlacementCommand> {
     let heard = map.all().map(|known| &known.last);
     let new = heard.filter(|last| !last.span.is_empty() && !config.shards.contains_key(&last.shard));
@@ -250,7 +252,7 @@ pub(crate) fn unrecorded(config: &Config, map: &ShardMap) -> Vec<PlacementComman
     new.filter_map(split).collect()
 }
 
-/// The shards that change their group when they are shared out over these groups, with their new place.
+/// The shards that change their group when rebalanced over `groups`, with their new place.
 fn shared_out(config: &Config, groups: &Groups) -> BTreeMap<ShardId, Place> {
     let ids: Vec<GroupId> = groups.keys().copied().collect();
     let owners = config

@@ -1,4 +1,5 @@
-//! What a change of the placement would move, and what is still to be moved.
+//! Validates placement commands, previews which shards they would move (a dry run), and lists the moves that are still
+//! outstanding.
 
 use std::collections::BTreeSet;
 

@@ -1,15 +1,15 @@
-//! Recovers shards that lost their majority for ever (docs/adr/0006): chooses the one replica that goes on, and makes
-//! sure that no second one does.
+//! The controller's side of forced recovery, for shards that have permanently lost their majority (docs/adr/0006). It
+//! chooses the one replica that continues alone, and ensures that no second one does. The replica's side is in the
+//! store's `repair/recovery.rs`.
 //!
-//! An operator names stores that are gone for good. The surviving replicas report what they have. From that the
-//! controller chooses a replica, and one log entry records the choice together with the removal of the lost stores,
-//! before any replica acts on it. So two replicas of a shard never both go on alone, whoever leads the controller and
-//! however often the command is sent.
+//! An operator names the stores that are gone for good, and the surviving replicas report their logs. One log entry
+//! then records the chosen replicas together with the removal of the lost stores, before any replica acts on it. So two
+//! replicas of a shard never both continue alone, even if the controller changes its leader or the command is repeated.
 //!
-//! How it chooses: let `c` be the highest index that any survivor knows to be committed. Entries up to `c` are certain,
-//! so the chosen replica must have them. Among those that do, the one with the most advanced log goes on, as in an
-//! election (Raft, section 5.4.1). The most advanced log of *all* survivors would be wrong: a replica that was cut off
-//! in an earlier term may have entries that a later leader has replaced.
+//! The choice: let `c` be the highest index that any survivor knows to be committed. The chosen replica must have the
+//! entries up to `c`. Among those that do, the one with the most up-to-date log wins, as in an election (Raft, section
+//! 5.4.1). Comparing the logs of *all* survivors would be wrong: a replica that was partitioned in an earlier term may
+//! have entries that a later leader has replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,12 +28,12 @@ use crate::shard_map::Known;
 use crate::state::Controller;
 use crate::{placement, rows};
 
-/// Microseconds for which a store must have sent heartbeats without a gap, at least, so that it has reported every
-/// survivor: a replica is reported when it has heard no leader for three election timeouts. Where that takes longer,
-/// the store's heartbeats say so. The lost stores must have been silent for as long.
+/// The minimum time for which each live store must have sent heartbeats without a gap, so that it has reported all its
+/// survivors. A store that needs longer says so in its heartbeats. The lost stores must have been silent for equally
+/// long.
 const STEADY_US: u64 = DOWN_AFTER_US;
 
-/// What the stores report of replicas that hear no leader, by shard.
+/// The reports of replicas that have no leader, by shard and store.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Survivors(BTreeMap<ShardId, BTreeMap<StoreId, (u64, Survivor)>>);
 
@@ -48,7 +48,7 @@ impl Survivors {
         }
     }
 
-    /// Those in a recent report. Stores repeat them with every heartbeat.
+    /// A shard's survivors, from recent reports only. Stores repeat their reports with every heartbeat.
     fn of(&self, now_us: u64, shard: ShardId) -> BTreeMap<StoreId, &Survivor> {
         let reported = self.0.get(&shard).into_iter().flatten();
         let fresh = reported.filter(|(_, (at, _))| now_us < at.saturating_add(GAP_US));
@@ -57,11 +57,11 @@ impl Survivors {
 }
 
 impl Controller {
-    /// Every shard that has no majority without the stores that are lost or were removed, and how it can go on. In
+    /// Every shard that has no majority without the `lost` and the removed stores, with a plan for its recovery. In
     /// ascending order.
     ///
     /// # Errors
-    /// A store that is said to be lost is up, or too little is known to judge.
+    /// A supposedly lost store is up, or too little is known to decide.
     pub(crate) fn losses(
         &self,
         leadership: Leadership,
@@ -88,7 +88,7 @@ impl Controller {
                 }
                 (_, true) if state == StoreState::Up => return Err(CommandError::StoreAlive),
                 (_, true) if silent_us < steady_us => return Err(CommandError::NotHeardYet),
-                // It may have a better survivor than the others.
+                // A silent store that was not declared lost may have a better survivor than the others.
                 (_, false) if state != StoreState::Up => return Err(CommandError::StoreSilent),
                 (_, false) if overview.liveness.steady_us(leadership.now_us, *store) < steady_us => {
                     return Err(CommandError::NotHeardYet);
@@ -117,7 +117,7 @@ impl Controller {
         Ok(found)
     }
 
-    /// How a shard can go on, or `None` if it has its majority.
+    /// The recovery plan for a shard, or `None` if it still has its majority.
     fn loss(
         &self,
         leadership: Leadership,
@@ -173,7 +173,8 @@ impl Controller {
                     term.is_some() && survivor.term_at(commit) == term
                 }
         };
-        // A replica that was chosen before must be the one, as long as its store lives: it may have gone on already.
+        // An earlier choice stands as long as its store is alive, because that replica may already have continued
+        // alone.
         let chosen = self.recoveries.get(&shard);
         let chosen = chosen.filter(|chosen| !gone.contains(&chosen.store) && !is_done(chosen, most.epoch));
         let best = survivors
@@ -223,7 +224,7 @@ impl Controller {
         })
     }
 
-    /// Begins a shard anew, of which nothing is left: on the store of its group that has the fewest replicas.
+    /// Plans to recreate a shard without survivors, empty, on the store of its group that has the fewest replicas.
     fn begin_anew(
         &self,
         overview: &Overview,
@@ -268,8 +269,8 @@ impl Controller {
     }
 }
 
-/// Cuts off slots that a newer shard has. A survivor may not have applied a split, and still claim the upper part,
-/// which the split gave away. A shard that overlaps in another way does not go on.
+/// Trims recovered spans so that they do not overlap newer shards. A survivor that has not applied a split still claims
+/// the child's part. A shard that overlaps in any other way is not recovered.
 fn cut_overlaps(overview: &Overview, losses: &mut [LossRow]) {
     let lost: BTreeSet<ShardId> = losses.iter().map(|loss| loss.shard).collect();
     let led = overview
@@ -327,8 +328,8 @@ impl Beyond {
     }
 }
 
-/// Whether the shard has a leader: the one that was reported last is on a store that lives and does not report that it
-/// hears none.
+/// Whether the shard appears to have a leader: its last known leader is on a live store, which has not reported it as
+/// leaderless.
 fn is_led(
     known: Option<&Known>,
     gone: &BTreeSet<StoreId>,
@@ -342,9 +343,11 @@ fn is_led(
     leader.is_some_and(|store| !gone.contains(&store) && !survivors.contains_key(&store))
 }
 
-/// Whether the replicas that are left could still elect a leader. That goes by the newest membership that a survivor
-/// has applied: a newer one that no survivor has applied elects nobody (docs/adr/0006). Members that were removed since
-/// have no vote. A survivor may lag so far behind its shard that the majority it knows erased itself long ago.
+/// Whether the remaining replicas could still elect a leader.
+///
+/// This uses the newest membership that a survivor has applied, since a newer one cannot elect anybody (docs/adr/0006).
+/// Members that were removed since then do not count: a survivor may lag so far that the majority it knows of erased
+/// itself long ago.
 fn could_elect(
     known: Option<&Known>,
     gone: &BTreeSet<StoreId>,
@@ -376,14 +379,14 @@ fn has_quorum(members: &[ShardMember], lives: impl Fn(&ShardMember) -> bool) -> 
         && is_majority(&|role| matches!(role, MemberRole::Voter | MemberRole::Outgoing))
 }
 
-/// Whether the shard has gone on as the recovery says.
+/// Whether a shard with this epoch has completed the recovery.
 fn is_done(recovery: &Recovery, epoch: Epoch) -> bool {
     epoch.conf_ver >= recovery.epoch.conf_ver
 }
 
 impl Controller {
-    /// Whether the recovery can be carried out now: the stores are still silent, and the shards would still go on as
-    /// the operator was shown.
+    /// Checks that the recovery can be carried out now: the lost stores are still silent, and the plan is still the one
+    /// that the operator was shown.
     pub(crate) fn precheck_recovery(
         &self,
         leadership: Option<Leadership>,
@@ -412,7 +415,7 @@ impl Controller {
         }
     }
 
-    /// Removes the lost stores, and records which replicas go on.
+    /// Removes the lost stores, and records which replicas continue.
     pub(crate) fn recover(
         &mut self,
         lost: &BTreeSet<StoreId>,
@@ -431,7 +434,8 @@ impl Controller {
                 return Err(CommandError::OutOfRange);
             }
             self.check_removed(recovery.store)?;
-            // If two replicas may both live, only one of them is ever chosen for a version of the shard.
+            // Refuse a different replica than the one chosen before, unless that one is gone or the shard has since
+            // completed that recovery.
             if let Some(before) = self.recoveries.get(&recovery.shard) {
                 let is_same = (before.store, before.replica) == (recovery.store, recovery.replica);
                 let is_gone = lost.contains(&before.store) || self.service(before.store) == Service::Removed;
@@ -468,7 +472,8 @@ impl Controller {
         Ok(Answer::Ok)
     }
 
-    /// The key spaces with a shard of their own, by the config, the leaders' heartbeats and the survivors' reports.
+    /// The unsplittable key spaces that have a dedicated shard, according to the config, heartbeats or survivor
+    /// reports.
     pub(crate) fn unsplittables_known(&self, overview: &Overview) -> UnsplittableSet {
         let placed = self.history.newest().shards.values().map(|place| &place.span);
         let mapped = overview.map.all().map(|known| &known.last.span);

@@ -32,7 +32,7 @@ use quorate_storage::StoreId;
 
 use crate::timestamps::Window;
 
-/// The row of what the cluster began with.
+/// The row of the cluster's initial parameters.
 pub(crate) const FIRST: &[u8] = b"b";
 /// The row that says whether writes over several slots are atomic.
 pub(crate) const ATOMIC: &[u8] = b"a";
@@ -53,7 +53,7 @@ pub(crate) const STORE: u8 = b's';
 /// First byte of the row of a config.
 pub(crate) const CONFIG: u8 = b'c';
 
-/// First byte of the row of what a store is used for.
+/// First byte of the row of a store's service state: draining or removed.
 pub(crate) const SERVICE: u8 = b'd';
 
 /// First byte of the row of a shard's recovery.
@@ -73,7 +73,7 @@ fn row_of(kind: u8, id: u64, encode: impl FnOnce(&mut Vec<u8>)) -> (Bytes, Bytes
     (row.into(), value.into())
 }
 
-/// What a value says about itself must match the name of its row.
+/// Checks that a row's key matches the id in its value.
 fn check_row(row: &Bytes, own: &[u8], what: impl Display) -> Result<(), String> {
     if row != own {
         return Err(format!("{what} in row \"{}\"", row.escape_ascii()));
@@ -95,7 +95,7 @@ pub(crate) fn config_row(num: u64, delta: &Delta) -> (Bytes, Bytes) {
     row_of(CONFIG, num, |value| encode_delta(value, delta))
 }
 
-/// What the config changed. The row must be the one for this number: none may be missing.
+/// Decodes the delta of config `num`. Fails if the row belongs to another number, which means that a config is missing.
 pub(crate) fn read_config(num: u64, row: &Bytes, value: &Bytes) -> Result<Delta, String> {
     let delta = decode_delta(value).map_err(|error| format!("config {num}: {error}"))?;
     if config_row(num, &delta).0 != row {
@@ -228,7 +228,7 @@ pub(crate) fn service_row(store: StoreId, service: Service) -> (Bytes, Bytes) {
     row_of(SERVICE, store.0, |value| encode_service(value, &service))
 }
 
-/// A store and what it is used for. Active stores have no row.
+/// Decodes a store's id and service state. Active stores have no row.
 pub(crate) fn read_service(row: &Bytes, value: &Bytes) -> Result<(StoreId, Service), String> {
     let service = decode_service(value).map_err(|error| format!("what a store is used for: {error}"))?;
     match (row.get(1..).and_then(|id| <[u8; 8]>::try_from(id).ok()), service) {

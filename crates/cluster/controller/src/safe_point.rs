@@ -1,9 +1,15 @@
-//! How far old versions may be collected. Holds and raises are in one log, so a hold is either refused or never passed.
+//! The cluster-wide safe point of MVCC garbage collection: versions that are only visible before this timestamp may be
+//! removed.
+//!
+//! It normally follows the retention period, but a client can also set it, as TiDB does. A service such as a backup can
+//! *hold* it at a timestamp for a limited time. Holds and raises go through the same log, so a hold is either refused
+//! or never passed.
 
 use bytes::Bytes;
 use quorate_proto::{CommandError, SafePoint, SafePointCommand, SafePointHold};
 
-/// So long the retention rests after a client has set the safe point. Collection then goes on if that client is gone.
+/// For this long after a client has set the safe point, it stops following the retention period. If that client goes
+/// away, collection resumes afterwards.
 const MANUAL_MS: u64 = 24 * 3_600_000;
 const HOLDS_MAX: usize = 1024;
 const NAME_BYTES_MAX: usize = 256;
@@ -20,7 +26,7 @@ pub(crate) fn apply(
         SafePointCommand::Set { to } | SafePointCommand::Follow { to } if to > present => {
             return Err(CommandError::OutOfRange);
         }
-        // Clients send 0 to read it.
+        // Clients send 0 to read the safe point.
         SafePointCommand::Set { to: 0 } => point.at,
         SafePointCommand::Set { to } => {
             point.manual_until_ms = now_ms.saturating_add(MANUAL_MS);

@@ -1,9 +1,8 @@
-//! Where the shards are, as their leaders report it. Where they are *to be* is in the config, which the log holds.
+//! Where the shards actually are, as reported by their leaders. Where they *should* be is in the replicated config.
 //!
-//! The controller's leader builds the map in memory from heartbeats, and a new leader starts with an empty one. No two
-//! shards in it share a slot. Heartbeats come late and out of order, also from leaders that were deposed. So one that
-//! is older than what is known is refused: by the shard's epoch, and by the term if the epochs are equal. Slots whose
-//! shard has not been reported are a gap; nothing is guessed.
+//! The controller's leader builds this map in memory from heartbeats, starting empty. No two shards in it overlap.
+//! Heartbeats can arrive late, out of order, or from deposed leaders, so a report that is older than the known one is
+//! refused, comparing first the epoch and then the term. Slots whose shard has not been reported remain a gap.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +36,7 @@ pub struct ShardMap {
 /// Why a report is refused. The map is unchanged then.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refused {
-    /// It is older than what is known of the shard.
+    /// The report is older than what is known of the shard.
     #[error(
         "stale heartbeat of shard {shard}: epoch {}.{} in term {} is told, epoch {}.{} in term {} is known",
         told.0.version, told.0.conf_ver, told.1, known.0.version, known.0.conf_ver, known.1
@@ -50,7 +49,7 @@ pub enum Refused {
         /// What is known.
         known: (Epoch, Term),
     },
-    /// Another shard has a part of its span now, with a newer version.
+    /// Another shard, with the same or a newer version, has a part of the reported span.
     #[error(
         "stale heartbeat of shard {shard}: epoch {}.{} is told, and shard {other} has {address} since epoch {}.{}",
         told.version, told.conf_ver, known.version, known.conf_ver
@@ -60,14 +59,14 @@ pub enum Refused {
         shard: ShardId,
         /// What the heartbeat says.
         told: Epoch,
-        /// Who has the slot.
+        /// The shard that has the address.
         other: ShardId,
-        /// The other's epoch.
+        /// The other shard's epoch.
         known: Epoch,
         /// The first address that both claim.
         address: Address,
     },
-    /// A new member has a replica id that was used before (M3). No shard's log does that.
+    /// A new member has a replica id that was used before, which a correct shard never does (M3).
     #[error(
         "heartbeat of shard {shard} with replica {replica} on store {store}, an id that is used: new ones are above {last}"
     )]
@@ -76,12 +75,12 @@ pub enum Refused {
         shard: ShardId,
         /// The replica.
         replica: ReplicaId,
-        /// Where it is said to be.
+        /// The store on which the replica was reported.
         store: StoreId,
         /// The highest id that was reported.
         last: ReplicaId,
     },
-    /// No shard is like that.
+    /// The report is inconsistent in itself.
     #[error("heartbeat of shard {shard} that no shard can send: {what}")]
     Malformed {
         /// The shard.
@@ -110,7 +109,7 @@ impl ShardMap {
         {
             self.by_start.remove(known.last.span.start());
         }
-        // Shards that had parts of this span have given them away, and will report what they have left.
+        // Drop the shards that overlap this span. They have been split, and will report their new spans.
         for other in self.overlapping(&told.span) {
             if let Some(known) = self.shards.remove(&other) {
                 self.by_start.remove(known.last.span.start());
@@ -233,7 +232,7 @@ impl ShardMap {
         behind.filter_map(|(_, shard)| self.shards.get(shard))
     }
 
-    /// Picks one of the shards that lie wholly within a span; `draw` is a random number. Looks at each of them.
+    /// Picks one of the shards that are entirely within a span, using the random number `draw`. Takes linear time.
     #[must_use]
     pub fn pick(&self, span: &Span, draw: u64) -> Option<&Known> {
         if span.is_empty() {
@@ -248,13 +247,14 @@ impl ShardMap {
         within.get(at as usize).copied()
     }
 
-    /// All of them: the controller's first, the others in the order of their spans.
+    /// All known shards: the controller's first, then the others in the order of their spans.
     pub fn all(&self) -> impl Iterator<Item = &Known> + '_ {
         let without = self.shards.values().filter(|known| known.last.span.is_empty());
         without.chain(self.by_start.values().filter_map(|shard| self.shards.get(shard)))
     }
 
-    /// The spans whose shards have not been reported: of the slots, and of each key space of which a part was.
+    /// The spans for which no shard has been reported, among the slots and in each ordered key space that is partly
+    /// known.
     #[must_use]
     pub fn gaps(&self) -> Vec<Span> {
         let ordered = KeySpace::ALL.into_iter().filter(|space| self.has_part_of(*space));
@@ -304,7 +304,7 @@ impl ShardMap {
     }
 }
 
-/// What must be true of every report.
+/// Checks that a report is well-formed.
 fn check(told: &ShardHeartbeat) -> Result<(), Refused> {
     let refuse = |what| {
         Err(Refused::Malformed {

@@ -23,11 +23,11 @@ use crate::{placement, rows, safe_point};
 
 /// The controller's replicated state.
 ///
-/// Invariants: the fields are what the written rows say; `next_id` never falls, and no id at or above it was ever given
-/// out.
+/// Invariants: the replicated fields match the stored rows; `next_id` never decreases, and no id at or above it was
+/// ever allocated.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Controller {
-    /// What the cluster began with; `None` until it is bootstrapped.
+    /// The cluster's initial parameters; `None` until it is bootstrapped.
     pub(crate) first: Option<FirstState>,
     next_id: u64,
     /// The newest registration of each store. Removed stores stay, so that their ids are not given out again.
@@ -36,9 +36,9 @@ pub struct Controller {
     pub(crate) services: BTreeMap<StoreId, Service>,
     /// All configs.
     pub(crate) history: History,
-    /// The key spaces that were made.
+    /// The on-demand key spaces that were created, each with its first shard.
     pub(crate) key_spaces: BTreeMap<OnDemand, FirstRegion>,
-    /// How each shard that lost its majority went on; the last time counts.
+    /// The latest forced recovery of each shard that lost its majority.
     pub(crate) recoveries: BTreeMap<ShardId, Recovery>,
     /// The version that the cluster has switched to; 0 before the first switch.
     pub(crate) switched_to: u16,
@@ -48,12 +48,12 @@ pub struct Controller {
     /// The timestamp oracle.
     timestamps: Timestamps,
     safe_point: SafePoint,
-    /// What heartbeats said in the term in which this replica leads, or led last.
+    /// What heartbeats have reported in the term in which this replica leads, or last led. Not replicated.
     pub(crate) overview: Option<Overview>,
 }
 
 impl Controller {
-    /// What the cluster began with; `None` until it is bootstrapped.
+    /// The cluster's initial parameters; `None` until it is bootstrapped.
     #[must_use]
     pub fn first(&self) -> Option<&FirstState> {
         self.first.as_ref()
@@ -77,7 +77,7 @@ impl Controller {
         &self.history
     }
 
-    /// `Join`, `Leave`, `Move` and the like make a new config, unless the newest one already is as asked.
+    /// Applies a placement command such as `Join`, `Leave` or `Move`. Adds a new config unless nothing would change.
     fn place(&mut self, command: &PlacementCommand, rows: &mut RowChanges) -> Result<Answer, CommandError> {
         if let Some(delta) = self.change(command)? {
             self.push_config(delta, rows);
@@ -91,14 +91,14 @@ impl Controller {
         self.history.push(delta);
     }
 
-    /// What heartbeats have said in this leadership, if any came.
+    /// The overview for this term of leadership, if any heartbeat has arrived in it.
     pub(crate) fn heard_in(&self, leadership: Leadership) -> Option<&Overview> {
         self.overview
             .as_ref()
             .filter(|overview| overview.is_of(leadership))
     }
 
-    /// All stores that were not removed. Those that the cluster began with count before they register, too.
+    /// All stores that were not removed, including initial stores that have not registered yet.
     pub(crate) fn kept(&self, first: &FirstState) -> BTreeMap<StoreId, Kept> {
         let ids: BTreeSet<StoreId> = first.stores.iter().chain(self.stores.keys()).copied().collect();
         let kept = |store: StoreId| {
@@ -113,7 +113,7 @@ impl Controller {
         ids.into_iter().filter_map(kept).collect()
     }
 
-    /// Begins the cluster. Works once.
+    /// Initializes the cluster. Succeeds only once.
     fn bootstrap(&mut self, first: &FirstState, rows: &mut RowChanges) -> Result<Answer, CommandError> {
         if self.first.is_some() {
             return Err(CommandError::AlreadyBootstrapped);

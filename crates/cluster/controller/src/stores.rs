@@ -1,4 +1,7 @@
-//! The stores of the cluster: which incarnation an id belongs to (P7), how stores register, and what they are used for.
+//! The lifecycle of stores: admission, registration at each start, draining and removal.
+//!
+//! A store id belongs permanently to one *incarnation*, a random number chosen when the data directory is formatted. So
+//! a node with an empty disk cannot take the place of one that has voted (P7).
 
 use bytes::Bytes;
 use quorate_proto::{
@@ -12,7 +15,7 @@ use crate::state::Controller;
 use crate::{placement, rows};
 
 impl Controller {
-    /// What a store is used for.
+    /// A store's service state: active, draining or removed.
     #[must_use]
     pub fn service(&self, store: StoreId) -> Service {
         self.services.get(&store).copied().unwrap_or_default()
@@ -24,7 +27,7 @@ impl Controller {
         self.stores.get(&store)?.labels.get(ZONE)
     }
 
-    /// What a store may hold. Before it registers, that is everything.
+    /// A store's roles. A store that has not registered yet counts as having both.
     #[must_use]
     pub fn roles(&self, store: StoreId) -> Roles {
         self.stores.get(&store).map_or(Roles::BOTH, |known| known.roles)
@@ -36,7 +39,8 @@ impl Controller {
         self.stores.contains_key(&store) || first.is_some_and(|first| first.stores.contains(&store))
     }
 
-    /// A store registers at each start. Its id belongs to the incarnation that used it first (P7).
+    /// Handles the registration that a store sends at each start. Its id belongs to the incarnation that used it first
+    /// (P7).
     pub(crate) fn register(
         &mut self,
         record: &StoreRecord,
@@ -132,7 +136,7 @@ impl Controller {
         }
     }
 
-    /// Changes what a store is used for.
+    /// Changes a store's service state. Only a draining store can be removed, and a removal is final.
     pub(crate) fn set_service(
         &mut self,
         store: StoreId,
@@ -190,9 +194,9 @@ impl Controller {
         }
     }
 
-    /// Whether a new store can be admitted now. It learns the addresses of the stores that have registered. Right after
-    /// the start of a cluster the controller's leader may not be among them; then the new store could reach nobody to
-    /// register with.
+    /// Checks that a new store can be admitted now. A new store learns the addresses of the registered stores. Right
+    /// after a cluster starts, the controller's leader may not be among them, and the new store could then not reach it
+    /// to register.
     pub(crate) fn precheck_admission(&self, leadership: Option<Leadership>) -> Result<(), CommandError> {
         let heard = leadership.and_then(|leadership| self.heard_in(leadership));
         let leader = heard.and_then(|overview| overview.map.get(CONTROLLER)?.last.leader_store());
@@ -230,7 +234,7 @@ impl Controller {
         if held > 0 || own_report.is_some_and(|last| last.replicas > 0) || overview.is_expected_on(store) {
             return Err(CommandError::HoldsReplicas);
         }
-        // A replica that was sent to it before it drained may not have been reported yet.
+        // A replica that was being moved to the store before it began to drain may not have been reported yet.
         let has_settled = overview.has_settled(leadership.now_us, store);
         has_settled.then_some(()).ok_or(CommandError::NotHeardYet)
     }
@@ -270,8 +274,8 @@ fn check(record: &StoreRecord) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A copy that owns its bytes. Decoded records refer to the batch of entries that they came with, and would keep it in
-/// memory.
+/// A deep copy of a record. A decoded record shares the buffer of the entries that it arrived with, and would keep it
+/// in memory.
 pub(crate) fn detached(record: &StoreRecord) -> StoreRecord {
     let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
     let labels: Labels = record

@@ -1,16 +1,16 @@
-//! The timestamp oracle: numbers that are unique and rise, whoever asks, also after restarts and changes of the leader.
+//! The timestamp oracle (TSO): hands out unique, increasing timestamps, even across restarts and leader changes.
 //!
-//! A timestamp consists of the milliseconds since the Unix epoch, roughly, and a count ([`TIMESTAMP_COUNT_BITS`]). The
-//! log does not hold single timestamps but a *window*: a range that the leader of one term may give out. The leader
-//! counts up in memory, so one log entry is enough for [`WINDOW_MS`], however many timestamps are asked for. What a
-//! deposed leader did not use is lost.
+//! A timestamp consists of a physical part, roughly the milliseconds since the Unix epoch, and a logical counter
+//! ([`TIMESTAMP_COUNT_BITS`]). The log does not record single timestamps but a *window*: a range that is reserved for
+//! the leader of one term. The leader counts up in memory, so one log entry lasts for [`WINDOW_MS`], however many
+//! timestamps are requested. The unused rest of a deposed leader's window is skipped.
 //!
-//! Timestamps are unique, because a term has one leader and windows do not overlap. They rise, because a question is
-//! treated as a read: the leader confirms that it still leads before it answers. A higher timestamp that was given
-//! earlier would be from a later window, whose leader has a higher term; the confirmation rules that out.
+//! Timestamps are unique because a term has one leader and windows do not overlap. They increase because a request is
+//! handled like a linearizable read: the leader confirms its leadership before it answers. A higher timestamp that was
+//! handed out earlier would have to come from a leader with a higher term, which the confirmation rules out.
 //!
-//! A window begins at the shard's time (T1), or at the end of the window before it if that is later. Within a window
-//! the monotonic clock counts on.
+//! A window begins at the shard's time (T1), or at the end of the previous window if that is later. Within a window,
+//! the physical part follows the monotonic clock.
 
 use quorate_proto::{Answer, CommandError, ControlCommand, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX};
 use quorate_raft::Term;
@@ -40,13 +40,13 @@ pub(crate) struct Window {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Given {
     window: Window,
-    /// When it gave out the first one.
+    /// When the first timestamp of the window was handed out.
     since_us: u64,
-    /// The lowest one that is left.
+    /// The lowest unused timestamp.
     next: u64,
 }
 
-/// The oracle's state. The window is replicated, and what was given out of it is not.
+/// The oracle's state. The window is replicated; the position within it is only in the leader's memory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Timestamps {
     window: Option<Window>,
@@ -65,8 +65,8 @@ impl Timestamps {
         self.window.map_or(0, |window| window.end)
     }
 
-    /// Gives out `count` consecutive timestamps and answers the first. Without a window of its own term, or if too few
-    /// are left, it returns the command that must be applied first.
+    /// Allocates `count` consecutive timestamps and answers with the first. If this term has no window, or too little
+    /// of it is left, returns the command that must be applied first.
     pub(crate) fn give(&mut self, leadership: Leadership, count: u32) -> Response {
         if !(1..=TIMESTAMPS_MAX).contains(&count) {
             return Response::Answer(Answer::Error(CommandError::OutOfRange));
@@ -99,9 +99,10 @@ impl Timestamps {
         Response::Answer(Answer::Int(first as i64))
     }
 
-    /// Makes all later timestamps greater than `above`. The window becomes that of no term, so the leader reserves another.
+    /// Makes all later timestamps greater than `above`. The new window belongs to no term, so the leader has to reserve
+    /// another.
     pub(crate) fn raise(&mut self, above: u64, rows: &mut RowChanges) -> Result<Answer, CommandError> {
-        // Timestamps never fall, so a wrong number must not use them up.
+        // Timestamps never decrease, so a mistaken value must not exhaust them.
         if above >= END / 2 {
             return Err(CommandError::OutOfRange);
         }

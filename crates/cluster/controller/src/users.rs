@@ -1,4 +1,5 @@
-//! The users. The controller only puts their changes in order; it does not look into the table.
+//! The cluster's ACL users. The controller only orders changes to the table, and does not interpret it. The store's
+//! `users.rs` distributes it.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::state::Controller;
 
 impl Controller {
     pub(crate) fn set_users(&mut self, change: u64, table: &Bytes, rows: &mut RowChanges) -> Answer {
-        // More than one ahead: the controller has lost changes for ever that the stores have.
+        // `change` may skip numbers, if the controller lost changes in a forced recovery that the stores still have.
         if change > self.users.edition.change {
             self.users = Users {
                 edition: Edition { change, roster: 0 },
@@ -26,7 +27,8 @@ impl Controller {
         Answer::Bulk(rows::users_value(&self.users))
     }
 
-    /// Makes a new edition if a store has joined or was removed.
+    /// Creates a new edition of the users if a store has joined or was removed, since the stores' leases depend on who
+    /// counts towards a majority.
     pub(crate) fn update_roster(&mut self, rows: &mut RowChanges) {
         if self.users.edition.change > 0 && self.users.stores != self.roster() {
             self.users.stores = self.roster();

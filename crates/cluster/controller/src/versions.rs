@@ -1,8 +1,9 @@
-//! The cluster's version: which kinds of entries, rows and messages its stores may write.
+//! The cluster version, which determines the kinds of entries, rows and messages that stores may write. It makes
+//! rolling upgrades safe.
 //!
-//! A node stops at an entry that it cannot read. So nothing new is written until every store that was not removed is
-//! connected to the controller's leader and knows the new version. Then the log records the switch, and older nodes are
-//! refused from then on.
+//! A node stops at an entry that it cannot decode. So nothing new is written until every store that was not removed is
+//! connected to the controller's leader and supports the new version. Then the log records the switch, and older nodes
+//! are refused from then on.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +15,8 @@ use crate::rows;
 use crate::state::Controller;
 
 impl Controller {
-    /// The newest version that every store knows, if it is newer than the one in force. A store that is away prevents
-    /// the switch, since it may come back with its old binary.
+    /// The newest version that every store supports, if it is newer than the one in force. A disconnected store
+    /// prevents the switch, since it may come back with its old binary.
     pub(crate) fn next_version(&self, speaks: &dyn Fn(StoreId) -> Option<u16>) -> Option<u16> {
         let first = self.first.as_ref()?;
         let all: BTreeSet<StoreId> = first.stores.iter().chain(self.stores.keys()).copied().collect();
@@ -27,7 +28,7 @@ impl Controller {
         (least != u16::MAX && least > self.version()).then_some(least)
     }
 
-    /// Switches to a version. It never goes back, because what the newer one has written may be anywhere.
+    /// Switches to a version. The version never decreases, because data of the newer one may already be anywhere.
     pub(crate) fn switch_to(&mut self, version: u16, rows: &mut RowChanges) -> Result<Answer, CommandError> {
         if self.first.is_none() {
             return Err(CommandError::NotBootstrapped);

@@ -1,7 +1,7 @@
-//! Which shards the loss of a zone would stop.
+//! Reports which shards would lose their majority if a zone failed.
 //!
-//! This judges where replicas are, not whether they are up: a store that is down is reported as such, and a restart
-//! does not change the answer. The page at `/` follows the same rules in `judge.js`.
+//! This considers only where replicas are placed, not whether they are up, so a restart does not change the answer. The
+//! status page applies the same rules in `judge.js`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +12,16 @@ use quorate_storage::{ShardId, StoreId};
 #[derive(Clone, Debug)]
 pub struct Zones(BTreeMap<StoreId, String>);
 
-/// The stores that vote in a shard, as far as the list of shards tells it.
+/// The stores that vote in a shard.
 #[derive(Clone, Debug)]
 pub struct Voters {
     /// The shard.
     pub shard: ShardId,
-    /// Those that vote before and after any change that is under way.
+    /// The voters that are in both halves of a joint configuration, or all voters if there is none.
     pub steady: Vec<StoreId>,
-    /// Those that vote in one half of a joint configuration only.
+    /// The voters that are in only one half of a joint configuration.
     pub joint: Vec<StoreId>,
-    /// How many vote; in a joint configuration, in the smaller half.
+    /// The number of voters; in a joint configuration, that of the smaller half.
     pub count: usize,
 }
 
@@ -54,7 +54,7 @@ impl Zones {
     pub fn dependents(&self, shards: impl IntoIterator<Item = Voters>) -> BTreeMap<&str, BTreeSet<ShardId>> {
         let mut found = BTreeMap::from_iter(self.0.values().map(|zone| (zone.as_str(), BTreeSet::new())));
         for of in shards {
-            // The list does not say who is in which half, so the worst is assumed.
+            // `Voters` does not say which half each is in, so assume the worst case.
             let open = of.count.saturating_sub(of.steady.len());
             for zone in of
                 .steady
@@ -71,7 +71,7 @@ impl Zones {
         found
     }
 
-    /// Whether so many replicas fit on these stores with less than half of them in each zone.
+    /// Whether `replicas` replicas can be placed on these stores with fewer than half of them in any one zone.
     #[must_use]
     pub fn have_room(&self, stores: &[StoreId], replicas: usize) -> bool {
         let fits = |at: &usize| {

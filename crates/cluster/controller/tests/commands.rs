@@ -1,4 +1,4 @@
-//! What each command does, what it refuses, and that rows say the same as the state.
+//! Tests what each command does and refuses, and that the stored rows match the state in memory.
 
 use bytes::Bytes;
 use quorate_controller::{Controller, DOWN_AFTER_US};

@@ -1,4 +1,4 @@
-//! Join, Leave, Move and Query: rows C-01 to C-11, on the state machine by itself.
+//! Scenarios C-01 to C-11: Join, Leave, Move and Query, on the state machine alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,4 @@
-//! Rows HB-10 to HB-18: what heartbeats make of the shard map. The map is that of the controller's leader; whoever sends
-//! is a shard's leader, or was one.
+//! Scenarios HB-10 to HB-18: how heartbeats from current and former shard leaders update the controller's shard map.
 
 use std::collections::BTreeMap;
 

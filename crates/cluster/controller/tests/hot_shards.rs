@@ -1,4 +1,4 @@
-//! Hot-shard: what is asked for much is led apart, and then stays there.
+//! Tests that the leaders of hot shards are spread over the stores, and then stay in place.
 
 use quorate_controller::{ClusterView, Condition, Reason, Task, operators};
 use quorate_storage::{ShardId, StoreId};

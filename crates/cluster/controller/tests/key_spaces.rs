@@ -1,4 +1,4 @@
-//! Where an ordered key space begins, and that it begins only once.
+//! Tests where an ordered key space is created, and that it is created only once.
 
 use quorate_proto::{Answer, CommandError, ControlCommand, KeySpace, ShardHeartbeat};
 use quorate_raft::Term;

@@ -1,4 +1,4 @@
-//! Rows B-07 and B-08: what becomes of the schedulers' wishes.
+//! Scenarios B-07 and B-08: how operators complete, fail, time out or become obsolete.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Rows B-07 and B-08: when the controller's leader wants anything, of whom, and what it writes down.
+//! Scenarios B-07 and B-08: when the controller's leader issues orders, to which stores, and what it records in its
+//! log.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a change of the placement would come to, and what is under way.
+//! Tests the dry run of placement commands, and the list of outstanding moves.
 
 use std::collections::BTreeSet;
 

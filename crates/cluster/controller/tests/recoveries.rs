@@ -1,5 +1,5 @@
-//! Which shards have lost their majority (row X-15): what the controller's leader makes of what survivors tell, where they
-//! lag behind their shard's membership.
+//! Scenario X-15: deciding which shards have lost their majority, when the survivors' view of the membership is
+//! outdated.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Rows B-01 to B-06: what the schedulers want done.
+//! Scenarios B-01 to B-06: the operators that the schedulers produce.
 
 use std::collections::{BTreeMap, BTreeSet};
 

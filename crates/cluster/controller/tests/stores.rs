@@ -1,4 +1,4 @@
-//! New stores get ids (P7).
+//! Tests the lifecycle of stores, starting with the ids that new ones get (P7).
 
 use bytes::Bytes;
 use quorate_controller::{Controller, DEFAULT_GROUP, SETTLE_US};

@@ -1,4 +1,4 @@
-//! Rows B-10: timestamps, with the leader's part played by hand.
+//! Scenario B-10: the timestamp oracle, with the test acting as the leader.
 
 use quorate_controller::Controller;
 use quorate_proto::{Answer, CommandError, ControlCommand, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX};

@@ -1,4 +1,4 @@
-//! The schedulers spread replicas over zones, keep them spread, and come to rest.
+//! Tests that the schedulers spread replicas over zones, keep them spread, and converge.
 
 use std::collections::BTreeMap;
 

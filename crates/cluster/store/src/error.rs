@@ -5,14 +5,14 @@ use quorate_raft::{Index, StartError, StepError, StorageError};
 use quorate_storage::engine::EngineError;
 use quorate_storage::{ShardId, StoreId};
 
-/// An error that stops the node. Everything that it has acknowledged is safe.
+/// An error that stops the node. Writes that the node has acknowledged are safe.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
     /// The state engine failed. Clients never see an engine error as an answer.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The consensus core found a contradiction, or could not read its log.
+    /// The Raft core detected an inconsistency, or could not read its log.
     #[error("shard {shard}: {source}")]
     Raft {
         /// The shard.
@@ -21,7 +21,7 @@ pub enum StoreError {
         #[source]
         source: StepError,
     },
-    /// The consensus core cannot start from what the log holds.
+    /// The Raft core cannot start from the contents of the log.
     #[error("shard {shard}: {source}")]
     Start {
         /// The shard.

@@ -1,9 +1,9 @@
-//! How long the requests of a shard wait if no leader can be reached.
+//! Decides how long requests wait while their shard has no reachable leader.
 //!
-//! A shard without a majority cannot elect a leader, and clients give up after a few seconds, mostly without learning
-//! anything about their write. So a request that has waited for some election timeouts is answered with what is known.
-//! If a majority can be reached, there will be a leader, but votes wait for busy disks, so the request waits longer.
-//! If the outage lasts, new requests are answered at once.
+//! A shard without a majority cannot elect a leader. Clients give up after a few seconds, usually without learning what
+//! happened to their write. It is more useful to fail the request shortly before that, with what is known. If a
+//! majority is reachable, a leader will be elected, but votes can wait for busy disks, so requests wait longer. Once an
+//! outage has lasted for a while, new requests fail immediately.
 
 use crate::io::StoreOptions;
 use crate::pending::deadlines::Deadlines;
@@ -13,17 +13,17 @@ const MAJORITY_TIMEOUTS: u64 = 3;
 /// Election timeouts that a request waits while a majority elects a leader: 4 s, less than the default request timeout.
 const ELECTION_TIMEOUTS: u64 = 8;
 
-/// An outage: a shard has no leader that can be reached.
+/// A period in which a shard has no reachable leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Outage {
     since_us: u64,
-    /// Whether a majority can be reached. It will elect a leader.
+    /// Whether a majority is reachable, so that an election can succeed.
     has_majority: bool,
 }
 
 impl Outage {
-    /// The outage after another look at it. It counts from the moment at which a majority can be reached again, because
-    /// that needs time for an election.
+    /// Starts or continues an outage. Its clock restarts when a majority becomes reachable again, to leave time for an
+    /// election.
     pub(crate) fn update(before: Option<Self>, has_majority: bool, now_us: u64) -> Self {
         let is_back = |before: &Self| has_majority && !before.has_majority;
         Self {
@@ -60,7 +60,7 @@ impl Outage {
         options.election_timeout_us() * timeouts
     }
 
-    /// Whether a request that came at `came_us` has waited long enough.
+    /// Whether a request that arrived at `came_us` should stop waiting.
     pub(crate) fn ends_wait_of(
         &self,
         came_us: u64,
@@ -76,7 +76,7 @@ impl Outage {
             now_us.saturating_sub(self.since_us),
             now_us.saturating_sub(came_us),
         );
-        // A request that first waited for something else gets a little more time.
+        // A request that was already waiting for something else when the outage began gets a little more time.
         lasted_us >= 2 * patience_us || waited_us >= patience_us && lasted_us >= patience_us / 4
     }
 }

@@ -1,8 +1,8 @@
-//! A value that all workers of a store have.
+//! A mutex-protected value that the workers of a store share.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What workers share. Clones are handles of the same value.
+/// A handle to a shared value. Clones refer to the same value.
 #[derive(Debug, Default)]
 pub(crate) struct Shared<T>(Arc<Mutex<T>>);
 
@@ -12,7 +12,7 @@ impl<T> Shared<T> {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
-        // The panic of one worker ends them all.
+        // Poisoning can be ignored, because a panic in one worker stops them all.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

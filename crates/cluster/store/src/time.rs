@@ -1,28 +1,29 @@
-//! The clocks, as the driver reports them and as removals may trust them.
+//! Time as the store sees it. The store reads no clock itself; the driver passes the time in with every call.
 
 use quorate_model_common::Space;
 use quorate_raft::Term;
 
-/// The times of the two clocks, which every call is given.
+/// The readings of the monotonic clock and the wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Times {
-    /// Monotonic microseconds. They go on while the machine is suspended. The driver reads them after it has received
-    /// the last input that comes with them.
+    /// Monotonic microseconds, which keep counting while the machine is suspended. The driver reads this clock after
+    /// receiving the inputs that it passes along with it; leases depend on that order.
     pub mono_us: u64,
     /// Milliseconds since the Unix epoch; may jump. They decide when keys expire (rules T), and nothing that replicas
     /// must agree on.
     pub wall_ms: u64,
 }
 
-/// Microseconds in a period of the steady clock. A clock that jumps ahead is believed after one or two periods.
+/// The length of a period of `SteadyClock` in microseconds. A forward jump is accepted after one or two periods.
 const STEADY_US: u64 = 300_000_000;
 
-/// A wall clock for removals, which cannot be undone. It is the monotonic clock plus the least difference between the
-/// wall clock and it in the last one or two periods. So it ignores short jumps ahead, and follows at once when the wall
-/// clock is set back.
+/// A cautious wall clock for background expiry, which cannot be undone.
+///
+/// It is the monotonic clock plus the smallest offset of the wall clock seen in the last one or two periods. So it
+/// ignores a brief jump forward, and follows immediately when the wall clock is set back.
 #[derive(Debug, Default)]
 pub(crate) struct SteadyClock {
-    /// The least number of milliseconds that the wall clock was ahead, in this period and in the last one.
+    /// The smallest offset of the wall clock from the monotonic clock, in the current and in the previous period.
     ahead_ms: Option<(i64, i64)>,
     since_us: u64,
 }
@@ -43,7 +44,7 @@ impl SteadyClock {
     }
 }
 
-/// Nothing in this space expires before this time. Valid in this term only.
+/// A cached search result: nothing in `space` expires before `until_ms`. Valid only within `term`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct NothingDue {
     pub(crate) term: Term,

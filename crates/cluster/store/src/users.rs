@@ -1,8 +1,14 @@
-//! Brings the cluster's users to this store, and says whether clients may be judged by them (rules U; ADR 10).
+//! Replicates the cluster's ACL users to this store, and decides whether its copy is fresh enough to check permissions
+//! against (rules U; ADR 10).
 //!
-//! The controller puts changes in order, and stores hand the newest users to each other. A store serves under a lease,
-//! which half of the stores or the controller renew by saying that they know nothing newer. A change is answered when no
-//! lease for older users can be left.
+//! Once a change such as a revoked password is acknowledged, no node may still accept the old one. But asking the
+//! controller for every command would be too slow. So each store has a local copy, and uses it under a short lease:
+//!
+//! - The controller's log orders the changes. Stores pass the newest edition on to each other.
+//! - A store renews its lease when half of the stores, or the controller's leader, confirm that they know of no newer
+//!   edition. Without a lease, commands wait and are eventually refused (U1).
+//! - A change is acknowledged only when no lease on an older edition can remain (U2).
+//! - A store without any users lets every client in, so the stores that have users ignore its messages (U3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,45 +28,45 @@ use crate::records::descriptor::damaged;
 use crate::workers::notes::UserLease;
 
 const ROW: &[u8] = b"u";
-/// It is no setting, because all stores must agree on it.
+/// The length of the lease. Not configurable, because all stores must agree on it.
 const LEASE_US: u64 = 1_000_000;
 const ASK_EVERY_US: u64 = LEASE_US / 4;
-/// So long clients wait for a lease: longer than an election, and shorter than their usual timeouts.
+/// How long commands wait for a lease: longer than an election, and shorter than the usual client timeouts.
 const DOUBT_US: u64 = 1_500_000;
-/// The request that asks the controller.
+/// The id of the request that asks the controller for newer users.
 pub(crate) const QUESTION: RequestId = RequestId(u64::MAX);
 
-/// Whether clients may be judged by a store's users.
+/// Whether a store's copy of the users is fresh enough to check permissions against.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Standing {
-    /// They may.
+    /// The copy is current.
     #[default]
     Current,
-    /// There may be newer ones. Commands wait.
+    /// Newer users may exist. Commands wait.
     InDoubt,
-    /// That has lasted. Commands are refused.
+    /// The copy could not be confirmed for too long. Commands are refused.
     CutOff,
 }
 
-/// What a connected store has said.
+/// What a connected store has reported about its users.
 #[derive(Debug, Default)]
 struct Peer {
     has: Edition,
     durable: Edition,
-    /// It had nothing newer than this store at some time after this.
+    /// When the last query was sent to which the peer answered that it has nothing newer.
     agreed_us: Option<u64>,
-    /// What it was given last, and when.
+    /// The edition that was last sent to the peer, and when.
     given: (Edition, u64),
 }
 
-/// A change of this node's that the controller has recorded, and that is not answered yet.
+/// A change requested through this node that the controller has recorded, but that is not acknowledged yet.
 #[derive(Debug)]
 struct Pending {
-    /// The worker whose driver has asked, and its name for the change.
+    /// The requesting worker and its request id.
     id: (usize, RequestId),
     change: u64,
     since_us: u64,
-    /// Since when most stores have it.
+    /// Since when a majority of the stores has had the change durably.
     spread_us: Option<u64>,
 }
 
@@ -70,18 +76,19 @@ pub struct UserCopy {
     users: Users,
     durable: Edition,
     peers: BTreeMap<StoreId, Peer>,
-    /// The workers of peers that have said on their worker links that they have users.
+    /// The peer workers that have announced on their worker links that they have users.
     vouched: BTreeSet<(StoreId, usize)>,
     lease_end_us: u64,
     /// Since when newer users are known to exist.
     behind_us: Option<u64>,
-    /// How long there has been doubt. It is counted by ticks, so that a pause of this process does not count.
+    /// How long the copy has been unconfirmed. Counted in ticks, so that a pause of this process does not count.
     doubt_us: u64,
     next_ask_us: u64,
-    /// When the question to the controller was sent that is under way.
+    /// When the query to the controller was sent, if one is in flight.
     question_us: Option<u64>,
     pending: Vec<Pending>,
-    /// Until then, the cluster's first users are left to the store that made them.
+    /// Until this time, only the store that created the cluster's first users hands them out, and stores without users
+    /// are not ignored.
     grace_end_us: u64,
     came_late: bool,
 }
@@ -93,7 +100,7 @@ impl UserCopy {
         &self.users
     }
 
-    /// U1: whether commands that arrived before `now_us` may be judged by them.
+    /// Whether commands that arrived before `now_us` may be checked against this copy (U1).
     #[must_use]
     #[inline]
     pub fn standing(&self, now_us: u64) -> Standing {
@@ -106,8 +113,8 @@ impl UserCopy {
         }
     }
 
-    /// U3: whether this process may have let clients in without a login after the cluster was locked. It has given up
-    /// their requests, and the driver must end their connections.
+    /// Whether this process may have admitted clients without a login after the cluster got its first users (U3). If
+    /// so, the store has abandoned their requests, and the driver must close their connections.
     #[must_use]
     pub fn came_late(&self) -> bool {
         self.came_late
@@ -122,7 +129,7 @@ impl UserCopy {
         })
     }
 
-    /// What the other workers go by. They take no part in the exchange between stores.
+    /// The state to share with the other workers, which do not take part in the exchange between stores.
     pub(crate) fn lease(&self) -> UserLease {
         UserLease {
             users: self.users.clone(),
@@ -134,7 +141,7 @@ impl UserCopy {
         }
     }
 
-    /// Whether [`UserCopy::lease`] would still return that.
+    /// Whether `lease` still matches what [`UserCopy::lease`] would return.
     pub(crate) fn is_as(&self, lease: &UserLease) -> bool {
         (
             self.users.edition,
@@ -159,7 +166,7 @@ impl UserCopy {
         self.users.edition.change == 0
     }
 
-    /// U3: whether a store's messages are ignored, because it may serve anybody.
+    /// Whether a store's messages are ignored, because it has no users and so may be serving anybody (U3).
     #[must_use]
     pub fn shuns(&self, store: StoreId, now_us: u64) -> bool {
         !self.are_none()
@@ -167,8 +174,10 @@ impl UserCopy {
             && self.peers.get(&store).is_none_or(|peer| peer.has.change == 0)
     }
 
-    /// U3 on a worker link, which keeps no order with the first worker's connection. So its own worker says there that it has
-    /// users, by a question that is not answered.
+    /// Whether to accept a message from a worker link (U3).
+    ///
+    /// A worker link is not ordered with the first worker's connection. So the sending worker announces on the link
+    /// itself that it has users, with a query that is consumed here and not answered.
     pub(crate) fn admits(&mut self, sender: (StoreId, usize), message: &PeerMessage, now_us: u64) -> bool {
         if matches!(message, PeerMessage::Users(_)) {
             self.vouched.insert(sender);
@@ -177,7 +186,8 @@ impl UserCopy {
         self.are_none() || now_us < self.grace_end_us || self.vouched.contains(&sender)
     }
 
-    /// Says that on this worker's worker links: as soon as it is so, and as often as the first worker asks.
+    /// Announces on this worker's links that it has users: immediately, and then as often as the first worker renews
+    /// the lease.
     pub(crate) fn vouch(&mut self, host: &mut Host, now_us: u64) {
         if !self.are_none() && now_us >= self.next_ask_us {
             self.next_ask_us = now_us + ASK_EVERY_US;
@@ -191,7 +201,8 @@ impl UserCopy {
         }
     }
 
-    /// Asks a store what it has. On a new connection this comes first, so that nothing behind it is shunned.
+    /// Asks a store for its edition, which also announces ours. Sent first on a new connection, so that the peer does
+    /// not ignore what follows.
     pub(crate) fn ask(&self, host: &mut Host, store: StoreId, at_us: u64) {
         if !self.are_none() {
             let (has, asked) = (
@@ -262,7 +273,8 @@ impl UserCopy {
         peer
     }
 
-    /// U1: the lease begins at the newest question to which half of the stores have agreed, this one included.
+    /// Extends the lease. It counts from the latest query that half of the stores, including this one, have confirmed
+    /// (U1).
     fn renew(&mut self, now_us: u64) {
         let agreed = self
             .users
@@ -279,7 +291,7 @@ impl UserCopy {
         }
     }
 
-    /// Sends the users to a store that has just told of older ones, and that has served nobody since.
+    /// Sends the users to a store that has just reported an older edition, and has served no client since.
     fn give(&mut self, host: &mut Host, to: StoreId, now_us: u64) {
         let own = self.users.edition;
         let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.has < own) else {
@@ -319,7 +331,7 @@ impl UserCopy {
         let mut row = Vec::new();
         encode_users(&mut row, users);
         let row = Bytes::from(row);
-        // A slice of the message would keep its whole buffer.
+        // Decode from the copy, since slices of the message would keep its whole buffer alive.
         self.users = decode(&row)?;
         host.note_version(Feature::Users.since())?;
         let batch = host.write(vec![(Bytes::from_static(ROW), Some(row))])?;
@@ -345,7 +357,7 @@ impl UserCopy {
         self.answer_changes(host, now_us);
     }
 
-    /// The controller has answered a change.
+    /// Handles the controller's answer to a change of the users. The client is answered once the change has spread.
     pub(crate) fn recorded(
         &mut self,
         host: &mut Host,
@@ -367,7 +379,8 @@ impl UserCopy {
         self.adopt(host, now_us, &users, true)
     }
 
-    /// U2: answers the changes that all stores have durably, or most for longer than any lease.
+    /// Acknowledges the changes that all stores have durably, or that a majority has had for longer than any lease
+    /// (U2).
     fn answer_changes(&mut self, host: &mut Host, now_us: u64) {
         let drift = 1.0 + host.options.clock_drift_max;
         let leases_us = ((LEASE_US + host.options.election_timeout_us()) as f64 * drift) as u64;
@@ -402,8 +415,8 @@ impl UserCopy {
         });
     }
 
-    /// `recorded` is what a replica of the controller has here. Returns a question to the controller if the other stores
-    /// do not renew the lease.
+    /// Renews the lease and acknowledges changes. `recorded` is the users according to a local replica of the
+    /// controller. Returns a query to the controller if the other stores are not renewing the lease.
     pub(crate) fn tick(
         &mut self,
         host: &mut Host,
@@ -420,7 +433,8 @@ impl UserCopy {
         if recorded.is_some() {
             self.behind_us.get_or_insert(now_us);
         }
-        // The first users come from the store that made them, if it can: only that knows that they are not late.
+        // Prefer to get the first users from the store that created them: only it knows that the change is not
+        // acknowledged yet, so that clients need not be disconnected.
         if self.are_none() && self.behind_us.is_none_or(|since_us| now_us < since_us + LEASE_US) {
             return Ok(None);
         }
@@ -450,7 +464,7 @@ impl UserCopy {
         }))
     }
 
-    /// The question to the controller has ended.
+    /// Handles the outcome of the query to the controller.
     pub(crate) fn question_ended(
         &mut self,
         host: &mut Host,

@@ -1,19 +1,24 @@
-//! Bounds the work that is done on a view.
+//! Limits the work that one operation may do on a view of the engine.
 //!
-//! Work is counted in rows, not in time, so that a simulation repeats it. A row stands for about a microsecond.
+//! A reactor thread serves many clients, so it must not run a long read or wait for the disk. It reads through a
+//! [`Budgeted`] view, which fails with a "postponed" error instead. The caller then repeats the operation as a
+//! background job.
+//!
+//! Work is counted in rows (key-value pairs of the engine) rather than in time, so that simulations are deterministic.
+//! A row costs about a microsecond.
 
 use std::cell::Cell;
 
 use bytes::Bytes;
 use quorate_storage::engine::{Changes, EngineError, Pairs, View};
 
-/// So many bytes of a value count as one more row.
+/// Each this many bytes of a value count as one additional row.
 pub const BYTES_PER_ROW: usize = 1024;
 
-/// What it costs to find the first row of a range.
+/// The cost, in rows, of seeking to the start of a range.
 const SEEK_ROWS: u64 = 4;
 
-/// A view whose reads are [postponed](EngineError::postponed) once they pass a budget.
+/// A view whose reads are [postponed](EngineError::postponed) once they exceed a budget.
 pub struct Budgeted<'a> {
     view: &'a dyn View,
     waits: bool,
@@ -23,7 +28,7 @@ pub struct Budgeted<'a> {
 }
 
 impl<'a> Budgeted<'a> {
-    /// For the reactor: reads that need the disk are postponed too.
+    /// Creates a view for the reactor. Reads that need the disk are postponed too.
     #[inline]
     pub fn new(view: &'a dyn View, rows: u64) -> Self {
         Self {
@@ -35,7 +40,7 @@ impl<'a> Budgeted<'a> {
         }
     }
 
-    /// For a thread that may wait for the disk.
+    /// Creates a view for a thread that may wait for the disk.
     #[inline]
     pub fn waiting(view: &'a dyn View, rows: u64) -> Self {
         Self {
@@ -50,20 +55,20 @@ impl<'a> Budgeted<'a> {
         self.left.get()
     }
 
-    /// Begins a new budget.
+    /// Resets the budget to `rows`.
     #[inline]
     pub fn allow(&self, rows: u64) {
         self.left.set(rows);
         self.is_spent.set(false);
     }
 
-    /// Whether the budget has postponed something, rather than the engine.
+    /// Whether a read was postponed because the budget ran out, rather than because it needed the disk.
     #[inline]
     pub fn is_spent(&self) -> bool {
         self.is_spent.get()
     }
 
-    /// Whether the budget has postponed something, or the engine ever has.
+    /// Whether the current budget has run out, or any read through this view has needed the disk.
     #[inline]
     pub fn has_postponed(&self) -> bool {
         self.is_spent.get() | self.is_cold.get()
@@ -124,7 +129,7 @@ impl View for Budgeted<'_> {
         self.counted(|| scan(self.view, start, end))
     }
 
-    /// Not charged, because making the changes was.
+    /// Free of charge, because the changes were charged when they were made.
     fn peek(&self, changes: &Changes, seen: &mut dyn FnMut(usize, &[u8])) {
         self.view.peek(changes, seen);
     }

@@ -1,4 +1,4 @@
-//! What commands find out about keys, for operators. It is no part of the state, so replicas need not agree on it.
+//! Key statistics for monitoring. They are not replicated state, so replicas need not agree on them.
 
 use std::ops::AddAssign;
 

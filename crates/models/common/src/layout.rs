@@ -1,23 +1,26 @@
-//! How the rows of a shard lie in the engine. Each key begins with a byte for its kind, and a [`Space`].
+//! The engine key layout that all models share. Every key begins with one byte for its kind, followed by a [`Space`].
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair};
 
-/// A local prefix under which one shard's data lies. A snapshot is staged under a fresh one and installed by
-/// switching to it in one batch (P5); a flush switches to an empty one. Never leaves the store.
+/// A key prefix under which a shard's data is stored in the engine.
+///
+/// The indirection makes it cheap to replace all of a shard's data atomically: a snapshot is staged in a new space and
+/// installed by switching to it (P5), and a flush switches to an empty one. Spaces are local to a store, and never sent
+/// to another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Space(pub u32);
 
-/// Where the two parts of a shard's state lie. They part when a flush switches the data to an empty space: what
-/// clients did before it stays known.
+/// The spaces of a shard's data and of its session table. They differ after a split or a flush, which replaces the data
+/// but must not forget the sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Spaces {
     /// The model's data.
     pub data: Space,
     /// The session table (S2).
     pub sessions: Space,
-    /// The data space holds keys of other shards as well, and only those of `[start, end)` are this one's: a split
-    /// copies no data. The session table is always the shard's alone.
+    /// If the data space is shared with other shards, because a split copies no data: the slots `[start, end)` that
+    /// belong to this shard. The session table is never shared.
     pub only: Option<(u16, u16)>,
 }
 
@@ -31,16 +34,16 @@ impl From<Space> for Spaces {
     }
 }
 
-/// A part of a shard's pairs.
+/// One page of a shard's exported key-value pairs. Keys are relative, that is, without the space.
 #[derive(Debug)]
 pub struct Exported {
     /// The pairs, in ascending order of their relative keys.
     pub pairs: Vec<Pair>,
-    /// The relative key behind which there may be more; `None` at the end.
+    /// The relative key after which the next page begins; `None` at the end.
     pub more: Option<Bytes>,
 }
 
-/// The longest key that a client may use: with what stands before it, it must fit the engine's own limit.
+/// The longest key that a client may use. Together with its prefix it must fit the engine's limit.
 pub const KEY_BYTES_MAX: usize = 65_000;
 const _: () = assert!(KEY_BYTES_MAX + 24 <= quorate_storage::engine::KEY_BYTES_MAX);
 
@@ -50,15 +53,15 @@ pub const SESSION: u8 = b's';
 /// First byte of an answer's row.
 pub const ANSWER: u8 = b'w';
 
-/// Kind and space.
+/// The length of the kind and the space at the start of a key.
 pub const HEADER_BYTES: usize = 5;
 
 const CLIENT_BYTES: usize = 16;
 
-/// Client, number and position.
+/// The length of an answer's key after the header: session id, sequence number and position.
 const ANSWER_BODY_BYTES: usize = CLIENT_BYTES + 8 + 4;
 
-/// `[start, end)` of the rows of a kind.
+/// The key range `[start, end)` of all rows of a kind in a space.
 #[inline]
 #[must_use]
 pub fn range_of(kind: u8, space: Space) -> (Vec<u8>, Vec<u8>) {
@@ -69,7 +72,7 @@ pub fn range_of(kind: u8, space: Space) -> (Vec<u8>, Vec<u8>) {
     (prefix_of(kind, space), end)
 }
 
-/// What the keys of the rows of a kind begin with.
+/// The key prefix of all rows of a kind in a space.
 #[inline]
 #[must_use]
 pub fn prefix_of(kind: u8, space: Space) -> Vec<u8> {
@@ -79,19 +82,19 @@ pub fn prefix_of(kind: u8, space: Space) -> Vec<u8> {
     prefix
 }
 
-/// A session's row. Ids begin with the opening time, so the oldest comes first.
+/// The key of a session's row. Ids begin with the opening time, so the oldest session sorts first.
 pub(super) fn session_key(space: Space, client: u128) -> Vec<u8> {
     let mut encoded = prefix_of(SESSION, space);
     encoded.extend_from_slice(&client.to_be_bytes());
     encoded
 }
 
-/// The totals of the session table: before all of its rows.
+/// The key of the session table's totals, which sorts before all of its sessions.
 pub(super) fn totals_key(space: Space) -> Vec<u8> {
     prefix_of(SESSION, space)
 }
 
-/// The answer to a session's write.
+/// The key of an answer that has a row of its own.
 pub(super) fn answer_key(space: Space, client: u128, seq: u64, position: u32) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(HEADER_BYTES + ANSWER_BODY_BYTES);
     encoded.push(ANSWER);
@@ -102,7 +105,7 @@ pub(super) fn answer_key(space: Space, client: u128, seq: u64, position: u32) ->
     encoded
 }
 
-/// The client of a session's row; `None` for the totals.
+/// The session id in the key of a session's row; `None` for the totals.
 pub(super) fn client_of(encoded: &[u8]) -> Option<u128> {
     encoded
         .get(HEADER_BYTES..)?
@@ -123,7 +126,7 @@ pub fn answer_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(ANSWER, space)
 }
 
-/// Whether this is what follows the header in the key of a row of the session table.
+/// Whether `body`, the part of a key after the header, is well-formed for a session table row of this kind.
 #[must_use]
 pub fn is_session_body(kind: u8, body: &[u8]) -> bool {
     match kind {
@@ -133,7 +136,6 @@ pub fn is_session_body(kind: u8, body: &[u8]) -> bool {
     }
 }
 
-/// The error for a row that cannot be decoded.
 #[must_use]
 /// The error for damaged data in the engine. It stops the replica, and never becomes an answer.
 pub fn malformed(reason: &str) -> EngineError {

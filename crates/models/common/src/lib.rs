@@ -1,7 +1,8 @@
-//! What the state of every shard has, whatever its data model.
+//! The building blocks that all data models share.
 //!
-//! Its rows lie in the engine under [`Spaces`]. Entries change them through a [`Txn`], and the table of [`sessions`]
-//! keeps a repeated write from running again. The store and the models both stand on this.
+//! A shard's rows (key-value pairs) are stored in the engine under its [`Spaces`]. Log entries change them through a
+//! [`Txn`], and the table of [`sessions`] keeps a retried write from being applied twice. Both the store and the models
+//! depend on this crate.
 
 pub mod budget;
 pub mod counts;

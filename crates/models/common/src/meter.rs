@@ -1,12 +1,14 @@
-//! Counts what the commands of one entry write.
+//! Counts the bytes that the commands of one log entry write, so that a limit can be enforced deterministically.
 //!
-//! The size of a `Txn` cannot tell: replicas put different entries into one, and all must refuse the same commands.
+//! The size of the `Txn` cannot be used for that: replicas group entries into transactions differently, and all of them
+//! must refuse the same commands.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// Shorter values count each time they are written, which saves looking them up.
+/// Values of at least this length count only once if their key is overwritten. Shorter ones count each time, which
+/// saves a lookup.
 const COUNTED_ONCE_FROM: usize = 256;
 
 /// A count of written bytes.
@@ -26,7 +28,7 @@ impl Meter {
         }
     }
 
-    /// A long value that was counted is no longer held.
+    /// Stops counting a key's long value, because it is no longer held in memory.
     pub fn forget(&mut self, key: &[u8]) {
         self.bytes -= self.long.remove(key).unwrap_or(0);
     }

@@ -1,8 +1,8 @@
-//! Keeps a bug that one request meets from ending the node (rule O4).
+//! Confines a panic to the request that caused it (O4).
 //!
-//! A request that ended its node would be sent to the next one, and end that too. So code that only reads a view, or writes to a
-//! transaction that can be thrown away, runs in [`contain`]. Applying an entry does not: a replica that skipped one would differ
-//! from the others.
+//! If a request crashed its node, it would be retried on the next node and crash that one too. So code that only reads
+//! a view, or writes to a transaction that can be discarded, runs inside [`contain`]. Applying a log entry does not,
+//! because a replica that skipped an entry would diverge from the others.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,18 +16,18 @@ pub const REPLY: &str =
 
 const PANIC: &str = "a request has panicked";
 
-/// Runs `work`. The caller must throw away whatever that has changed if it panics.
+/// Runs `work` and catches its panic. After a panic, the caller must discard whatever `work` has changed.
 ///
 /// # Errors
 ///
-/// Those of `work`. A panic becomes an error for which [`is_panic`] holds, with its message as the reason. Like any other error,
-/// it stops the store unless somebody takes it.
+/// The errors of `work`. A panic becomes an error for which [`is_panic`] holds, with the panic message as its reason.
+/// Like any engine error, it stops the store unless it is handled.
 #[inline]
 pub fn contain<T>(work: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|payload| Err(error_of(payload)))
 }
 
-/// Whether [`contain`] has made this error of a panic.
+/// Whether this error is a panic that [`contain`] has caught.
 #[must_use]
 pub fn is_panic(error: &EngineError) -> bool {
     error.action == PANIC

@@ -1,17 +1,33 @@
-//! The session table. A shard uses it to recognize repeated writes, so that they do not run again (rules S).
+//! The session table, which gives writes exactly-once semantics (rules S; section 6.3 of the Raft thesis).
 //!
-//! The table is part of the shard's state (S2): only entries change it, the engine stores it beside the data, and
-//! snapshots contain it. Each session has a row with the lowest number that its client may still ask for, and the
-//! answers that are kept. An answer that is large, or one of many, has a row of its own, so that later writes do not
-//! write it again. The session's row then says that it exists.
+//! A client that loses its connection or its leader cannot know whether its write was applied. Retrying an `INCR` might
+//! increment twice, and not retrying might lose it. So each write carries a session id and a sequence number, and the
+//! shard stores its answer. A retry finds that answer, and is not executed again:
 //!
-//! The table is bounded (S3) in three ways. A client acknowledges answers by naming the lowest number that it may still
-//! ask for. A session keeps at most [`HELD_MAX`] answers. And the leader proposes to forget sessions that are too old
-//! or too many.
+//! ```text
+//! session 7, seq 1, lowest 1   INCR n   executed; the answer 1 is stored, but the reply is lost
+//! session 7, seq 1, lowest 1   INCR n   not executed; replies with the stored 1
+//! session 7, seq 2, lowest 2   INCR n   executed; the answer 2 is stored, and that of seq 1 is dropped
+//! session 7, seq 1, lowest 1   INCR n   a late duplicate: refused as forgotten
+//! ```
 //!
-//! A write whose answer may have been dropped is refused as forgotten, and never runs. If the session has a row, the
-//! row's lowest number shows that. If it has none, `expired_through_ms` of the totals does: a session without a row
-//! that was opened later has not written anything here.
+//! The caller looks a write up with [`standing`], executes it if it is new, and stores its answer with [`record`].
+//!
+//! # Storage
+//!
+//! The table is replicated state (S2): only log entries change it, and snapshots contain it. Each session has one row,
+//! with `lowest`, the lowest sequence number that its client may still retry, and the stored answers. A large answer,
+//! or one of very many, gets a row of its own, so that later writes do not rewrite it. A split gives each answer to the
+//! shard that gets its key ([`divide`]), or to both ([`copy`]).
+//!
+//! # Bounds
+//!
+//! The table is bounded in three ways (S3). A client acknowledges answers by raising `lowest`. A session keeps at most
+//! [`HELD_MAX`] answers. And the leader proposes to [`expire`] sessions that are too old or too many.
+//!
+//! A write whose answer may have been dropped is refused as forgotten, and never executed. If the session has a row,
+//! `lowest` shows this. If not, the opening time in the session's id is compared with `expired_through_ms` of the
+//! totals. A session that was opened later cannot have expired, so it is new to this shard, and needs no registration.
 
 use bytes::Bytes;
 use quorate_proto::{
@@ -27,21 +43,21 @@ use crate::layout::{
 };
 use crate::txn::{Order, Txn};
 
-/// The most milliseconds that a session may be opened later than the shard's time, since clocks differ (S1).
+/// How many milliseconds a session's opening time may be ahead of the shard's time, since clocks differ (S1).
 pub const FUTURE_MS_MAX: u64 = 300_000;
 
-/// The most bytes of an answer in its session's row, and the most answers there.
+/// The largest answer that is stored inline in its session's row, and the most answers stored there.
 const HERE_BYTES_MAX: usize = 48;
 const HERE_MAX: usize = 64;
 
-/// Bytes of sessions' rows that [`forget_through`] removes at a time.
+/// The most bytes of session rows that one call of [`forget_through`] removes.
 const FORGOTTEN_BYTES_MAX: usize = 32 << 10;
 
-/// The totals as they are stored; all zero if no session ever wrote.
+/// Reads the table's totals; all zero if no session has ever written.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn totals(view: &dyn View, space: Space) -> Result<SessionTotals, EngineError> {
     match view.get(&totals_key(space))? {
         Some(bytes) => SessionTotals::decode(&bytes).map_err(|_| malformed("session totals")),
@@ -49,16 +65,16 @@ pub fn totals(view: &dyn View, space: Space) -> Result<SessionTotals, EngineErro
     }
 }
 
-/// Whether a session's write may run.
+/// The result of looking a write up in the session table.
 #[derive(Debug)]
 pub enum Standing {
-    /// It has not run. The caller runs it, and then calls [`record`] with its answer.
+    /// The write has not been executed. The caller executes it, and then calls [`record`] with its answer.
     New(Place),
-    /// It has run, or will never run.
+    /// The write was executed before, or must never be. This is its outcome.
     Settled(Outcome),
 }
 
-/// The session's row, if there is one.
+/// The session's row, if it has one, passed from [`standing`] to [`record`] so that it is read only once.
 #[derive(Debug)]
 pub struct Place(Option<(SessionRow, usize)>);
 
@@ -70,7 +86,7 @@ pub struct Place(Option<(SessionRow, usize)>);
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn standing(
     get: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
     space: Space,
@@ -130,8 +146,8 @@ fn find(row: &SessionRow, session: &Session) -> Result<usize, usize> {
         .binary_search_by_key(&wanted, |held| (held.seq, held.position))
 }
 
-/// Records the answer of a write that has run (S2), and drops answers that its client has acknowledged (S3).
-/// `address` is what the write was routed by: at a split, the answer goes with it.
+/// Stores the answer of an executed write (S2), and drops the answers that its client has acknowledged (S3). `address`
+/// is what the write was routed by; it decides which shard keeps the answer after a split.
 pub fn record(
     txn: &mut Txn<'_>,
     space: Space,
@@ -185,7 +201,8 @@ pub fn record(
     txn.put(session_key(space, session.client), encoded);
 }
 
-/// Drops an answer that its session's row no longer has.
+/// Updates the totals for an answer that was removed from its session's row, and deletes the answer's own row if it has
+/// one.
 fn drop_answer(txn: &mut Txn<'_>, space: Space, totals: &mut SessionTotals, client: u128, held: &HeldAnswer) {
     totals.answers -= 1;
     if let Kept::Apart { bytes } = held.kept {
@@ -203,7 +220,7 @@ fn row_bytes(value: usize) -> u64 {
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn expire(
     txn: &mut Txn<'_>,
     space: Space,
@@ -232,7 +249,7 @@ pub fn expire(
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn forget_through(
     txn: &mut Txn<'_>,
     space: Space,
@@ -264,7 +281,7 @@ pub fn forget_through(
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn divide(
     txn: &mut Txn<'_>,
     view: &dyn View,
@@ -306,7 +323,7 @@ pub fn divide(
                 (Kept::Here(answer), _) => answer.slot,
                 (Kept::Apart { .. }, None) => None,
             };
-            // The answer to a write on the whole shard stays, because a repeat goes to that shard.
+            // The answer to a write on the whole shard stays with the parent, because a retry is sent there.
             if routed_by.is_none_or(|of| of < slot) {
                 kept.held.push(held);
                 continue;
@@ -340,7 +357,7 @@ pub fn divide(
 ///
 /// # Errors
 ///
-/// The engine's.
+/// If the engine cannot be read.
 pub fn copy(txn: &mut Txn<'_>, view: &dyn View, (from, to): (Space, Space)) -> Result<(), EngineError> {
     for kind in [SESSION, ANSWER] {
         let (start, end) = range_of(kind, from);
@@ -376,7 +393,7 @@ pub struct Oldest {
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn oldest(
     view: &dyn View,
     space: Space,
@@ -411,7 +428,7 @@ pub fn oldest(
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn count(view: &dyn View, space: Space) -> Result<SessionTotals, EngineError> {
     let mut counted = SessionTotals {
         expired_through_ms: totals(view, space)?.expired_through_ms,

@@ -1,4 +1,8 @@
-//! Collects the changes of one turn, which later commands of the turn see.
+//! A write batch with read-your-own-writes, on top of a view of the engine. Every model applies its commands through
+//! it.
+//!
+//! Unlike the transactions that clients see, a [`Txn`] has no locks and no conflicts. It only buffers changes, so that
+//! later commands see them, they can be rolled back to a savepoint, and they reach the engine atomically.
 
 mod ordered;
 mod surplus;
@@ -21,37 +25,38 @@ use self::surplus::Surplus;
 use crate::budget::BYTES_PER_ROW;
 use crate::meter::Meter;
 
-/// After each so many of the transaction's deletes in a row, an ascending read leaps over those that others have passed.
+/// An ascending scan tries to skip ahead after passing this many consecutive deletes; see `Ordered::deleted_ranges`.
 const LEAPS_EVERY: usize = 16;
 
-/// A transaction: it reads from a view, and sees its own changes. One transaction has the commands that a shard applies
-/// together, and goes into one engine batch.
+/// A transaction that reads from a view and sees its own changes. It collects the commands that a shard applies
+/// together, and becomes one engine batch.
 ///
-/// Changes are appended to a list. Most turns are plain SETs, which never read the list. So the first read builds an
-/// index of it, and each further read brings it up to date. From then on a second write to a key replaces the first
-/// one: a counter that is raised a hundred times in a turn is one change. Ordered reads have an index of their own,
-/// built in the same way.
+/// Changes are appended to a list. Most transactions are plain SETs that never read, so the list is indexed lazily: the
+/// first read builds a hash index, and later reads bring it up to date. From then on a second write to a key replaces
+/// the first, so a counter that is incremented a hundred times is one change. Range scans have a separate ordered
+/// index, also built lazily.
 pub struct Txn<'a> {
     view: &'a dyn View,
     changes: Vec<(Bytes, Option<Bytes>)>,
-    /// The number of changes at the savepoint, and the values of those among them that were replaced since.
+    /// The number of changes at the savepoint. `replaced` is the undo log for those among them that were overwritten
+    /// since.
     kept: usize,
     replaced: Vec<(usize, Option<Bytes>)>,
-    /// The places of the changes that were replaced since [`Txn::begin_journal`].
+    /// The positions of the changes that were overwritten since [`Txn::begin_journal`].
     journal: Option<Vec<usize>>,
     bytes: usize,
     /// See [`Txn::work`] and [`Txn::allow`].
     work: Cell<u64>,
     work_max: u64,
-    /// If it is set, it counts what is written.
+    /// If set, counts the bytes that are written.
     pub meter: Option<Meter>,
-    /// Behind a `RefCell` because reading extends it.
+    /// In a `RefCell` because reads extend it.
     index: RefCell<Index>,
     ordered: RefCell<Ordered>,
     surpluses: RefCell<Vec<Surplus>>,
 }
 
-/// A moment of a transaction, to which it can be rolled back.
+/// A point in a transaction to which it can be rolled back.
 #[derive(Clone, Copy, Debug)]
 pub struct Savepoint(usize);
 
@@ -100,7 +105,7 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     ///
-    /// What the view reports.
+    /// If the underlying view fails, or postpones the read.
     #[inline]
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if self.is_spent() {
@@ -119,7 +124,7 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     ///
-    /// What the view reports.
+    /// If the underlying view fails, or postpones the read.
     #[inline]
     pub fn charge(&self, rows: u64) -> Result<(), EngineError> {
         self.view.charge(rows)
@@ -166,7 +171,7 @@ impl<'a> Txn<'a> {
                     },
                     (None, Some(_)) => own.take()?,
                     (Some(Err(_)), _) | (_, None) => {
-                        // Behind an error, stored rows may be missing between its deletes.
+                        // Stop after an error, since stored rows between the remaining changes would be missed.
                         own = None;
                         return stored.next();
                     }
@@ -204,7 +209,7 @@ impl<'a> Txn<'a> {
         }))
     }
 
-    /// The first changed key between two bounds, and its latest change.
+    /// The first changed key between two bounds, and the position of its latest change.
     fn first_changed(
         &self,
         bounds: &(Bound<Vec<u8>>, Bound<Vec<u8>>),
@@ -241,8 +246,8 @@ impl<'a> Txn<'a> {
         self.change(key.into(), None);
     }
 
-    /// Writes what an engine key holds already, so that a watch sees a write. The meter does not count it, because
-    /// replicas of older versions leave it out and must refuse the same commands.
+    /// Rewrites a key with its current value, so that a WATCH sees a write. The meter does not count this, because
+    /// replicas of older versions omit the write and must refuse the same commands.
     #[inline]
     pub fn touch(&mut self, key: Bytes, held: Option<Bytes>) {
         let meter = self.meter.take();
@@ -250,7 +255,8 @@ impl<'a> Txn<'a> {
         self.meter = meter;
     }
 
-    /// Leaves out a write that would change nothing, so that no watch sees it. The meter counts it, as in older versions.
+    /// Accounts for a write that is omitted because it would change nothing and must not trigger a WATCH. The meter
+    /// still counts it, as in older versions.
     #[inline]
     pub fn spare(&mut self, key: &Bytes, value_bytes: usize) {
         if let Some(meter) = &mut self.meter {
@@ -266,7 +272,7 @@ impl<'a> Txn<'a> {
         Savepoint(self.kept)
     }
 
-    /// Gives the savepoint up, so that no old values are kept for it.
+    /// Releases the savepoint, so that no old values are kept for it.
     #[inline]
     pub fn release(&mut self) {
         self.kept = 0;
@@ -295,20 +301,22 @@ impl<'a> Txn<'a> {
         *self.ordered.get_mut() = Ordered::default();
     }
 
-    /// Begins to note which engine keys are written. Returns what [`Txn::end_journal`] needs.
+    /// Starts to record which engine keys are written. Pass the result to [`Txn::end_journal`].
     pub fn begin_journal(&mut self) -> usize {
         self.journal = Some(Vec::new());
         self.changes.len()
     }
 
-    /// The engine keys that were written since the journal began. Some may be there twice, or were rolled back.
+    /// The engine keys that were written since the journal began. May contain duplicates, and writes that were rolled
+    /// back.
     pub fn end_journal(&mut self, begun: usize) -> Vec<Bytes> {
         let replaced = self.journal.take().into_iter().flatten().filter(|at| *at < begun);
         let places = replaced.chain(begun..self.changes.len());
         places.map(|at| self.changes[at].0.clone()).collect()
     }
 
-    /// Begins a budget for [`Txn::work`]. Writes cannot fail, so it is the next read that is postponed.
+    /// Sets a budget for [`Txn::work`], and resets the count. Writes cannot fail, so exceeding it postpones the next
+    /// read.
     #[inline]
     pub fn allow(&mut self, rows: u64) {
         self.work.set(0);
@@ -322,7 +330,7 @@ impl<'a> Txn<'a> {
         self.work.get()
     }
 
-    /// Whether that has passed its budget.
+    /// Whether [`Txn::work`] has exceeded its budget.
     #[must_use]
     #[inline]
     pub fn is_spent(&self) -> bool {
@@ -340,7 +348,7 @@ impl<'a> Txn<'a> {
         self.changes.is_empty()
     }
 
-    /// The view beneath it, and its changes.
+    /// The underlying view and the changes.
     #[must_use]
     #[inline]
     pub fn as_layer(&self) -> Layer<'_> {
@@ -353,7 +361,7 @@ impl<'a> Txn<'a> {
         self.changes.len()
     }
 
-    /// The bytes of the keys and values that it holds.
+    /// The total size of the changed keys and their values.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -368,7 +376,7 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// Returns the value before.
+    /// Overwrites the value of the change at `at`, and returns the old value.
     fn replace(&mut self, at: usize, value: Option<Bytes>) -> Option<Bytes> {
         self.bytes += length(value.as_ref());
         let old = std::mem::replace(&mut self.changes[at].1, value);
@@ -411,7 +419,7 @@ impl<'a> Txn<'a> {
     }
 }
 
-/// So another transaction can lie on top of this one.
+/// Lets transactions be nested.
 impl View for Txn<'_> {
     fn layer(&self) -> Option<Layer<'_>> {
         Some(self.as_layer())
@@ -450,14 +458,13 @@ impl std::fmt::Debug for Txn<'_> {
     }
 }
 
-/// The latest change of each key, by the key's hash. It has positions and not keys, because cloning a `Bytes` that was
-/// made from a vector allocates.
+/// A hash index of the latest change of each key. It stores positions instead of keys, because cloning a `Bytes` that
+/// was made from a vector allocates.
 #[derive(Default)]
 struct Index {
     /// From a key's hash to the latest change with that hash.
     latest: HashMap<u64, u32, BuildHasherDefault<AlreadyHashed>>,
-    /// For each change, the one before it with the same hash, or [`NONE`]. Its length is the number of changes that the
-    /// index has.
+    /// For each indexed change, the previous one with the same hash, or [`NONE`].
     previous: Vec<u32>,
 }
 
@@ -481,7 +488,7 @@ impl Index {
         self.previous.push(self.latest.insert(hash, at).unwrap_or(NONE));
     }
 
-    /// Forgets the changes from this one on.
+    /// Removes the changes from position `from` on.
     fn forget_from(&mut self, from: usize, changes: &[(Bytes, Option<Bytes>)]) {
         while self.previous.len() > from {
             let hash = hash_of(&changes[self.previous.len() - 1].0);
@@ -504,7 +511,7 @@ impl Index {
     }
 }
 
-/// The hash is fixed. The index is never iterated, so the hash only affects speed.
+/// Hashes a key with a fixed seed. The index is never iterated, so the hash only affects speed.
 fn hash_of(key: &[u8]) -> u64 {
     SipHasher13::new_with_key(&[0; 16]).hash(key)
 }
@@ -519,7 +526,7 @@ impl Hasher for AlreadyHashed {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        // Only `u64` is ever hashed here; this keeps the trait's promise for anything else.
+        // Only `u64` is ever hashed. This fallback is required by the trait.
         for byte in bytes {
             self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
         }

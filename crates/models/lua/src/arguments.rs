@@ -1,4 +1,5 @@
-//! Arguments and errors of our functions, with the texts of Lua's own.
+//! Argument checking and error messages for functions implemented in Rust, worded like those of Lua's `luaL_check*`
+//! helpers.
 
 use crate::raise::{Done, Raise, Returned};
 use crate::text::truncated;
@@ -70,7 +71,7 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// The text on top, or none.
+    /// The string on top of the stack; empty if the top is not a string or number.
     pub(crate) fn top_text(&self) -> &[u8] {
         self.text(self.top()).unwrap_or_default()
     }
@@ -102,7 +103,7 @@ impl<'a> Stack<'a> {
         })
     }
 
-    /// Leaves on top the value that Lua is to raise.
+    /// Leaves the Lua value for this error on top of the stack.
     pub(crate) fn push_error(&mut self, raise: Raise) -> Done {
         let text = match raise {
             Raise::CutOff | Raise::Top => return Ok(()),

@@ -1,4 +1,9 @@
-//! What a script may spend, of time and of memory.
+//! Enforces a script's limits on time and memory.
+//!
+//! Work is counted in *steps*. Lua's instruction hook and every loop in a Rust function spend steps, and every
+//! [`STEPS_PER_POLL`] of them the caller is asked whether to stop. Memory is counted in Lua's allocator and in the
+//! buffers of Rust functions, against both a per-script limit and a pool that all running scripts share. A script that
+//! exceeds a limit is *cut off*: it is aborted, and cannot catch that.
 
 use std::cell::Cell;
 use std::ops::Deref;
@@ -7,30 +12,31 @@ use std::rc::Rc;
 use crate::raise::{Done, Raise};
 use crate::{CutOff, MemoryPool};
 
-/// A step is about the work of one instruction.
+/// Steps between two calls of `must_stop`. A step is about the work of one Lua instruction.
 pub(crate) const STEPS_PER_POLL: usize = 1024;
 /// How many bytes are copied or compared in a step.
 const BYTES_PER_STEP: usize = 64;
-/// Memory is drawn from the pool in such portions. The first is free, so large scripts cannot starve small ones.
+/// Memory is drawn from the pool in portions of this size. The first is free, so large scripts cannot starve small
+/// ones.
 const PORTION_BYTES: usize = 1 << 20;
 
-/// The accounts of one interpreter.
+/// The time and memory accounting of one interpreter.
 pub(crate) struct Budget {
     must_stop: Rc<dyn Fn() -> bool>,
-    /// What one script may add to the memory that it finds in use.
+    /// How much one script may allocate beyond the memory that is in use when it starts.
     allowance: usize,
-    /// Nobody is asked while the state is being built.
+    /// False while the Lua state is being built, when `must_stop` is not called.
     has_begun: Cell<bool>,
     steps: Cell<usize>,
-    /// Lua's blocks and what is [`Held`].
+    /// The bytes allocated by Lua, plus those counted by a [`MemoryCharge`].
     used: Cell<usize>,
     ceiling: Cell<usize>,
     pub(crate) pool: MemoryPool,
-    /// What this script has drawn from it, and how far `used` may grow by that.
+    /// The bytes that this script has drawn from the pool. `covered` is how far `used` may grow without drawing more.
     drawn: Cell<usize>,
     covered: Cell<usize>,
     collect_at: Cell<usize>,
-    /// The largest block that this script has seen. It bounds the work of a single instruction.
+    /// The largest allocation that this script has seen. It bounds the work of a single instruction.
     largest: Cell<usize>,
     cut_off: Cell<Option<CutOff>>,
 }
@@ -53,7 +59,7 @@ impl Budget {
         }
     }
 
-    /// Opens the accounts of a script.
+    /// Resets the accounting at the start of a script.
     pub(crate) fn begin(&self) {
         self.has_begun.set(true);
         self.steps.set(0);
@@ -82,7 +88,7 @@ impl Budget {
         self.cut_off.get()
     }
 
-    /// Ends the script for good. The first reason counts.
+    /// Aborts the script irrevocably. If it is cut off more than once, the first reason is kept.
     pub(crate) fn cut(&self, reason: CutOff) -> Raise {
         self.cut_off.set(self.cut_off().or(Some(reason)));
         Raise::CutOff
@@ -105,7 +111,7 @@ impl Budget {
         self.spend(1 + bytes / BYTES_PER_STEP)
     }
 
-    /// Cuts the script off unless so many more bytes are within its limit.
+    /// Checks that `bytes` more fit the script's limit and the pool, and cuts the script off otherwise.
     pub(crate) fn afford(&self, bytes: usize) -> Done {
         let needed = self.used().saturating_add(bytes);
         if needed > self.ceiling.get() {
@@ -130,7 +136,8 @@ impl Budget {
         self.largest.set(self.largest().max(bytes));
     }
 
-    /// Lua 5.1 does not collect when an allocation fails, so garbage must go before the limit is reached.
+    /// Whether garbage should be collected now. Lua 5.1 does not collect when an allocation fails, so it must happen
+    /// before the limit is reached.
     pub(crate) fn is_pressed(&self) -> bool {
         self.used() > self.collect_at.get()
     }
@@ -148,7 +155,7 @@ impl Drop for Budget {
     }
 }
 
-/// Memory outside of Lua that counts against the limit while this lives.
+/// A guard that counts memory outside of Lua against the limit until it is dropped.
 pub(crate) struct Held<'a> {
     budget: &'a Budget,
     bytes: usize,
@@ -173,7 +180,7 @@ impl Drop for Held<'_> {
     }
 }
 
-/// A growing string that pays for its room and for its copying.
+/// A growable byte string whose capacity and copying are charged to the budget.
 pub(crate) struct Buffer<'a> {
     bytes: Vec<u8>,
     held: Held<'a>,

@@ -1,4 +1,4 @@
-//! Replies as Lua's values, and Lua's values as replies.
+//! Converts command replies to Lua values, and a script's result to a reply, by Redis's rules.
 
 use quorate_proto::{Reply, ReplyWriter, Resp, Token};
 
@@ -9,10 +9,10 @@ use crate::text::{general, one_line, trimmed, truncated};
 use crate::vm::{Kind, Stack};
 
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// How deep tables may lie in each other, wherever Rust follows them by recursion.
+/// The deepest nesting of tables that Rust code follows recursively.
 pub(crate) const DEPTH_MAX: usize = 1000;
 
-/// Pushes a command's reply. It goes by way of the protocol, so a script sees the shapes that a client sees.
+/// Pushes a command's reply. It is encoded as RESP and parsed again, so that a script sees the same shapes as a client.
 pub(crate) fn push_reply(stack: &mut Stack<'_>, reply: &Reply, version: Resp) -> Done {
     let mut held = Held::new(stack.budget());
     held.add(2 * reply.as_bytes().len())?;
@@ -85,14 +85,14 @@ pub(crate) fn push_tagged<'a>(
     stack.set_field(table, tag, push)
 }
 
-/// The reply that is this error.
+/// An error reply with this text, reduced to one line.
 pub(crate) fn error_reply(text: &[u8]) -> Reply {
     let mut writer = ReplyWriter::default();
     writer.error(&one_line(trimmed(text)));
     writer.finish()
 }
 
-/// The reply for the value on top.
+/// Converts the value on top of the stack to a reply.
 pub(crate) fn to_reply(stack: &mut Stack<'_>) -> Done<Reply> {
     let mut writer = ReplyWriter::default();
     write(stack, stack.top(), 0, &mut writer)?;
@@ -132,7 +132,8 @@ fn write(stack: &mut Stack<'_>, at: i32, depth: usize, out: &mut ReplyWriter) ->
     make_room(stack, out, 0)
 }
 
-/// Writes a table that stands for one line or string, if it is one.
+/// If the table represents a scalar reply (`err`, `ok`, `double`, `big_number` or `verbatim_string`), writes it and
+/// returns true.
 fn write_text(stack: &mut Stack<'_>, table: i32, out: &mut ReplyWriter) -> Done<bool> {
     let before = out.len();
     if stack.get_field(table, "err")? == Kind::String {
@@ -204,7 +205,7 @@ fn write_entries(
             Ok(())
         }
     })?;
-    // The collector may have taken entries of a weak table since they were counted.
+    // The collector may have removed entries of a weak table since they were counted. Pad to the announced length.
     (0..left * (1 + u32::from(has_values))).for_each(|_| out.nil());
     Ok(())
 }

@@ -1,6 +1,8 @@
-//! `redis.register_function`, and what a library has registered with it.
+//! Function libraries (`FUNCTION LOAD`, `FCALL`): `redis.register_function`, and access to what a library has
+//! registered.
 //!
-//! That is a table from each name in lower case to a table with the [`FIELDS`], in which the flags are a number.
+//! Registrations are kept in a Lua table that maps each lower-case name to a table with the [`FIELDS`]. The flags are
+//! stored as a bit mask.
 
 use bytes::Bytes;
 use quorate_proto::LibraryFunction;
@@ -10,10 +12,10 @@ use crate::vm::{Kind, Slot, Stack};
 
 const NAME_BYTES_MAX: usize = 256;
 const DESCRIPTION_BYTES_MAX: usize = 4096;
-/// Of one library.
+/// The most functions in one library.
 const FUNCTIONS_MAX: usize = 4096;
 
-/// The named arguments, each with its type and the error for another one.
+/// The named arguments, each with its type and the error for a wrong type.
 const FIELDS: [(&str, Kind, &str); 4] = [
     (
         "function_name",
@@ -37,7 +39,7 @@ const FIELDS: [(&str, Kind, &str); 4] = [
     ),
 ];
 
-/// For libraries and functions.
+/// Validates the name of a library or a function.
 pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
     if name.len() > NAME_BYTES_MAX {
         Err("ERR the name of a library or a function has at most 256 bytes")
@@ -63,10 +65,11 @@ pub(crate) fn index(stack: &mut Stack<'_>) -> Returned {
     stack.push_closure(register, &[]).map(|()| 1)
 }
 
-/// Runs the compiled library on top. Tells the place of what it has registered, or the error for the client.
+/// Runs the compiled library on top of the stack. Returns the stack index of its registrations, or the error for the
+/// client.
 pub(crate) fn run_library(stack: &mut Stack<'_>) -> Done<Result<i32, Vec<u8>>> {
     let code = stack.top();
-    // A fixed seed, so that it registers the same every time.
+    // A fixed seed, so that the library registers the same functions every time.
     stack.session().begin(0);
     let registered = stack.push_table()?;
     stack.push_copy(registered)?;
@@ -144,7 +147,7 @@ fn register(stack: &mut Stack<'_>) -> Returned {
     stack.set(registered).map(|()| 0)
 }
 
-/// Copies the fields of the only argument.
+/// Copies the named arguments, given as one table, into `entry`.
 fn take_named(stack: &mut Stack<'_>, entry: i32) -> Done {
     require(
         stack.kind(1) == Kind::Table,
@@ -158,7 +161,8 @@ fn take_named(stack: &mut Stack<'_>, entry: i32) -> Done {
         let &(name, kind, error) = field.ok_or(Raise::Bare(
             "ERR unknown argument given to redis.register_function",
         ))?;
-        // That turns a number into a string.
+        // As a side effect, `text` converts a number to a string in place, so the check below accepts numbers as
+        // strings.
         let bytes = stack.text(value).map_or(0, <[u8]>::len);
         require(stack.kind(value) == kind, error)?;
         require(
@@ -205,7 +209,7 @@ fn describe(stack: &mut Stack<'_>, entry: i32) -> Done<LibraryFunction> {
     })
 }
 
-/// All that are registered, or the error for the client.
+/// All registered functions, sorted by name, or the error for the client.
 pub(crate) fn list(stack: &mut Stack<'_>, registered: i32) -> Done<Result<Vec<LibraryFunction>, Vec<u8>>> {
     let mut all = Vec::new();
     stack.for_each(registered, |stack, _, entry| {

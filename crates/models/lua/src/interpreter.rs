@@ -1,4 +1,4 @@
-//! A long-lived state, and the scripts that are compiled in it.
+//! The interpreter: a long-lived Lua state that runs one script after another, and caches their compiled code.
 
 use std::cell::Cell;
 use std::fmt;
@@ -13,22 +13,23 @@ use crate::text::{one_line, trimmed};
 use crate::vm::{Host, Kind, Slot, Stack, Vm};
 use crate::{CutOff, Flags, MemoryPool, Script, convert, functions, library, sandbox, shebang};
 
-/// Below what Lua's largest table needs, so that no table overflows while Rust fills it.
+/// The highest memory limit. Less than Lua's largest table needs, so that no table overflows while Rust fills it.
 const MEMORY_BYTES_MAX: usize = 1 << 30;
-/// When compiled scripts have taken this much, all are forgotten. With a small pool it is a 32nd of that.
+/// When the compiled scripts reach this size, or a 32nd of the pool if that is less, the whole cache is dropped.
 const CACHE_BYTES_MAX: usize = 16 << 20;
-/// The least that a compiled script is taken to need.
+/// The minimum size that is counted for a compiled script.
 const SCRIPT_BYTES_MIN: usize = 2 << 10;
-/// Garbage that may stay between scripts, besides as much as is alive.
+/// Between scripts, garbage is collected once it exceeds the live memory by this much.
 const GARBAGE_BYTES_MAX: usize = 1 << 20;
 
-/// What errors call a text, and how those of the compiler begin.
+/// A chunk's name in error messages, and the prefix of its compile errors.
 type Origin = (&'static str, &'static str);
 const SCRIPT: Origin = ("@user_script", "ERR Error compiling script (new function): ");
 const LIBRARY: Origin = ("@user_function", "ERR Error compiling function: ");
 
 const WHILE_LOADING: &[u8] = b"ERR only the functions of a library can call commands";
-/// No call can go on with the numbers of the one before. Redis refuses this, too.
+/// A library may not seed the generator while loading, since every call starts with its own seed. Redis refuses this
+/// too.
 const SEEDED_WHILE_LOADING: &[u8] =
     b"ERR Error registering functions: only the functions of a library can call math.randomseed";
 
@@ -38,14 +39,14 @@ pub struct Interpreter {
     pool: MemoryPool,
     version: RedisVersion,
     must_stop: Rc<dyn Fn() -> bool>,
-    /// Made when it is needed, and dropped after a cut-off, so that nothing depends on where a script was ended.
+    /// Created on demand, and dropped after a cut-off, so that nothing depends on where a script was aborted.
     state: Option<State>,
 }
 
 struct State {
     vm: Vm,
     cached_bytes: usize,
-    /// What was in use after the last full collection.
+    /// The bytes in use after the last full collection.
     alive_bytes: usize,
 }
 
@@ -59,8 +60,8 @@ impl fmt::Debug for Interpreter {
 }
 
 impl Interpreter {
-    /// An interpreter in which each script may take `memory_bytes`, up to 1 GiB. `must_stop` is asked every thousand or
-    /// so instructions, and while a long script is compiled.
+    /// Creates an interpreter in which each script may allocate `memory_bytes`, up to 1 GiB. `must_stop` is polled
+    /// about every thousand instructions, and while a long script is compiled.
     pub fn new(memory_bytes: usize, must_stop: Rc<dyn Fn() -> bool>) -> Self {
         Self {
             memory_bytes: memory_bytes.min(MEMORY_BYTES_MAX),
@@ -71,7 +72,7 @@ impl Interpreter {
         }
     }
 
-    /// Lets its scripts take their memory from a pool.
+    /// Makes this interpreter's scripts draw their memory from `pool`.
     #[must_use]
     pub fn sharing(self, pool: MemoryPool) -> Self {
         Self {
@@ -104,10 +105,10 @@ impl Interpreter {
         }
     }
 
-    /// Runs a script, and compiles it first if need be. `call` runs its commands.
+    /// Runs a script, compiling it first if it is not cached. `call` executes its Redis commands.
     ///
     /// # Errors
-    /// The script was ended from outside. Its own errors are replies.
+    /// The script was aborted. Errors raised by the script itself are returned as replies.
     pub fn run(
         &mut self,
         script: &Script<'_>,
@@ -125,10 +126,10 @@ impl Interpreter {
         })
     }
 
-    /// Runs the code of a library, and tells what it registers, or the error for the client.
+    /// Runs the code of a library, and returns what it registers, or the error for the client.
     ///
     /// # Errors
-    /// It was ended from outside.
+    /// The library's code was aborted.
     pub fn describe(&mut self, code: &[u8]) -> Result<Result<Library, Vec<u8>>, CutOff> {
         let digest = crate::digest(code);
         let mut refuse = |_| Some(convert::error_reply(WHILE_LOADING));
@@ -145,10 +146,11 @@ impl Interpreter {
         })
     }
 
-    /// Runs a function of the library that `script` has as its source. `admit` gets its flags first, and may refuse it.
+    /// Runs the function `name` of the library whose code is the source of `script`. `admit` is given the function's
+    /// flags first, and may refuse the call.
     ///
-    /// The code of the library runs anew before it. Variables that outlived a call would differ between threads and leaders,
-    /// survive a script that is rolled back, and grow beyond any limit.
+    /// The library's code is run again before every call. Variables that outlived a call would differ between threads
+    /// and leaders, survive a rollback, and escape the memory limit.
     ///
     /// # Errors
     /// As [`Interpreter::run`].
@@ -212,7 +214,7 @@ impl Interpreter {
                 self.state = Some(state);
                 Ok(outcome)
             }
-            // All else that can fail outside of the script is room on Lua's stack.
+            // Outside of the script, the only other possible failure is an overflow of Lua's stack.
             (reason, _) => Err(reason.unwrap_or(CutOff::Memory)),
         }
     }
@@ -241,7 +243,7 @@ fn compile_error((_, begin): Origin, reason: &[u8]) -> Vec<u8> {
     one_line(&[begin.as_bytes(), trimmed(reason)].concat())
 }
 
-/// Pushes the function of a script, or gives the error for the client.
+/// Pushes a script's compiled function, from the cache if possible, or returns the error for the client.
 fn push_compiled(
     stack: &mut Stack<'_>,
     origin: Origin,
@@ -279,7 +281,7 @@ fn push_compiled(
     stack.set(scripts).map(Ok)
 }
 
-/// Runs the code of a library. Tells its name and the place of what it has registered, or the error for the client.
+/// Runs the code of a library. Returns its name and the stack index of its registrations, or the error for the client.
 fn open_library(
     stack: &mut Stack<'_>,
     digest: &[u8],
@@ -296,7 +298,7 @@ fn open_library(
     Ok(functions::run_library(stack)?.map(|registered| (name.into(), registered)))
 }
 
-/// Runs the script on top.
+/// Runs the compiled script on top of the stack.
 fn run_top(stack: &mut Stack<'_>, script: &Script<'_>) -> Done<Reply> {
     let function = stack.top();
     stack.session().begin(script.seed);
@@ -308,7 +310,8 @@ fn run_top(stack: &mut Stack<'_>, script: &Script<'_>) -> Done<Reply> {
     clear_lists(stack).map(|()| reply)
 }
 
-/// Not to nil: a key that comes and goes could change its place in the order of `pairs(_G)`.
+/// Resets `KEYS` and `ARGV` to `false`. Not to nil, because removing and re-adding a key could change the order of
+/// `pairs(_G)`.
 fn clear_lists(stack: &mut Stack<'_>) -> Done {
     let globals = stack.push_slot(Slot::Globals)?;
     ["KEYS", "ARGV"]
@@ -324,7 +327,8 @@ fn push_list(stack: &mut Stack<'_>, words: &[Bytes]) -> Done {
     })
 }
 
-/// Calls the function at a place with these lists. `name` is for its errors.
+/// Calls the function at a stack index with these lists as arguments, and converts its result or error to a reply.
+/// `name` appears in error messages.
 fn reply_of(stack: &mut Stack<'_>, function: i32, lists: &[&[Bytes]], name: &[u8]) -> Done<Reply> {
     let handler = stack.push_slot(Slot::Handler)?;
     stack.push_copy(function)?;

@@ -1,4 +1,7 @@
-//! Redis's environment for Lua scripts.
+//! Redis's environment for Lua scripts (`EVAL` and `FCALL`), on Lua 5.1.
+//!
+//! An [`Interpreter`] runs untrusted scripts in a sandbox, with limits on time and memory. The crate knows nothing
+//! about keys or commands: it passes the arguments of `redis.call` to a callback, and gets a reply.
 //!
 //! `docs/internals/lua.md` describes the sandbox, the limits and the differences from Redis.
 
@@ -20,7 +23,8 @@ use bytes::Bytes;
 pub use crate::interpreter::Interpreter;
 pub use crate::pool::{MemoryPool, Share};
 
-/// `redis.acl_check_cmd` calls a command with this word before it. The reply is 1 if the script's user may run it, and else 0.
+/// `redis.acl_check_cmd` passes a command to the callback with this word prepended. The reply must be 1 if the script's
+/// user may run the command, and otherwise 0.
 pub const MAY_RUN: &str = "may run";
 
 /// SHA-1 as 40 lower-case hex digits.
@@ -29,41 +33,41 @@ pub fn digest(source: &[u8]) -> Bytes {
     sha1_smol::Sha1::from(source).digest().to_string().into()
 }
 
-/// A script and what it is given.
+/// A script and its inputs.
 #[derive(Clone, Copy, Debug)]
 pub struct Script<'a> {
     /// The [`digest`] of the source.
     pub digest: &'a [u8],
-    /// The text.
+    /// The source code.
     pub source: &'a [u8],
     /// `KEYS`.
     pub keys: &'a [Bytes],
     /// `ARGV`.
     pub args: &'a [Bytes],
-    /// Where `math.random` starts.
+    /// The seed of `math.random`.
     pub seed: u64,
 }
 
-/// What a first line `#!lua flags=...` says.
+/// The flags from a script's shebang line, `#!lua flags=...`.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
 pub struct Flags {
-    /// There is such a line.
+    /// Whether the script has a shebang line.
     pub has_shebang: bool,
-    /// The script promises not to write.
+    /// Whether the script declares that it does not write.
     pub no_writes: bool,
 }
 
-/// Why a script was ended from outside.
+/// Why a script was aborted. A script cannot catch this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CutOff {
-    /// `must_stop` said so.
+    /// `must_stop` returned true.
     Stopped,
-    /// It needed more memory than it may have.
+    /// The script exceeded its memory limit.
     Memory,
-    /// Other scripts have taken the memory of its [`MemoryPool`].
+    /// The shared [`MemoryPool`] was exhausted.
     PoolEmpty,
-    /// A command gave no reply.
+    /// The callback for commands returned no reply.
     ByHost,
-    /// Its reply would be longer than 64 MiB.
+    /// The script's reply would exceed 64 MiB.
     ReplyTooLong,
 }

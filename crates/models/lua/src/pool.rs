@@ -1,9 +1,9 @@
-//! Memory that the scripts of several threads share.
+//! A memory limit shared by the scripts that run concurrently on different threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The memory that all scripts which run at one time may take together. Clones are handles of the same pool.
+/// The memory that all running scripts may use together. Clones refer to the same pool.
 #[derive(Clone, Debug)]
 pub struct MemoryPool {
     bytes: usize,
@@ -11,7 +11,7 @@ pub struct MemoryPool {
 }
 
 impl MemoryPool {
-    /// A pool of this size.
+    /// Creates a pool of this size.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         Self {
@@ -20,13 +20,13 @@ impl MemoryPool {
         }
     }
 
-    /// Its size.
+    /// The pool's total size.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Takes nothing unless so much is free.
+    /// Takes `bytes` from the pool. Returns false, and takes nothing, if that much is not free.
     pub(crate) fn take(&self, bytes: usize) -> bool {
         let mut free = self.free.load(Ordering::Relaxed);
         while let Some(left) = free.checked_sub(bytes) {
@@ -47,7 +47,7 @@ impl MemoryPool {
     }
 }
 
-/// A part of a pool. It goes back when this is dropped.
+/// A reservation of memory from a pool, returned when this is dropped.
 #[derive(Debug)]
 pub struct Share {
     pool: MemoryPool,
@@ -55,7 +55,7 @@ pub struct Share {
 }
 
 impl Share {
-    /// An empty one.
+    /// Creates an empty reservation.
     #[must_use]
     pub fn of(pool: &MemoryPool) -> Self {
         Self {
@@ -64,13 +64,13 @@ impl Share {
         }
     }
 
-    /// Whether it has taken nothing.
+    /// Whether nothing is reserved.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }
 
-    /// Grows to this size, or to that of the whole pool. Returns false if others have taken too much for that.
+    /// Grows the reservation to `bytes`, at most to the size of the pool. Returns false if not enough is free.
     #[must_use]
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         let more = bytes.min(self.pool.bytes).saturating_sub(self.bytes);

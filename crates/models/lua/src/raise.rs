@@ -1,17 +1,18 @@
-//! How a function of ours fails.
+//! The error type of the functions that scripts call. Errors travel through Rust as values, and become Lua errors only
+//! in `vm`.
 
-/// An error on its way into Lua.
+/// An error to be raised in Lua.
 #[derive(Debug)]
 pub(crate) enum Raise {
-    /// The script is over. The budget knows why.
+    /// The script was aborted. The budget has the reason.
     CutOff,
-    /// The value on top of the stack.
+    /// The error value is on top of the stack.
     Top,
-    /// A text, behind the place of the call.
+    /// A message that is prefixed with the caller's source position, as by `luaL_error`.
     Placed(String),
-    /// A text as it is.
+    /// A message without a position.
     Bare(&'static str),
-    /// What is wrong with the argument of this number.
+    /// A bad argument: its number, and what is wrong with it.
     Argument(i32, String),
 }
 
@@ -25,8 +26,8 @@ impl Raise {
     }
 }
 
-/// The outcome of a piece of work.
+/// The result of an operation that may raise a Lua error.
 pub(crate) type Done<T = ()> = Result<T, Raise>;
 
-/// How many values on top of the stack a function returns.
+/// The result of a function that Lua calls: the number of return values on top of the stack.
 pub(crate) type Returned = Done<i32>;

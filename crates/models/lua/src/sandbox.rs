@@ -1,7 +1,9 @@
-//! The globals of a script, made so that it can leave nothing in them.
+//! Builds the sandbox: global variables and libraries that a script can read but not modify, so that it cannot affect
+//! later scripts in the same state.
 //!
-//! Lua 5.1 has no read-only tables. Scripts see an empty table in the place of each shared one, whose metatable passes
-//! reads on and refuses writes. The functions that go around metatables ask [`contents`] or [`refuse_read_only`].
+//! Lua 5.1 has no read-only tables. So scripts see an empty proxy in place of each shared table, whose metatable
+//! forwards reads and refuses writes. Functions that bypass metatables, such as `rawset` and `next`, are replaced by
+//! versions that use [`contents`] or [`refuse_read_only`].
 
 use crate::library;
 use crate::raise::{Done, Raise, Returned};
@@ -10,14 +12,14 @@ use crate::vm::{Builtin, Kind, Slot, Stack};
 
 const READ_ONLY: &str = "Attempt to modify a readonly table";
 
-/// What reaches files, the environments of functions, or finalizers.
+/// Globals that give access to files, function environments or finalizers.
 const REMOVED: [&str; 6] = ["dofile", "loadfile", "print", "getfenv", "setfenv", "newproxy"];
 
-/// Lua makes these for a coroutine that cannot be resumed, outside of any protected call. If the allocator refused
-/// that, Lua would end the process.
+/// Messages that Lua creates outside of any protected call, when a coroutine cannot be resumed. They are interned in
+/// advance, because Lua would end the process if that allocation were refused.
 const PINNED: [&str; 2] = ["C stack overflow", "cannot resume non-suspended coroutine"];
 
-/// Fills a new state.
+/// Sets up the sandbox in a new state.
 pub(crate) fn build(stack: &mut Stack<'_>) -> Done {
     for slot in [Slot::Contents, Slot::Scripts] {
         stack.push_table()?;
@@ -55,7 +57,7 @@ pub(crate) fn build(stack: &mut Stack<'_>) -> Done {
         stack.set_field(globals, name, |stack| stack.push_copy(guard))?;
     }
 
-    // Methods of strings come straight from the library. Scripts are shown another metatable.
+    // String methods index the real library directly, so `getmetatable("")` must return a read-only substitute.
     let shown = stack.push_table()?;
     stack.set_field(shown, "__index", |stack| {
         stack.get_field(globals, "string").map(drop)
@@ -76,7 +78,7 @@ pub(crate) fn build(stack: &mut Stack<'_>) -> Done {
     Ok(())
 }
 
-/// Pushes the table that stands for a shared one, and tells its place.
+/// Pushes a read-only proxy for a table, and returns its stack index.
 fn push_guard(stack: &mut Stack<'_>, table: i32) -> Done<i32> {
     let guard = stack.push_table()?;
     let metatable = stack.push_table()?;
@@ -92,7 +94,8 @@ fn push_guard(stack: &mut Stack<'_>, table: i32) -> Done<i32> {
     Ok(guard)
 }
 
-/// The place of the table that has a table's content. That of a read-only one is pushed, and must not reach the script.
+/// The stack index of the table that holds a table's contents. For a read-only proxy, the real table is pushed, and
+/// must not be leaked to the script. Any other table is its own contents.
 pub(crate) fn contents(stack: &mut Stack<'_>, table: i32) -> Done<i32> {
     if !stack.push_metatable(table)? {
         return Ok(table);
@@ -125,7 +128,8 @@ fn no_such_global(stack: &mut Stack<'_>) -> Returned {
     }))
 }
 
-/// Turns the error that ends a script into a list of two: its text, and the place where it was raised.
+/// The error handler of a script. Turns the error into a two-element list: its message, and the source position where
+/// it was raised.
 fn word_error(stack: &mut Stack<'_>) -> Returned {
     let text = if stack.kind(1) != Kind::Table {
         library::push_as_text(stack, 1)?;
@@ -152,11 +156,11 @@ fn word_error(stack: &mut Stack<'_>) -> Returned {
     Ok(1)
 }
 
-/// The text of the error on top, which has passed [`Slot::Handler`].
+/// Formats the error on top of the stack, as produced by [`Slot::Handler`], for the client.
 pub(crate) fn error_text(stack: &mut Stack<'_>, digest: &[u8]) -> Done<Vec<u8>> {
     let list = stack.top();
     if stack.kind(list) != Kind::Table {
-        // The handler itself had no room on the stack.
+        // The handler itself overflowed the stack.
         return Ok([b"ERR Error running script ", digest, b", ", stack.top_text()].concat());
     }
     stack.get_at(list, 1)?;

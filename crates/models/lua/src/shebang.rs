@@ -1,8 +1,8 @@
-//! The first line of a script, if it begins with `#!`.
+//! Parses the shebang line (`#!lua ...`) of a script or a library.
 
 use crate::Flags;
 
-/// These allow a script to run in states of Redis that Quorate does not have.
+/// Flags that are accepted and ignored. They allow a script to run in states of Redis that Quorate does not have.
 const WITHOUT_EFFECT: [&[u8]; 4] = [
     b"allow-oom",
     b"allow-stale",
@@ -13,7 +13,8 @@ const WITHOUT_EFFECT: [&[u8]; 4] = [
 /// The longest first line of a library.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// The flags, and the text to compile. That begins with the line's end, so that lines keep their numbers.
+/// Splits a script into its flags and the text to compile. The text starts with the shebang's newline, so that line
+/// numbers stay correct.
 pub(crate) fn split(source: &[u8]) -> Result<(Flags, &[u8]), Vec<u8>> {
     let mut flags = Flags::default();
     if !source.starts_with(b"#!") {
@@ -84,7 +85,7 @@ pub(crate) fn split_library(code: &[u8]) -> Result<(Vec<u8>, &[u8]), Vec<u8>> {
     Ok((name, &rest[end..]))
 }
 
-/// A quote may open anywhere in a word, and must close at its end.
+/// Removes the quotes from a word. A quote may open anywhere in the word, and must close at its end.
 fn unquoted(word: &[u8]) -> Option<Vec<u8>> {
     let Some(open) = word.iter().position(|byte| matches!(byte, b'"' | b'\'')) else {
         return Some(word.to_vec());

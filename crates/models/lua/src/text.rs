@@ -1,17 +1,17 @@
-//! Strings and numbers as C has them.
+//! C's handling of strings and numbers, which scripts can observe in Redis and so must see here too.
 
-/// Up to the first zero byte.
+/// The text up to its first zero byte.
 pub(crate) fn until_nul(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-/// What fits in a status or an error: breaks of lines become spaces.
+/// Makes a text fit for a status or error reply: cuts it at a zero byte, and replaces line breaks with spaces.
 pub(crate) fn one_line(text: &[u8]) -> Vec<u8> {
     let space = |&byte| if is_break(byte) { b' ' } else { byte };
     until_nul(text).iter().map(space).collect()
 }
 
-/// Without breaks of lines at either end.
+/// The text without leading and trailing line breaks.
 pub(crate) fn trimmed(text: &[u8]) -> &[u8] {
     let start = text.iter().take_while(|&&byte| is_break(byte)).count();
     let end = text.iter().rposition(|&byte| !is_break(byte));
@@ -22,7 +22,7 @@ fn is_break(byte: u8) -> bool {
     byte == b'\r' || byte == b'\n'
 }
 
-/// The cast to an integer as x86-64 does it: what does not fit is the lowest number.
+/// Casts to an integer as x86-64 does: a value that does not fit becomes `i64::MIN`.
 pub(crate) fn truncated(number: f64) -> i64 {
     if number < -(i64::MIN as f64) {
         number as i64

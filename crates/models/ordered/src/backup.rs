@@ -1,4 +1,5 @@
-//! Reads a raw shard for a backup. Transactional keys need nothing of the kind: any scan reads them at a timestamp.
+//! Reads a raw shard piece by piece, for a backup. Transactional keys need no such support, since an ordinary scan at a
+//! fixed timestamp is consistent.
 
 use bytes::Bytes;
 use quorate_model_common::txn::Order;
@@ -8,7 +9,7 @@ use quorate_storage::engine::{EngineError, View};
 use crate::Shard;
 use crate::rows::layout::Family;
 
-/// Where a piece begins. The default is the beginning of any shard.
+/// The position at which the next piece begins. The default is the start of any shard.
 #[derive(Clone, Debug, Default)]
 pub struct BackupCursor {
     column: Column,
@@ -16,11 +17,11 @@ pub struct BackupCursor {
 }
 
 impl BackupCursor {
-    /// The piece that begins here, which may have no pairs, and where the next one does.
+    /// Reads the piece that begins here, which may be empty. Also returns the next cursor, or `None` at the end.
     ///
     /// # Errors
     ///
-    /// The engine's.
+    /// If the engine cannot be read.
     pub fn read(
         &self,
         view: &dyn View,

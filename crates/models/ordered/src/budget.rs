@@ -1,6 +1,7 @@
-//! How much one call on a range may do. Replicas must stop at the same row, so a change of the numbers needs a `Feature`.
+//! Limits how much of a range one call processes. All replicas must stop at the same row, so changing these limits
+//! needs a new cluster version (a `Feature`).
 
-/// What is left to spend.
+/// The rows and bytes that a call may still process.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
     rows: usize,
@@ -8,7 +9,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// For one step through a range.
+    /// The budget of one step through a range.
     pub(crate) const STEP: Self = Self {
         rows: 1024,
         bytes: 4 << 20,
@@ -18,7 +19,7 @@ impl Budget {
         Self { rows, bytes }
     }
 
-    /// Counts a row of so many bytes.
+    /// Counts one row of this size.
     pub(crate) fn spend(&mut self, bytes: usize) {
         self.rows = self.rows.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes);

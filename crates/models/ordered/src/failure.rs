@@ -1,17 +1,18 @@
-//! The two ways in which a call fails.
+//! The two ways in which a call fails: a deterministic refusal, or a local engine error.
 
 use quorate_proto::ordered::{OrderedAnswer, OrderedError};
 use quorate_storage::engine::EngineError;
 
-/// Each lock names its primary key, so refusals can be far longer than their call. Those behind so many bytes are left out.
+/// Refusals beyond this total size are omitted. Each reported lock names its primary key, so they can be far larger
+/// than the call.
 const REFUSALS_BYTES: usize = 256 << 10;
 
 pub(crate) type Outcome<T = OrderedAnswer> = Result<T, Failure>;
 
 pub(crate) enum Failure {
-    /// Alike on every replica, so it becomes the answer.
+    /// The same on every replica, so it becomes the answer.
     Refused(Vec<OrderedError>),
-    /// On this replica alone, which stops.
+    /// Local to this replica, which has to stop.
     Engine(EngineError),
 }
 
@@ -36,7 +37,7 @@ impl From<EngineError> for Failure {
     }
 }
 
-/// Fails with all refusals at once, so that a client can resolve all locks in its way before it tries again.
+/// Collects the refusals of all checks, so that a client can resolve all conflicting locks before it retries.
 pub(crate) fn all_pass(verdicts: impl Iterator<Item = Outcome<()>>) -> Outcome<()> {
     let (mut all, mut bytes) = (Vec::new(), 0);
     for verdict in verdicts {

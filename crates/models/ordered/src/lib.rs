@@ -1,11 +1,13 @@
-//! The data model of ordered key spaces, as pure functions on the rows of one shard.
+//! The data model of the ordered key spaces, which back the TiKV protocol, as pure functions on the rows of one shard.
 //!
-//! The key space `raw` holds plain pairs in three column families. The key space `txn` holds versions and locks, for
-//! transactions with snapshot isolation (Peng and Dabek, "Large-scale Incremental Processing Using Distributed Transactions
-//! and Notifications", 2010: Percolator).
+//! The key space `raw` holds plain key-value pairs in three column families. The key space `txn` holds multiple
+//! versions (MVCC) and locks, for distributed transactions with snapshot isolation and two-phase commit. It follows
+//! Percolator (Peng and Dabek, "Large-scale Incremental Processing Using Distributed Transactions and Notifications",
+//! 2010); `src/percolator/mod.rs` explains the protocol and the storage layout.
 //!
-//! A write is judged when it is [applied](apply), so the log orders the writes on a key and there are no latches. Every write
-//! judges all of its keys before it changes one. A call on a range does a bounded part, and answers with the rest.
+//! A write is validated when it is [applied](apply), so the Raft log orders the writes to a key and no latches are
+//! needed. Every write checks all of its keys before it changes any. A call on a range processes a bounded part, and
+//! returns the remaining range.
 
 mod backup;
 mod budget;
@@ -30,11 +32,11 @@ pub use rows::layout::{KIND, is_row_body, ranges};
 pub use shard::Shard;
 pub use survey::Survey;
 
-/// Applies a write. One that is refused changes nothing.
+/// Applies a write. A refused write changes nothing.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn apply(
     txn: &mut Txn<'_>,
     shard: Shard<'_>,
@@ -57,7 +59,7 @@ pub fn apply(
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn read(view: &dyn View, shard: Shard<'_>, read: &OrderedRead) -> Result<OrderedAnswer, EngineError> {
     try_read(view, shard, read).or_else(Failure::into_answer)
 }

@@ -1,4 +1,4 @@
-//! Answers of bounded size, for both key spaces.
+//! Pagination and size limits for answers, in both key spaces.
 
 use bytes::Bytes;
 use quorate_model_common::txn::Order;
@@ -12,7 +12,7 @@ use crate::budget::Budget;
 use crate::failure::Outcome;
 use crate::rows::layout::Family;
 
-/// All values, or a refusal as soon as they are too large.
+/// Collects all values, or refuses as soon as their total size exceeds the limit.
 pub(crate) fn values(bytes_max: u32, found: impl Iterator<Item = Result<Found, EngineError>>) -> Outcome {
     let (mut values, mut bytes) = (Vec::new(), 0);
     for found in found {
@@ -24,7 +24,7 @@ pub(crate) fn values(bytes_max: u32, found: impl Iterator<Item = Result<Found, E
     Ok(OrderedAnswer::Values(values))
 }
 
-/// Refuses an answer that is longer than its caller, or any, has room for.
+/// Refuses an answer that exceeds the caller's limit or the global one.
 pub(crate) fn check_room(bytes: usize, bytes_max: u32) -> Result<(), OrderedError> {
     if bytes > bytes_max as usize {
         return Err(OrderedError::TooLarge(Limit::Answer));
@@ -32,7 +32,7 @@ pub(crate) fn check_room(bytes: usize, bytes_max: u32) -> Result<(), OrderedErro
     Limit::Answer.check(bytes)
 }
 
-/// A page of what `find` makes of the keys and rows of a family.
+/// Scans one page of a family. `find` turns each key and row into a result, or into `Found::Nothing` to skip it.
 pub(crate) fn scan(
     view: &dyn View,
     shard: Shard<'_>,
@@ -80,7 +80,7 @@ pub(crate) fn scan(
     Ok(OrderedAnswer::Page(ScanPage { pairs, rest, stop }))
 }
 
-/// The keys and rows of a family for one step through a range, and what is left of the range behind them.
+/// Reads one bounded step of a range. Returns the keys with their rows, and the remaining range.
 pub(crate) fn step(
     view: &dyn View,
     shard: Shard<'_>,

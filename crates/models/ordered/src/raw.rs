@@ -1,4 +1,4 @@
-//! Raw pairs: one row for each, without versions.
+//! The `raw` key space: plain key-value pairs, one row each, without versions or locks.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -10,8 +10,8 @@ use crate::failure::Outcome;
 use crate::rows::layout::Family;
 use crate::{Shard, page};
 
-/// Generous, because two pages would show two moments. Its bytes only matter to scans of keys, which read values that
-/// they do not answer.
+/// The budget of one page. It is generous, because separate pages of a raw scan do not see the same snapshot. The byte
+/// limit matters only for key-only scans, which read values without returning them.
 const PAGE: Budget = Budget::new(65_536, 8 * ANSWER_BYTES_MAX);
 
 pub(crate) fn get(view: &dyn View, shard: Shard<'_>, column: Column, keys: &[Bytes]) -> Outcome {

@@ -1,4 +1,5 @@
-//! The borders of a shard. Its space may hold the rows of its neighbours too, because a split copies nothing.
+//! The key range of a shard. Its space may also hold rows of neighbouring shards, because a split copies no data, so
+//! every access is clipped to this range.
 
 use bytes::Bytes;
 use quorate_model_common::Space;
@@ -7,7 +8,7 @@ use quorate_proto::ordered::{KeyRange, OrderedError};
 /// A shard of an ordered key space.
 #[derive(Clone, Copy, Debug)]
 pub struct Shard<'a> {
-    /// Where its data lies.
+    /// The prefix under which the shard's data is stored.
     pub space: Space,
     /// Its first key.
     pub start: &'a [u8],
@@ -33,7 +34,7 @@ impl<'a> Shard<'a> {
         }
     }
 
-    /// Its part that lies in a range.
+    /// The intersection of the shard with a range.
     pub(crate) fn within(self, range: &'a KeyRange) -> Self {
         let ends = [self.end, &range.end].into_iter().filter(|end| !end.is_empty());
         Self {
@@ -43,7 +44,7 @@ impl<'a> Shard<'a> {
         }
     }
 
-    /// The part of a range that lies in the following shards.
+    /// The part of a range that belongs to the following shards.
     pub(crate) fn rest_of(self, range: &KeyRange) -> Option<KeyRange> {
         match self.end {
             [] => None,

@@ -1,4 +1,4 @@
-//! The size of a shard, and where to split it.
+//! Measures a shard, and finds the key at which to split it.
 
 use std::collections::BTreeMap;
 
@@ -10,29 +10,30 @@ use crate::budget::Budget;
 use crate::rows::layout::Family;
 use crate::rows::record::{Head, Record};
 
-/// At this number neighbouring runs are joined, which bounds the memory.
+/// When there are this many runs, adjacent ones are merged pairwise, which bounds the memory.
 const RUNS_MAX: usize = 256;
 const STEP_BYTES: usize = 4 << 20;
 
-/// A walk over all rows of a shard, in steps. Writes between them make it an estimate.
+/// An incremental scan of all rows of a shard. The result is an estimate, since writes may happen between steps.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// The row to go on at.
+    /// The engine key at which the next step begins.
     next: Vec<u8>,
     bytes: u64,
     keys: u64,
-    /// Runs of rows: the first one's key, and the bytes of all.
+    /// A histogram of the data: runs of consecutive rows, each with its first key and total size.
     runs: Vec<(Vec<u8>, u64)>,
-    /// A run ends when it has so many.
+    /// The size at which a run ends.
     run_bytes: u64,
 }
 
 impl Survey {
-    /// Looks at some more rows, and returns whether it has seen all. The shard must be the same in every step.
+    /// Scans up to `rows_max` more rows, and returns whether the scan is complete. The shard must be the same in every
+    /// step.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// If the engine cannot be read, or a row is damaged.
     pub fn step(&mut self, view: &dyn View, shard: Shard<'_>, rows_max: usize) -> Result<bool, EngineError> {
         let mut budget = Budget::new(rows_max, STEP_BYTES);
         for family in Family::ALL
@@ -77,20 +78,20 @@ impl Survey {
         Ok(())
     }
 
-    /// The bytes of the rows so far, with locks and old versions.
+    /// The size of the rows scanned so far, including locks and old versions.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The keys so far that have a value.
+    /// The number of keys scanned so far that have a value.
     #[must_use]
     pub fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// The border that comes closest to halving the bytes, with a key on either side. `None` if nearly all belong to one
-    /// key.
+    /// The split key that comes closest to halving the bytes, leaving at least one key on either side. `None` if nearly
+    /// all bytes belong to one key.
     #[must_use]
     pub fn middle(&self) -> Option<Bytes> {
         let mut by_key = BTreeMap::<&[u8], u64>::new();

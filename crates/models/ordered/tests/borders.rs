@@ -1,4 +1,4 @@
-//! Shards that share their rows with neighbours.
+//! Tests of shards that share a key prefix with their neighbours, as they do after a split.
 
 use quorate_model_ordered::{Survey, is_row_body, ranges, safe_point};
 

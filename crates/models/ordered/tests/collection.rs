@@ -1,4 +1,4 @@
-//! The safe point, and long histories.
+//! Tests of garbage collection: the safe point, and keys with many versions.
 
 use crate::harness::*;
 

@@ -1,5 +1,5 @@
-//! Random calls, also repeated, late and senseless ones, against a model that keeps a plain list for each key and never
-//! forgets.
+//! A differential test: random calls, including repeated, delayed and invalid ones, are compared with a reference model
+//! that keeps a plain list for each key and never collects garbage.
 
 use std::collections::BTreeMap;
 

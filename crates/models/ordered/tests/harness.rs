@@ -1,4 +1,4 @@
-//! A shard on a map that counts the rows that are read, and short ways to write calls.
+//! The test harness: a shard on an in-memory map that counts row reads, and shorthands for calls.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

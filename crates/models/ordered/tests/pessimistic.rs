@@ -1,4 +1,4 @@
-//! Locks before the prewrite.
+//! Tests of pessimistic locks.
 
 use crate::harness::*;
 

@@ -1,4 +1,4 @@
-//! Raw calls.
+//! Tests of the `raw` key space.
 
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, WriteBatch};
 

@@ -1,4 +1,4 @@
-//! What a snapshot shows.
+//! Tests of snapshot reads.
 
 use crate::harness::*;
 

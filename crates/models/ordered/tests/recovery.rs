@@ -1,4 +1,4 @@
-//! How others finish the transaction of a client that has died.
+//! Tests of lock resolution: how other clients finish the transaction of one that has crashed.
 
 use quorate_proto::ordered::OrderedAnswer::{Status, Step};
 

@@ -1,4 +1,4 @@
-//! The bytes of rows, which stored shards depend on.
+//! Tests of the row encoding, which existing data depends on.
 
 use quorate_model_ordered::{decode_key, encode_key, is_row_body};
 

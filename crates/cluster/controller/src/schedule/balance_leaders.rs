@@ -1,4 +1,5 @@
-//! The stores of a group lead equally many shards. Load comes first: `hot_shards` may leave the numbers unequal.
+//! The leader balancer: evens out the number of shards that each store leads. Load takes priority, so `hot_shards` may
+//! leave the numbers unequal.
 
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
@@ -17,7 +18,8 @@ pub(super) fn targets(view: &ClusterView, of: &ShardView) -> impl Iterator<Item 
     members.map(|member| member.store).filter(can)
 }
 
-/// Transfers the leadership if the leader's store leads more shards than that of another member, or is draining.
+/// Transfers the leadership if the leader's store is draining, or leads at least `DEAD_BAND` more shards than another
+/// member's store.
 pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
     let to: StoreId = targets(view, of).min_by_key(|store| (load.leaders(*store), *store))?;
     let is_leaving = view.condition(of.leader) == Condition::Draining;

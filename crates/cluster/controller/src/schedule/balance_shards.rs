@@ -1,4 +1,4 @@
-//! The stores of a group hold equally many replicas.
+//! The replica balancer: evens out the number of replicas on the stores of a group.
 
 use std::cmp::Reverse;
 
@@ -31,12 +31,12 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     if members.len() != group.wanted(view, shard, members.len()) || !is_sound || shard == CONTROLLER {
         return None;
     }
-    // A single replica that waits for others stays where it is. If such shards were spread over several stores, the
-    // failure of any one of these stores would lose some of them.
+    // Leave a single replica that is waiting for more stores where it is. If such shards were spread over several
+    // stores, the failure of any of them would lose data.
     if members.len() == 1 && view.full(shard) > 1 {
         return None;
     }
-    // If a replica lags, it is the one to move. To move another would leave the shard with too few that are level.
+    // If a replica lags, move that one. Moving another would leave too few up-to-date replicas.
     let lagging: Vec<StoreId> = of
         .members
         .iter()

@@ -1,8 +1,8 @@
-//! Spreads the leaders of busy shards, so that no store of a group serves much more than another.
+//! The hot shard scheduler: spreads the leaders of busy shards, so that no store serves much more traffic than another.
 //!
-//! The leadership of a busy shard goes to a store that has clearly less to do even with it. To move it back would then
-//! make things worse, so it does not go back and forth. A shard that outweighs all others together stays where it is;
-//! only a split helps there.
+//! A leadership moves only to a store whose load, including that shard, stays clearly below the current leader's.
+//! Moving it back would then make things worse, so it cannot oscillate. A shard that outweighs all others together
+//! stays where it is; only a split helps there.
 
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
@@ -10,22 +10,22 @@ use quorate_store::rsm::CONTROLLER;
 use super::view::{ClusterView, Load, ShardView};
 use super::{Operator, Reason, Task, balance_leaders};
 
-/// Operations per second from which on a shard counts as busy.
+/// The operations per second at which a shard counts as hot.
 const HOT: u64 = 500;
-/// Below this load a shard is placed by number alone.
+/// Below this load, a shard's leader is placed by count alone.
 pub(crate) const COLD: u64 = HOT / 2;
-/// A difference of one part in so many of what the busier store serves is left alone.
+/// The target must end up below the source's load by that load divided by this.
 const DEAD_BAND: u64 = 8;
 
-/// Whether a store would have clearly less to do with the shard than its leader's store has now, or the shard's load is
-/// too small to matter.
+/// Whether `to`, with the shard added, would have clearly less load than the current leader's store has now. Also true
+/// if the shard's load is negligible.
 pub(super) fn is_bearable(load: &Load, of: &ShardView, to: StoreId) -> bool {
     let before = load.served(of.leader);
     let after = load.served(to).saturating_add(of.load);
     of.load < COLD || after <= before - before / DEAD_BAND
 }
 
-/// Transfers the leadership of a busy shard to the member with the least to do, if that one can bear it.
+/// Transfers the leadership of a hot shard to the least loaded member, if that is an improvement.
 pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
     if of.load < HOT || shard == CONTROLLER {
         return None;

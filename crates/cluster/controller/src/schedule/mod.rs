@@ -1,20 +1,23 @@
-//! The schedulers decide which stores are to hold and lead which shards. [`operators`] is a pure function from a
-//! [`ClusterView`] to operators; an operator is one change to one shard.
+//! The schedulers, which decide which stores should hold and lead which shards.
 //!
-//! Five checks run in this order, and a shard gets at most one operator:
+//! [`operators`] is a pure function from a [`ClusterView`] to a list of operators. As in TiKV's Placement Driver, an
+//! *operator* is one change to one shard: new members, or a new leader. Five schedulers run in order of priority, and a
+//! shard gets at most one operator:
 //!
-//! 1. `replicas`: every shard has enough replicas, on the right stores;
+//! 1. `replicas`: every shard has the right number of replicas, on live stores of its group;
 //! 2. `spread_zones`: a shard's replicas are in different zones;
 //! 3. `balance_shards`: stores hold equally many replicas;
-//! 4. `hot_shards`: no leader serves much more than the others;
+//! 4. `hot_shards`: no store serves much more traffic than the others;
 //! 5. `balance_leaders`: stores lead equally many shards.
 //!
-//! The shard's leader carries an operator out step by step (M1), and rolls it back if that fails (M2). An operator
-//! holds for one epoch of its shard. So it does no harm if the order to the leader is lost, late or sent twice, and a
-//! new leader of the controller can start without knowing the old one's operators.
+//! Each planned operator is counted as if it were done, so that one run does not send everything to the same store.
+//! [`Limits`] bound the number of concurrent changes.
 //!
-//! [`Operators`] remembers them while one leader leads: how old each is, how it ended, and which shards are left alone
-//! for a while because their last operator failed.
+//! The shard's leader carries an operator out step by step (M1), and rolls it back if that fails (M2). An operator is
+//! valid for only one epoch of its shard. So it does no harm if the order is lost, late or duplicated, and a new leader
+//! of the controller need not know its predecessor's operators.
+//!
+//! [`Operators`] tracks them between runs: their age, their outcome, and the backoff after a failure.
 
 mod balance_leaders;
 mod balance_shards;
@@ -44,7 +47,7 @@ pub use view::{ClusterView, Condition, MemberView, ShardView, StoreView, replica
 pub enum Reason {
     /// The shard has too few replicas.
     Missing,
-    /// It has too many.
+    /// The shard has too many replicas.
     Extra,
     /// A replica's store has been down for too long.
     Down,
@@ -52,16 +55,16 @@ pub enum Reason {
     Draining,
     /// A replica's store is not in the shard's group.
     Misplaced,
-    /// A zone has more of its replicas than it must.
+    /// A zone has more of the shard's replicas than necessary.
     Crowded,
-    /// Stores hold or lead more than others.
+    /// Some stores hold or lead more shards than others.
     Balance,
     /// A store serves much more than another that could lead the shard.
     Hot,
 }
 
 impl Reason {
-    /// Whether something is wrong with the shard. Otherwise it could only be placed better.
+    /// Whether this is a repair, as opposed to an optimization.
     fn is_urgent(self) -> bool {
         !matches!(self, Self::Crowded | Self::Balance | Self::Hot)
     }
@@ -72,11 +75,11 @@ impl Reason {
 pub struct Operator {
     /// The shard.
     pub shard: ShardId,
-    /// The epoch for which it was made. It is void for any other.
+    /// The shard's epoch when the operator was made. The operator is invalid in any other.
     pub epoch: Epoch,
-    /// What.
+    /// The change to make.
     pub task: Task,
-    /// Why.
+    /// Why the change is needed.
     pub reason: Reason,
 }
 
@@ -116,10 +119,10 @@ impl Operator {
     }
 }
 
-/// Decides what is to be done now. A shard gets at most one operator, and none while its members are changing.
+/// Runs all schedulers once. A shard gets at most one operator, and none while its members are changing.
 ///
-/// Nothing is done while half of the stores or more look down: more likely the controller's leader is cut off from
-/// them.
+/// Nothing is scheduled while half or more of the stores appear to be down, since it is more likely that the
+/// controller's leader is partitioned from them.
 #[must_use]
 pub fn operators(view: &ClusterView, limits: &Limits) -> Vec<Operator> {
     if view.is_cut_off() {
@@ -156,9 +159,9 @@ struct Round<'a> {
     view: &'a ClusterView,
     limits: &'a Limits,
     load: Load,
-    /// Replicas on their way to each store, those of the operators so far included.
+    /// The number of replicas being moved to each store, including those planned in this run.
     incoming: BTreeMap<StoreId, usize>,
-    /// Shards whose members are changing, those of the operators so far included.
+    /// The number of shards whose members are changing, including those planned in this run.
     changes: usize,
     operators: BTreeMap<ShardId, Operator>,
 }
@@ -209,7 +212,8 @@ impl<'a> Round<'a> {
         replicas.max().unwrap_or(0)
     }
 
-    /// Adds the operator if the limits allow it. Returns whether they allow any others.
+    /// Adds the operator if the limits allow it. Returns false if the limit for its kind is reached, so that the
+    /// scheduler can stop.
     fn take(&mut self, operator: Operator, of: &ShardView) -> bool {
         match &operator.task {
             Task::Members { add, remove } => {

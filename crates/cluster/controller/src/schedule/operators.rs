@@ -1,15 +1,15 @@
-//! Follows operators from one run of the schedulers to the next.
+//! Tracks operators from one run of the schedulers to the next.
 //!
-//! Each run computes afresh what is to be done; an operator that comes out again keeps its age. A shard has at most
-//! one, and it ends in one of these ways:
+//! Each run plans from scratch; an operator that is planned again keeps its age. A shard has at most one operator,
+//! which ends in one of four ways:
 //!
-//! - done: the shard has the members or the leader that it was to get;
-//! - void: the shard has changed in another way, or the schedulers no longer want it;
-//! - failed: the shard rolled back (M2);
-//! - timed out: its leader did not begin or finish in time.
+//! - done: the shard has the intended members or leader;
+//! - obsolete: the shard has changed in another way, or the schedulers no longer want the change;
+//! - failed: the shard rolled the change back (M2);
+//! - timed out: the shard's leader did not begin or finish in time.
 //!
-//! After a failure or a timeout the shard is left alone for a while, longer each time, and other stores are preferred
-//! over those that were to get the replica or the leadership.
+//! After a failure or a timeout, the shard is left alone with exponential backoff, and later operators prefer other
+//! targets than the one that failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,21 +21,21 @@ use quorate_store::rsm::Limits;
 use super::view::{ClusterView, ShardView};
 use super::{Operator, Task, operators};
 
-/// Microseconds within which a shard's leader must begin.
+/// Microseconds within which a shard's leader must begin an operator.
 pub const BEGIN_US: u64 = 30_000_000;
 /// Microseconds within which an operator must be done.
 pub const END_US: u64 = 600_000_000;
 /// Microseconds for which a shard is left alone after a failure. Doubles with each further one, up to [`END_US`].
 pub const REST_US: u64 = 10_000_000;
 
-/// After half of the stores looked down, no store is replaced for so many microseconds. When one of them has come back,
-/// the others are likely to follow.
+/// For this many microseconds after half of the stores appeared to be down, no store's replicas are replaced. Once one
+/// store has come back, the others are likely to follow.
 pub const RETURN_US: u64 = 60_000_000;
 
-/// The operators of this leadership, and the shards that are left alone.
+/// The operators in progress under this leader of the controller, and the shards that are backing off after a failure.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Operators {
-    /// When half of the stores looked down last.
+    /// The last time at which half of the stores appeared to be down.
     cut_off_us: Option<u64>,
     running: BTreeMap<ShardId, Running>,
     resting: BTreeMap<ShardId, Rest>,
@@ -50,9 +50,9 @@ pub struct Running {
     pub since_us: u64,
     /// Whether the shard's leader has begun.
     pub has_begun: bool,
-    /// The shard's leader at that time.
+    /// The shard's leader when the operator was planned.
     led_by: StoreId,
-    /// The shard's members at that time.
+    /// The shard's members when the operator was planned.
     held_by: BTreeSet<StoreId>,
 }
 
@@ -107,12 +107,12 @@ impl Running {
                     (true, false) => Standing::Void,
                     (false, _) if members == goal => Standing::Done,
                     (false, _) if is_epoch => late(Standing::Waits),
-                    // The leader logs the members that are wanted before it changes any, which raises the epoch by one.
-                    // A rollback raises it again.
+                    // The leader first logs the wanted members, which raises `conf_ver` by one without changing any
+                    // member. A rollback would raise it again.
                     (false, true) if members == self.held_by && is_wish_taken && age_us < BEGIN_US => {
                         Standing::UnderWay
                     }
-                    // Its epoch has changed, and its members are the old ones: it was rolled back.
+                    // A newer epoch with the old members means that the change was rolled back.
                     (false, true) if members == self.held_by => Standing::Failed,
                     (false, _) => Standing::Void,
                 }
@@ -132,7 +132,7 @@ impl Operators {
         self.running.values()
     }
 
-    /// Whether nothing is under way, and nothing is put off until later.
+    /// Whether no operator is running, and no backoff or grace period is pending.
     pub(crate) fn is_idle(&self, now_us: u64) -> bool {
         self.running.is_empty()
             && self.resting.is_empty()
@@ -197,7 +197,7 @@ impl Operators {
             };
             self.running.insert(shard, running);
         }
-        // The schedulers no longer want these.
+        // The operators left in `waiting` were not planned again.
         counters.operators_void += waiting.len() as u64;
         self.validate(&view, limits);
     }

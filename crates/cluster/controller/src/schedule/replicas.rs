@@ -6,14 +6,14 @@ use super::spread_zones::is_worth_waiting;
 use super::view::{ClusterView, Condition, Load, ShardView};
 use super::{Operator, Reason, Task};
 
-/// Returns an operator that puts the shard right, if something is wrong with it. One operator mends several faults at
-/// once, as far as there are stores for it. A replica is removed only if another one is there or comes in its place.
+/// Returns an operator that repairs the shard, if it needs one. One operator fixes as many faults as there are stores
+/// for. A replica is removed only if it is surplus or gets a replacement.
 pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
     let group = load.group_of(view, shard)?;
     let members: Vec<StoreId> = of.members.iter().map(|member| member.store).collect();
     let wanted = group.wanted(view, shard, members.len());
     let is_in_group = |store: StoreId| group.has(store);
-    // Why a member must go, if it must.
+    // The reason why a member must be removed, if any.
     let fault = |store: StoreId| match view.condition(store) {
         Condition::Down => Some(Reason::Down),
         Condition::Draining => Some(Reason::Draining),
@@ -21,7 +21,8 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     };
     let (mut remove, mut stays): (Vec<StoreId>, Vec<StoreId>) =
         members.iter().partition(|store| fault(**store).is_some());
-    // A shard that has all its replicas can wait for a store in the right zone. Any other takes what it can get.
+    // A shard that still has enough live replicas can wait for a store in the right zone. Any other takes the best
+    // store available now.
     let can_wait = members.iter().filter(|store| view.is_alive(**store)).count() >= wanted;
     let rank = |store: StoreId, stays: &[StoreId]| {
         let (has_failed, neighbors) = (of.avoid.contains(&store), view.same_zone(store, stays));
@@ -47,8 +48,8 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
         add.push(best);
     }
     let mut reason = remove.first().and_then(|store| fault(*store));
-    // If there are too few stores, members that must go stay until there are enough: those that are up rather than
-    // those that are down, then those in a zone that the shard lacks, then those in the group.
+    // If there are too few stores, keep some members that should go. Prefer those that are not down, then those in a
+    // zone that the shard lacks, then those in the group.
     let mut keep: Vec<StoreId> = Vec::new();
     for _ in stays.len()..wanted {
         let others = [&stays[..], &keep].concat();
@@ -62,9 +63,8 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
             )
         }));
     }
-    // The shard grows, but not to its full number yet. An even number is avoided, as two replicas tolerate no more
-    // failures than one: a single replica waits until it can get two more at once. If a member must go in any case, it
-    // goes now.
+    // Avoid growing to an even number below the target, since two replicas tolerate no more failures than one. A single
+    // replica waits until it can get two more at once. If a member has to go anyway, it goes now.
     let reached = stays.len() + keep.len();
     if reached < wanted && reached > members.len() && reached.is_multiple_of(2) {
         let is_there = |store: &StoreId| view.condition(*store) != Condition::Down;
@@ -85,7 +85,7 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     if add.is_empty() && remove.is_empty() {
         return None;
     }
-    // Nothing replaces the removed member, so all that stay must be up and level.
+    // A removal without replacement requires all remaining members to be up and current.
     let is_sound = |store: &StoreId| {
         !of.lags(*store) && matches!(view.condition(*store), Condition::Up | Condition::Draining)
     };
@@ -109,8 +109,8 @@ fn can_join(view: &ClusterView, of: &ShardView, store: StoreId) -> bool {
     view.condition(store) == Condition::Up && !is_member
 }
 
-/// The member that can go most easily: one whose store is not up, then one that lags, then one whose zone has other
-/// members, then the one on the fullest store. The leader comes last.
+/// The best member to remove: one whose store is not up, then one that lags, then one that shares its zone, then the
+/// one on the fullest store. The leader comes last.
 fn worst_member(view: &ClusterView, load: &Load, stays: &[StoreId], of: &ShardView) -> Option<StoreId> {
     stays.iter().copied().max_by_key(|store| {
         (

@@ -10,18 +10,18 @@ use super::view::{ClusterView, Condition, MemberView, ShardView, StoreView};
 use crate::liveness::Liveness;
 use crate::shard_map::ShardMap;
 
-/// What the log says of a store.
+/// The replicated state of a store that has not been removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Kept {
-    /// It is draining.
+    /// Whether the store is draining.
     pub is_draining: bool,
-    /// Stores in one zone fail together. Empty: a zone of its own.
+    /// The store's failure domain. If empty, the store is a zone of its own.
     pub zone: Bytes,
-    /// It may hold the controller's shard.
+    /// Whether the store may hold the controller's shard.
     pub controls: bool,
 }
 
-/// What the log says of the cluster.
+/// The replicated state that the schedulers need.
 #[derive(Clone, Debug)]
 pub struct Cluster<'a> {
     /// Which group is to hold which shard.
@@ -34,7 +34,7 @@ pub struct Cluster<'a> {
     pub replace_after_us: u64,
 }
 
-/// All that [`seen`] depends on beside the shards' reports.
+/// All inputs of [`seen`] other than the shards' reports. Compared to skip runs that would find nothing new.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Circumstances {
     config: u64,
@@ -80,7 +80,7 @@ fn store_views(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> BTree
     cluster.stores.iter().map(view).collect()
 }
 
-/// The cluster by its log and by the heartbeats.
+/// Combines the replicated state with the heartbeats into the schedulers' view.
 #[must_use]
 pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liveness) -> ClusterView {
     let is_up = |store: StoreId| liveness.state(now_us, store) == StoreState::Up;
@@ -119,9 +119,9 @@ fn shard_view(last: &ShardHeartbeat, load: u64) -> Option<ShardView> {
     })
 }
 
-/// Whether this leader knows enough to plan: the shard of every slot, and the controller's own. After [`WARM_UP_US`] it
-/// plans anyway. By then all stores that are up have sent heartbeats, and a shard without a majority must not keep the
-/// others from being mended.
+/// Whether this leader knows enough to schedule: the shard of every slot, and the controller's own. After
+/// [`WARM_UP_US`] it schedules anyway. By then all live stores have sent heartbeats, and one shard without a majority
+/// must not block the repair of the others.
 #[must_use]
 pub(crate) fn is_warm(reigned_us: u64, map: &ShardMap) -> bool {
     reigned_us >= WARM_UP_US || map.is_complete()

@@ -1,8 +1,8 @@
-//! A shard's replicas are spread over the zones of its group as evenly as the stores allow.
+//! The zone scheduler: spreads a shard's replicas over the zones of its group, as evenly as the stores allow.
 //!
-//! A replica moves only to a zone that has at least two fewer than its own. Each such move leaves fewer pairs of
-//! replicas that share a zone, and no move for balance makes more, so the moves end. When none is left, no other choice
-//! of stores has fewer replicas in its fullest zone.
+//! A replica moves only to a zone that has at least two fewer of the shard's replicas than its own. Each such move
+//! reduces the number of replica pairs that share a zone, and balancing never increases it, so the process terminates.
+//! At that point, no other choice of stores has fewer replicas in its fullest zone.
 
 use std::cmp::Reverse;
 
@@ -16,7 +16,7 @@ use super::{Operator, Reason, Task};
 pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
     let group = load.group_of(view, shard).filter(|_| load.has_zones)?;
     let members: Vec<StoreId> = of.members.iter().map(|member| member.store).collect();
-    // Repairs come first, also those that wait for their turn.
+    // Repairs come first, even if they are still waiting for a free slot under the limits.
     if members.len() != group.wanted(view, shard, members.len()) {
         return None;
     }
@@ -34,7 +34,7 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
         )
     })?;
     let neighbors = view.same_zone(from, &members);
-    // Those that stay carry the shard through the change.
+    // The remaining members must be healthy, since they keep the shard available during the change.
     if neighbors == 0 || members.iter().any(|store| *store != from && is_unsound(*store)) {
         return None;
     }
@@ -58,8 +58,8 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     })
 }
 
-/// Whether the shard would be spread worse on the stores `then` than it is now, and better with a store of its group
-/// that is away or lags at the moment.
+/// Whether to postpone a change to the stores `then`: it would worsen the zone spread, and a store of the group that is
+/// temporarily unavailable or lagging would be a better choice.
 pub(super) fn is_worth_waiting(view: &ClusterView, group: &Group, of: &ShardView, then: &[StoreId]) -> bool {
     let members: Vec<StoreId> = of.members.iter().map(|member| member.store).collect();
     let after = crowding(view, then, then.len());
@@ -74,8 +74,8 @@ pub(super) fn is_worth_waiting(view: &ClusterView, group: &Group, of: &ShardView
     after > crowding(view, &members, then.len()) && group.stores.iter().any(would_help)
 }
 
-/// How the best `count` of these stores are spread: for each, how many came into its zone before it. The highest number
-/// is first, so the greater of two such lists is the worse spread.
+/// A measure of how badly the best `count` of these stores are spread. For each store, it counts the earlier ones in
+/// the same zone, sorted in descending order. The lexicographically greater list is the worse spread.
 fn crowding(view: &ClusterView, stores: &[StoreId], count: usize) -> Vec<usize> {
     let before = |at: usize| view.same_zone(stores[at], &stores[..at]);
     let mut ranks: Vec<usize> = (0..stores.len()).map(before).collect();

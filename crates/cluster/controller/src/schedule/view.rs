@@ -1,4 +1,4 @@
-//! What the schedulers look at.
+//! The schedulers' input: a snapshot of the cluster's stores and shards, and the load figures derived from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,33 +7,33 @@ use quorate_proto::{Config, Epoch, GroupId};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
-/// Replicas of the controller's shard, whatever the others have.
+/// The number of replicas of the controller's shard, independent of the setting for data shards.
 const CONTROLLER_REPLICAS: usize = 3;
 
-/// What may be done with a store.
+/// A store's condition, which determines what may be scheduled on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
-    /// It takes replicas and leaders.
+    /// The store accepts replicas and leaderships.
     Up,
-    /// It is silent, full or slow: it gets nothing, and keeps what it has.
+    /// The store is silent, full or slow. It keeps its replicas, but gets no new ones.
     Away,
-    /// It is draining: what it holds goes elsewhere.
+    /// The store is being emptied: its replicas and leaderships move elsewhere.
     Draining,
-    /// It has been silent for so long that its replicas are replaced.
+    /// The store has been silent for so long that its replicas are replaced.
     Down,
 }
 
 /// A store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoreView {
-    /// What may be done with it.
+    /// What may be scheduled on the store.
     pub condition: Condition,
-    /// Its heartbeats have stopped, so its replicas are of no use at the moment.
+    /// Whether the store's heartbeats have stopped, so that its replicas are currently of no use.
     pub is_silent: bool,
-    /// Stores in one zone fail together, so replicas of a shard go to different zones if there are enough. Empty: a
-    /// zone of its own.
+    /// The store's failure domain. A shard's replicas go to different zones if there are enough. If empty, the store is
+    /// a zone of its own.
     pub zone: Bytes,
-    /// It may hold the controller's shard.
+    /// Whether the store may hold the controller's shard.
     pub controls: bool,
 }
 
@@ -42,29 +42,29 @@ pub struct StoreView {
 pub struct MemberView {
     /// Its store.
     pub store: StoreId,
-    /// It lags behind.
+    /// Whether the member is lagging or unreachable.
     pub is_pending: bool,
-    /// It is becoming a voter.
+    /// Whether the member is becoming a voter.
     pub is_joining: bool,
 }
 
 /// A shard, as its leader last reported it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardView {
-    /// The epoch that the rest belongs to.
+    /// The shard's epoch at the time of the report.
     pub epoch: Epoch,
     /// The store that leads it.
     pub leader: StoreId,
     /// Its members, without those that are leaving.
     pub members: Vec<MemberView>,
-    /// A change of the members is under way.
+    /// Whether a membership change is in progress.
     pub is_changing: bool,
     /// Reads and writes per second.
     pub load: u64,
-    /// It is left alone for now: its last operator failed, or its leader is silent and would get no order.
+    /// Whether the shard is left alone for now, because its last operator failed, or its leader is silent and would not
+    /// get an order.
     pub is_resting: bool,
-    /// Stores that were to get a replica of it or its leadership, and did not. They are chosen only if there is no
-    /// other.
+    /// The targets of the shard's failed operators. They are chosen again only if there is no alternative.
     pub avoid: BTreeSet<StoreId>,
 }
 
@@ -89,10 +89,10 @@ pub struct ClusterView {
     pub shards: BTreeMap<ShardId, ShardView>,
 }
 
-/// How many replicas a shard is to have: `full`, if that many `stores` may hold it. It has `held` now.
+/// The target number of replicas for a shard that has `held` now: `full`, if that many `stores` may hold it.
 ///
-/// With fewer stores an even number is avoided, because two voters tolerate no more failures than one, and either can
-/// fail. But no replica is removed for that.
+/// With fewer stores an even number is avoided, because two voters tolerate no more failures than one, and are twice as
+/// likely to have one. But no existing replica is removed for that reason.
 #[must_use]
 pub fn replicas_for(full: usize, stores: usize, held: usize) -> usize {
     let can = full.min(stores).max(1);
@@ -105,13 +105,13 @@ pub fn replicas_for(full: usize, stores: usize, held: usize) -> usize {
 pub(super) struct Group {
     /// In ascending order.
     pub(super) stores: Vec<StoreId>,
-    /// Those that are up, zone by zone; those without a zone are together. If there are too few zones, it spares every
-    /// shard a look at every store.
+    /// The stores that are up, grouped by zone; those without a zone form one list. Saves a pass over all stores for
+    /// each shard when there are too few zones.
     pub(super) up_by_zone: Vec<Vec<StoreId>>,
-    /// How many of them are not draining. One that is down counts, since it may come back.
+    /// The number of stores that are not draining. A store that is down counts, since it may come back.
     staying: usize,
-    /// The number of replicas on the emptiest store that can take another one. It spares most shards a look at every
-    /// store.
+    /// The number of replicas on the emptiest store that can take another. Lets the balancer skip most shards without a
+    /// pass over all stores.
     pub(super) fewest: usize,
 }
 
@@ -142,13 +142,13 @@ impl Group {
         self.stores.binary_search(&store).is_ok()
     }
 
-    /// How many replicas a shard of the group is to have that has `held` now ([`replicas_for`]).
+    /// The target number of replicas for a shard of this group that has `held` now; see [`replicas_for`].
     pub(super) fn wanted(&self, view: &ClusterView, shard: ShardId, held: usize) -> usize {
         replicas_for(view.full(shard), self.staying, held)
     }
 }
 
-/// How much each store has. Replicas that are being moved count where they go.
+/// The replicas, leaders and traffic of each store. Replicas that are being moved count at their destination.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Load {
     /// Replicas by store.
@@ -226,7 +226,7 @@ impl Load {
         *count = count.saturating_sub(1);
     }
 
-    /// The leadership of the shard goes to another store.
+    /// Accounts for a planned transfer of the shard's leadership to `to`.
     pub(super) fn leads(&mut self, of: &ShardView, to: StoreId) {
         let count = self.leaders.entry(of.leader).or_default();
         *count = count.saturating_sub(1);
@@ -257,7 +257,7 @@ impl ClusterView {
         }
     }
 
-    /// Stores that are down keep their replicas for now.
+    /// Treats stores that are down as merely away, so that their replicas are not replaced in this run.
     pub(super) fn replace_nobody(&mut self) {
         for store in self.stores.values_mut() {
             if store.condition == Condition::Down {
@@ -266,21 +266,21 @@ impl ClusterView {
         }
     }
 
-    /// What may be done with a store. An unknown one counts as down.
+    /// A store's condition. An unknown store counts as down.
     pub(super) fn condition(&self, store: StoreId) -> Condition {
         self.stores
             .get(&store)
             .map_or(Condition::Down, |store| store.condition)
     }
 
-    /// Whether a store's replicas are there, even if it is to lose them.
+    /// Whether a store's replicas are currently usable, even if it is draining.
     pub(super) fn is_alive(&self, store: StoreId) -> bool {
         self.stores
             .get(&store)
             .is_some_and(|store| !store.is_silent && store.condition != Condition::Down)
     }
 
-    /// How many of the stores are in the same zone as this one.
+    /// How many of `others`, not counting `store` itself, are in the same zone as `store`.
     pub(super) fn same_zone(&self, store: StoreId, others: &[StoreId]) -> usize {
         let zone = |store: StoreId| {
             self.stores

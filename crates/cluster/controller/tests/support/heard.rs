@@ -1,4 +1,4 @@
-//! What stores say of themselves, and of the shards that they lead.
+//! Builders for store and shard heartbeats.
 
 use quorate_proto::{Epoch, Heartbeat, MemberRole, ShardHeartbeat, ShardMember, StoreHeartbeat};
 use quorate_raft::{ReplicaId, Term};

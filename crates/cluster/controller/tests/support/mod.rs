@@ -1,4 +1,4 @@
-//! A machine as a store hosts it.
+//! A test harness that runs the controller's state machine and keeps its rows, as a store would.
 
 pub(crate) mod heard;
 pub(crate) mod view;

@@ -1,4 +1,4 @@
-//! Clusters as the schedulers see them.
+//! Builders for the schedulers' view of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 

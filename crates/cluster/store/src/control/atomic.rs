@@ -1,8 +1,10 @@
-//! Spreads the setting that makes `MSET`, `DEL`, `UNLINK` and flushes over several slots atomic.
+//! Distributes the cluster setting that makes `MSET`, `DEL`, `UNLINK` and flushes atomic across slots.
 //!
-//! The controller's log has it, and its leader repeats it after each heartbeat. Every store keeps a copy, so that it serves
-//! the same way after a start without the controller. The founders of a cluster begin with a copy that says on, and the log
-//! gets the copy of its leader by default. So an upgraded cluster, whose stores have none, begins with off.
+//! The setting is recorded in the controller's log, and the controller's leader sends it after each heartbeat. Every
+//! store keeps a durable copy, so that it behaves the same after a restart while the controller is unreachable.
+//!
+//! If the log has no value yet, the controller's leader records its own copy as the default. The stores of a new
+//! cluster start with the setting on. Those of an upgraded cluster have no copy, so there it starts off.
 
 use quorate_proto::{ControlCommand, Feature, PeerMessage};
 use quorate_storage::StoreId;
@@ -20,7 +22,7 @@ impl Control {
         self.atomic == Some(true)
     }
 
-    /// At the controller's leader, makes the log and the copy agree.
+    /// On the controller's leader: updates the local copy from the log, or records the default if the log has no value.
     pub(crate) fn atomic_tick(&mut self, host: &mut Host, shards: &Shards) -> Result<(), EngineError> {
         let leader = shards.get(CONTROLLER).filter(|replica| replica.serves());
         if leader.is_none_or(|leader| leader.applied().term != leader.raft.term()) || host.is_stopping() {
@@ -48,7 +50,8 @@ impl Control {
         }
     }
 
-    /// A store that has just joined believes any other, so that it knows the setting before its first client.
+    /// Handles the setting as sent by `from`. Only the controller's leader is believed, except by a store that has just
+    /// joined and has no copy: it should know the setting before its first client connects.
     pub(crate) fn take_atomic(
         &mut self,
         host: &mut Host,

@@ -1,9 +1,9 @@
-//! Sends commands of this store to the controller, wherever shard 0 is.
+//! The client through which this store sends commands to the controller (shard 0), wherever its leader is.
 //!
-//! A command is a write on shard 0, under a session of this store (S6). It is sent again until it is answered, and runs
-//! once however many attempts are lost. There are two exceptions: shard 0 may have forgotten the session (S3), and this
-//! process may end. So it must do no harm if a command runs twice; ids that are given out twice, for example, are
-//! merely wasted.
+//! A command is an ordinary write to shard 0 under one of this store's sessions (S6). It is retried until it is
+//! answered, and the session deduplicates the retries. It can still run twice if shard 0 has forgotten the session (S3)
+//! or this process restarts, so every command must tolerate that. Ids that are allocated twice, for example, are merely
+//! wasted.
 
 use std::collections::BTreeMap;
 
@@ -24,9 +24,9 @@ use crate::time::Times;
 
 /// Milliseconds after which an attempt is given up, since its message may be lost.
 const ATTEMPT_MS: u32 = 2_000;
-/// Ticks after which a store registers again, to learn new addresses of the others.
+/// Ticks between periodic registrations. The answer brings the current addresses of the other stores.
 const REGISTER_TICKS: u64 = 600;
-/// The first request id and stream of an attempt. Drivers use lower ones.
+/// The request id and stream of the first command. Requests from the driver use lower ids.
 const FIRST_ATTEMPT: u64 = RequestId::DRIVER_MAX.0 + 1;
 
 /// A command that the controller has not answered.
@@ -35,20 +35,20 @@ struct SentCommand {
     command: ControlCommand,
     purpose: Purpose,
     session: Session,
-    /// Whether an attempt is under way.
+    /// Whether an attempt is in flight.
     is_under_way: bool,
 }
 
 /// The commands of this store that wait for an answer, and its registration.
 #[derive(Debug, Default)]
 pub(crate) struct ControllerClient {
-    /// By the request id of their attempts.
+    /// Unanswered commands by request id. All attempts at a command use the same id.
     commands: BTreeMap<u64, SentCommand>,
     /// The number of commands so far.
     count: u64,
     /// This node's registration, once the driver has reported it.
     registration: Option<Registration>,
-    /// Whether the controller has confirmed it.
+    /// Whether the controller has confirmed the registration.
     is_registered: bool,
     /// Replicas that each shard should have, according to the newest answer to a registration.
     replicas: Option<u8>,
@@ -68,7 +68,7 @@ impl ControllerClient {
         self.replicas
     }
 
-    /// Returns the first attempt of a new command.
+    /// Adds a command and returns the request for its first attempt.
     pub(crate) fn send(
         &mut self,
         host: &Host,
@@ -168,13 +168,13 @@ impl ControllerClient {
         host: &mut Host,
         answer: Answer,
     ) -> Result<(), StoreError> {
-        // P7: the store has another one's id, or was removed, so it must not take part (scenario X-04).
+        // The id belongs to another incarnation, or the store was removed. It must stop (P7, scenario X-04).
         if let Answer::Error(reason) = answer {
             let store = host.id();
             return Err(StoreError::NotAdmitted { store, reason });
         }
         self.is_registered = true;
-        // This version may not understand the answer of a newer controller. Then the known addresses stay.
+        // The answer of a newer controller may not be decodable. In that case the known addresses are kept.
         let Answer::Bulk(registered) = answer else {
             return Ok(());
         };
@@ -191,13 +191,14 @@ impl ControllerClient {
         host.cluster_switched(version)
     }
 
-    /// Returns the next attempts of commands that were not answered. A store that stops makes no more attempts.
+    /// Returns a retry for each unanswered command that has no attempt in flight. A store that is shutting down does
+    /// not retry.
     pub(crate) fn tick(&mut self, host: &mut Host, own: &OwnSessions) -> Vec<ClientRequest> {
         if host.is_stopping() {
             self.commands.retain(|_, sent| sent.is_under_way);
             return Vec::new();
         }
-        // The stores do so at different ticks.
+        // Staggered by store id, so that the stores do not all register at once.
         if (host.ticks() + host.id().0).is_multiple_of(REGISTER_TICKS) {
             self.register(host);
         }

@@ -1,10 +1,17 @@
-//! Collects old versions of transactional keys. The store that leads the controller does it, as a client of the shards.
+//! Drives MVCC garbage collection in the transactional key space, like TiDB's GC worker. It runs on the store that
+//! leads the controller, and acts as an ordinary client of the shards.
 //!
-//! A pass raises the controller's safe point by the retention, and then walks the key space three times: it tells the shards,
-//! resolves all older locks, and removes versions. The last walk must wait for the whole second one, or a lock could outlive
-//! the record that says that its transaction has committed, and be rolled back.
+//! A pass first advances the controller's safe point to the current timestamp minus the retention. It then walks the
+//! whole key space three times:
 //!
-//! Every step can be repeated or arrive late. So nothing is stored, and a new leader begins anew.
+//! 1. Raise each shard's safe point, so that older transactions are refused.
+//! 2. Resolve all locks that are older than the safe point.
+//! 3. Remove the versions that no read at or after the safe point can see.
+//!
+//! Step 3 must not begin before step 2 has finished on all shards. Otherwise it could remove the commit record of a
+//! primary key while a secondary lock remains, and that lock would be rolled back although its transaction committed.
+//!
+//! Every step is idempotent and may arrive late, so progress is not stored. A new leader starts a new pass.
 
 use quorate_proto::ordered::{
     CheckStatus, KeyRange, LockInfo, LockKind, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
@@ -17,12 +24,12 @@ use crate::counters::Counters;
 use crate::io::StoreOptions;
 use crate::model::rsm::CONTROLLER;
 
-/// Its requests, of which one is under way at a time. The ids of commands to the controller lie below, and those of
-/// questions for a read index above.
+/// The id of the collector's request; only one is in flight at a time. Commands to the controller use lower ids, and
+/// read index requests higher ones.
 pub(crate) const REQUEST: RequestId = RequestId(u64::MAX - (1 << 31));
 const TIMEOUT_MS: u32 = 2_000;
 const LOCKS_PER_SCAN: u32 = 256;
-/// A pass reads all keys, so there are only so many within the retention.
+/// The most passes within one retention period. Limited because each pass reads all keys.
 const PASSES_PER_RETENTION: u64 = 8;
 /// The least time between two passes.
 const REST_TICKS: u64 = 40;
@@ -34,12 +41,12 @@ pub(crate) struct Collector {
     is_under_way: bool,
     /// The safe point of this pass.
     point: u64,
-    /// That of the last whole pass.
+    /// The safe point of the last completed pass.
     collected: u64,
     rested_ticks: u64,
 }
 
-/// What is asked next. A range is what is left of a walk.
+/// The next request of a pass. A range is the part of the key space that the current walk has yet to visit.
 #[derive(Debug)]
 enum Step {
     Timestamp,
@@ -48,7 +55,7 @@ enum Step {
     },
     Raise(KeyRange),
     FindLocks(KeyRange),
-    /// Of locks that one transaction has in one shard; there is at least one.
+    /// Asks the primary key for the fate of these locks, which belong to one transaction and one shard. Never empty.
     Status(Vec<LockInfo>),
     Resolve(OrderedWrite),
     FindOld(KeyRange),
@@ -56,7 +63,8 @@ enum Step {
 }
 
 impl Collector {
-    /// `safe_point` is the controller's, if this store is to collect. A step that has failed is repeated here.
+    /// Starts a pass if one is due, or retries a failed step. `safe_point` is the controller's safe point, or `None` if
+    /// this store should not collect.
     pub(crate) fn tick(&mut self, options: &StoreOptions, safe_point: Option<u64>) -> Option<ClientRequest> {
         self.rested_ticks += 1;
         let Some(safe_point) = safe_point else {
@@ -82,7 +90,7 @@ impl Collector {
         counters.collected_us = safe_point.map_or(0, |_| micros(self.collected));
     }
 
-    /// Takes the outcome of its request, and returns the next one.
+    /// Handles the outcome of the collector's request, and returns the next request.
     pub(crate) fn ended(&mut self, options: &StoreOptions, outcome: ClientOutcome) -> Option<ClientRequest> {
         self.is_under_way = false;
         let ClientOutcome::Done(answer) = outcome else {
@@ -94,7 +102,7 @@ impl Collector {
                 now_ts: now_ts as u64,
             }),
             (Step::Follow { now_ts }, Answer::Int(allowed)) => {
-                // A client may have set it a little ahead of the timestamps that were given out.
+                // A client may have set the safe point slightly ahead of the newest timestamp.
                 self.point = now_ts.min(allowed as u64);
                 (self.point > self.collected).then(|| Step::Raise(KeyRange::default()))
             }
@@ -104,7 +112,7 @@ impl Collector {
         self.request(options)
     }
 
-    /// The step after an answer of a shard. A refusal ends the pass, and the next one begins anew.
+    /// Returns the step that follows a shard's answer. A refusal ends the pass, and the next pass starts over.
     fn walk(&mut self, step: Step, answer: OrderedAnswer) -> Option<Step> {
         let all = KeyRange::default();
         Some(match (step, answer) {
@@ -130,13 +138,14 @@ impl Collector {
                     keys: locks.into_iter().map(|lock| lock.key).collect(),
                 })
             }
-            // Locks of a faulty client, which no primary key decides. They must not stop the collection for ever.
+            // A faulty client named a primary key that is not one. Its locks are rolled back, or they would block
+            // garbage collection forever.
             (step @ Step::Status(_), OrderedAnswer::Refused(errors))
                 if matches!(errors[..], [OrderedError::PrimaryMismatch(_)]) =>
             {
                 self.walk(step, OrderedAnswer::Status(TxnStatus::RolledBack))?
             }
-            // The walk passes a key only when it has seen it without a lock.
+            // Scan again from the resolved key: the walk moves past a key only after seeing it unlocked.
             (Step::Resolve(write), OrderedAnswer::Done) => {
                 Step::FindLocks(KeyRange::new(write.routing_key(), all.end))
             }
@@ -216,7 +225,7 @@ impl Collector {
     }
 }
 
-/// The step for the first of some locks, and for those that share its fate.
+/// Returns the step that resolves the first lock, together with the other locks of the same transaction and kind.
 fn take_on_first(mut locks: Vec<LockInfo>) -> Step {
     let holder = |lock: &LockInfo| {
         (

@@ -1,14 +1,17 @@
-//! Sends heartbeats to the controller's leader, and answers them on that leader.
+//! Store heartbeats: sending them to the controller's leader, and answering them on that leader. They are unrelated to
+//! Raft's heartbeats.
 //!
-//! A store sends a heartbeat every [`HEARTBEAT_EVERY_TICKS`], and sooner if the leader or the place of a shard has
-//! changed. Only one is under way at a time. It reports on the store, and on those shards that have changed since the
-//! controller's leader last acknowledged them. Now and then it reports on each shard anyway. So a store at rest sends a
-//! few dozen bytes a second, however many shards it leads.
+//! A store sends a heartbeat every [`HEARTBEAT_EVERY_TICKS`], and sooner if a shard changed its leader, was split or
+//! has moved. Only one is in flight at a time. Heartbeats are incremental: besides the store's own status, they carry
+//! only the shards that changed since the last acknowledgement, plus an occasional refresh of each shard. An idle store
+//! therefore sends a few dozen bytes a second, however many shards it leads.
 //!
-//! An answer in another term comes from a leader that knows nothing yet, so all shards are reported again.
+//! The controller's leader keeps these reports only in memory. So when an answer comes from a new leader or term, all
+//! shards are reported again.
 //!
-//! The first worker sends the heartbeats, and the others report to it. While one of them does not, the whole store is silent:
-//! the controller must not conclude that replicas are missing (docs/adr/0006).
+//! The first worker sends the heartbeats, and the other workers report to it. If one of them stops reporting, the store
+//! sends no heartbeat at all, because the controller would conclude from a partial one that replicas are missing
+//! (docs/adr/0006).
 
 use quorate_proto::{
     Feature, HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX,
@@ -55,7 +58,7 @@ fn news_of(replica: &Replica) -> ShardNews {
     (replica.descriptor().shard, report)
 }
 
-/// The news of replicas that sleep, or were removed.
+/// The pending reports for replicas that are hibernating or were removed.
 fn take_unreported(shards: &mut Shards) -> Vec<ShardNews> {
     let unreported = shards.take_unreported().into_iter();
     unreported
@@ -133,7 +136,8 @@ impl Control {
         self.heartbeats.routes_version = host.routes_version();
         self.heartbeats.has_report = false;
         self.led.update(shards.awake().map(news_of));
-        // The next heartbeat reports further shards that have changed. The others wait until they are due again.
+        // Changed shards that do not fit go into the next heartbeat. Refreshes that do not fit wait until they are due
+        // again.
         let has_more = self.led.changed() > HEARTBEAT_SHARDS_MAX;
         let sent = self.led.to_send(is_due.then_some(self.heartbeats.beats));
         let (summaries, reports): (Vec<_>, Vec<_>) = sent
@@ -265,7 +269,7 @@ impl Control {
         }
     }
 
-    /// Takes such a report, if this store leads the controller.
+    /// Handles a store's report of its leaderless replicas, if this store leads the controller.
     pub(crate) fn take_survivors(
         &mut self,
         shards: &Shards,
@@ -278,7 +282,8 @@ impl Control {
         }
     }
 
-    /// Sends a store the new key spaces and the recoveries that the controller's log has for it, after its heartbeat.
+    /// After a store's heartbeat, sends it the pending instructions from the controller's log: new key spaces to
+    /// create, and recoveries to carry out.
     fn send_instructions(&mut self, host: &mut Host, shards: &Shards, times: Times, store: StoreId) {
         let Some(leadership) = leadership(shards, times) else {
             return;

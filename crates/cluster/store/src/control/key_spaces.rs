@@ -1,4 +1,5 @@
-//! Asks the controller for the key spaces that are wanted here and of which no shard is known.
+//! Asks the controller to create on-demand key spaces (such as `raw` and `txn`) that are needed here and have no known
+//! shard yet.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::shards::Shards;
 /// Ticks between an answer and the next command. The controller refuses until it has heard of the cluster.
 const ASK_TICKS: u64 = 10;
 
-/// Each with the tick at which the controller is asked for it; `None` while the answer is awaited.
+/// The wanted key spaces, each with the tick at which to ask next; `None` while a command is in flight.
 #[derive(Debug, Default)]
 pub(crate) struct WantedKeySpaces(BTreeMap<OnDemand, Option<u64>>);
 

@@ -1,16 +1,19 @@
-//! The controller, from the point of view of a store: its state machine if shard 0 is here, and the messages to and
-//! from its leader.
+//! A store's side of the controller, which plays the role of TiKV's Placement Driver and is replicated as shard 0.
 //!
-//! | file | duty |
+//! Every store sends heartbeats and commands to the controller's leader, and carries out its orders. A store with a
+//! replica of shard 0 also runs the controller's state machine, and answers the other stores while it leads.
+//!
+//! | file | purpose |
 //! | --- | --- |
-//! | `atomic` | spreads the setting that makes writes over several slots atomic |
-//! | `client` | commands of this store to the controller |
-//! | `collector` | old versions of transactional keys, as the controller's leader |
-//! | `heartbeats`, `sent` | heartbeats: sending them, and answering them as the controller's leader |
-//! | `key_spaces` | has key spaces made |
-//! | `orders` | orders of the schedulers: giving them as the controller's leader, and carrying them out |
-//! | `survey` | the sizes of shards |
-//! | `switching` | switches the cluster to a newer version |
+//! | `state` | `Control`, the state that the other files share |
+//! | `client` | sends this store's commands to the controller |
+//! | `heartbeats`, `sent` | sends store heartbeats, and answers them on the controller's leader |
+//! | `orders` | issues the schedulers' orders, and carries them out on a shard's leader |
+//! | `survey` | measures the sizes of shards |
+//! | `collector` | drives MVCC garbage collection, on the controller's leader |
+//! | `key_spaces` | requests the creation of on-demand key spaces |
+//! | `switching` | raises the cluster version after a rolling upgrade |
+//! | `atomic` | distributes the setting that makes multi-slot writes atomic |
 
 mod atomic;
 pub(crate) mod client;

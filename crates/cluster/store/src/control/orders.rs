@@ -1,5 +1,6 @@
-//! Orders of the controller's schedulers. The controller's leader sends them with its answers to heartbeats. The leader
-//! of a shard carries them out like an operator's requests (rules M).
+//! Orders from the controller's schedulers: move a replica, or transfer a leadership. The controller's leader sends
+//! them in its answers to heartbeats. The shard's leader carries them out in the same way as an administrator's
+//! requests (rules M).
 
 use quorate_proto::{ControlCommand, Manage, Order};
 use quorate_storage::StoreId;
@@ -16,11 +17,11 @@ use crate::pending::waiters::NewWrite;
 use crate::shards::Shards;
 use crate::time::Times;
 
-/// Commands that are proposed at a time.
+/// The most commands that `record_reports` proposes at once.
 const RECORDS_MAX: usize = 16;
 
 impl Control {
-    /// The orders for a store that has just sent a heartbeat. For the controller's leader.
+    /// On the controller's leader: returns the orders for a store that has just sent a heartbeat.
     pub(crate) fn orders_for(
         &mut self,
         host: &mut Host,
@@ -33,8 +34,8 @@ impl Control {
         self.machine.orders(leadership, store, policy, &mut host.counters)
     }
 
-    /// Proposes commands that put into the log what heartbeats have reported, a few at a time and no more often than
-    /// heartbeats come. For the controller's leader.
+    /// On the controller's leader: proposes commands that record in the log what heartbeats have reported. Proposes a
+    /// few at a time, at most once per heartbeat interval.
     pub(crate) fn record_reports(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         if !host.ticks().is_multiple_of(HEARTBEAT_EVERY_TICKS)
             || host.is_stopping()
@@ -53,8 +54,9 @@ impl Control {
 
 /// Carries out an order.
 ///
-/// The controller may have made the order from old information. So it is void unless this store leads the shard, and
-/// the shard still has the epoch that the order was made for. Every change of a shard raises its epoch.
+/// The controller may have acted on stale information. The order is therefore dropped unless this store leads the
+/// shard, and the shard still has the epoch that the order was made for. Every split and membership change raises the
+/// epoch.
 pub(crate) fn take_order(
     host: &mut Host,
     shards: &mut Shards,

@@ -1,4 +1,5 @@
-//! The heartbeats that this store has sent, and what they reported.
+//! Bookkeeping for incremental heartbeats: which one is in flight, and which shard reports the controller has
+//! acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +21,11 @@ const REFRESH_BEATS: u64 = 60;
 pub(crate) struct Heartbeats {
     pub(super) seq: u64,
     pub(super) beats: u64,
-    /// Whether a heartbeat has said that this store stops.
+    /// Whether a heartbeat was sent since this store began to shut down.
     pub(super) has_announced_stop: bool,
     /// `Host::routes_version` at the time of the last heartbeat.
     pub(super) routes_version: u64,
-    /// Whether another worker has reported since then.
+    /// Whether another worker has reported since the last heartbeat.
     pub(super) has_report: bool,
     pub(super) under_way: Option<SentHeartbeat>,
     /// The leader of the controller that has acknowledged the reports, and its term.
@@ -41,11 +42,11 @@ pub(super) struct SentHeartbeat {
     pub(super) has_more: bool,
 }
 
-/// The newest reports of the shards that this store leads. They are kept, so that shards which sleep need not make them.
+/// The latest report of each shard that this store leads. Cached, so that hibernating shards need not produce new ones.
 #[derive(Debug, Default)]
 pub(crate) struct Led {
     reports: BTreeMap<ShardId, (ShardSummary, ShardHeartbeat)>,
-    /// Those of them that have changed since the controller's leader acknowledged them.
+    /// The shards whose report has changed since the controller's leader acknowledged it.
     changed: BTreeSet<ShardId>,
 }
 
@@ -58,7 +59,7 @@ impl Led {
         self.changed.len()
     }
 
-    /// Whether the newest report of a shard has the member on this store as pending.
+    /// Whether the shard's latest report lists its member on `store` as pending (unreachable or lagging).
     pub(super) fn is_pending(&self, shard: ShardId, store: StoreId) -> bool {
         let report = self.reports.get(&shard);
         let mut members = report.into_iter().flat_map(|(_, report)| &report.members);
@@ -84,7 +85,8 @@ impl Led {
         }
     }
 
-    /// Those that have changed, and then those whose turn it is in the regular heartbeat with this number.
+    /// The reports to send: first the changed ones, then those due for a refresh. `beat` is the number of the periodic
+    /// heartbeat, or `None` for an extra one, which refreshes nothing.
     pub(super) fn to_send(&self, beat: Option<u64>) -> impl Iterator<Item = &(ShardSummary, ShardHeartbeat)> {
         let refreshed = beat.into_iter().flat_map(move |beat| {
             let is_due = move |shard: &&ShardId| (beat + shard.0).is_multiple_of(REFRESH_BEATS);
@@ -130,7 +132,7 @@ impl ShardSummary {
     }
 }
 
-/// The number of eighths of powers of two below a number: a logarithmic scale.
+/// Maps a number to a logarithmic scale with eight steps per power of two.
 fn eighths(number: u64) -> u64 {
     let power = (number | 8).ilog2();
     u64::from(power) << 3 | (number >> (power - 3)) & 7

@@ -22,11 +22,12 @@ pub(crate) struct Control {
     pub(crate) collector: Collector,
     pub(super) heartbeats: Heartbeats,
     pub(super) led: Led,
-    /// The newest report of each other worker, with the tick in which it came.
+    /// The latest report of each other worker, with the tick in which it arrived.
     pub(super) reports: BTreeMap<usize, (u64, Report)>,
     /// The tick in which a peer last connected.
     pub(super) peer_connected: u64,
-    /// This store's copy of the setting; see `atomic`. The first worker keeps it up to date.
+    /// This store's copy of the setting for atomic multi-slot writes; see `atomic`. The first worker keeps it up to
+    /// date.
     pub(super) atomic: Option<bool>,
 }
 
@@ -49,7 +50,8 @@ impl Control {
         &mut *self.machine
     }
 
-    /// Loads the machine from its rows, if this is a replica of shard 0. It was opened, or has got a snapshot.
+    /// Loads the state machine from the engine if `of` describes a replica of shard 0. Called at startup and after a
+    /// snapshot.
     pub(crate) fn load(&mut self, view: &dyn View, of: &Descriptor) -> Result<(), EngineError> {
         if of.shard != CONTROLLER {
             return Ok(());
@@ -61,7 +63,7 @@ impl Control {
         })
     }
 
-    /// The machine's answer, without a check that this replica still leads.
+    /// Queries the state machine without confirming that this replica still leads, so the answer may be stale.
     pub(crate) fn unconfirmed_answer(&self, leadership: Leadership, query: &ControlQuery) -> Answer {
         self.machine.query(leadership, query)
     }
@@ -77,12 +79,12 @@ impl Control {
         self.led.is_pending(shard, store)
     }
 
-    /// Takes the first worker's copy.
+    /// Adopts the first worker's value of the setting for atomic multi-slot writes.
     pub(crate) fn follow_atomic(&mut self, is_on: bool) {
         self.atomic = Some(is_on);
     }
 
-    /// A peer has connected. It may be the last store that a switch of the cluster's version waited for.
+    /// Notes that a peer has connected. It may be the last store that a switch of the cluster version was waiting for.
     pub(crate) fn peer_connected(&mut self, tick: u64) {
         self.peer_connected = tick;
     }

@@ -1,5 +1,6 @@
-//! Measures the sizes of the shards that this store leads: one shard at a time, and a slice of it per tick. Between two
-//! counts, the bytes written since the last one are added. Only schedulers and operators use the sizes.
+//! Measures the sizes of the shards that this store leads, by scanning one shard at a time, one slice per tick. Between
+//! two counts, the size is estimated by adding the bytes written since. Sizes are used only for scheduling and
+//! monitoring.
 
 use quorate_model_common::Space;
 use quorate_storage::ShardId;
@@ -11,7 +12,7 @@ use crate::pending::search::Search;
 use crate::replica::Replica;
 use crate::shards::Shards;
 
-/// Pairs, and bytes of pairs, that one tick counts: few enough to cause no delay.
+/// The most pairs and bytes that one tick counts, small enough not to delay requests.
 const SLICE_PAIRS: usize = 256;
 const SLICE_BYTES: u64 = 128 << 10;
 /// A shard is counted again once this many bytes were written to it, or half of its size if that is more.
@@ -19,7 +20,7 @@ const WRITTEN_MIN: u64 = 1 << 20;
 /// Ticks between two searches for a shard to count.
 const LOOK_TICKS: u64 = 4;
 
-/// What a count is valid for. It becomes invalid when the shard is split or flushed.
+/// Identifies the data that a count refers to. A split or a flush changes it, which invalidates the count.
 fn object(replica: &Replica) -> (u64, Space) {
     (replica.descriptor().epoch.version, replica.descriptor().space)
 }
@@ -31,12 +32,12 @@ struct Count {
     of: (u64, Space),
     /// The ranges of the engine that are left to count, the current one last.
     parts: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The engine key behind which the next slice begins.
+    /// The next slice begins after this engine key.
     after: Option<Vec<u8>>,
     bytes: u64,
-    /// The bytes written when the count began. They are part of what it finds.
+    /// The shard's counter of written bytes when the count began. The scan already includes those bytes.
     written: u64,
-    /// Finds the bytes of a slice, and its last key unless it ends its range.
+    /// The scan of one slice. Yields its size, and its last key unless it reached the end of the range.
     search: Search<(u64, Option<Vec<u8>>)>,
 }
 
@@ -93,7 +94,7 @@ impl Survey {
     }
 }
 
-/// The shard that has had the most writes since it was counted, of those that are to be counted.
+/// Starts a count of the most written shard among those whose size is unknown or outdated.
 fn next_count(shards: &Shards, look: u64) -> Option<Count> {
     let outdated = |replica: &&Replica| match replica.size.counted() {
         Some((bytes, of)) if of == object(replica) => replica.size.written() > WRITTEN_MIN.max(bytes / 2),

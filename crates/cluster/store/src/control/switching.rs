@@ -1,4 +1,5 @@
-//! Switches the cluster to a newer version, and learns of a switch.
+//! Raises the cluster version once all stores run a release that supports it, and lets stores without a replica of
+//! shard 0 find out. `records/versions.rs` explains what the version controls.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, ControlCommand};
 use quorate_storage::StoreId;
@@ -13,8 +14,8 @@ use crate::model::rsm::CONTROLLER;
 use crate::shards::Shards;
 use crate::time::Times;
 
-/// A store that may have missed a switch registers so many ticks after a peer has connected, then after twice as many,
-/// and so on, until its regular registration.
+/// A store that may have missed a switch registers again this many ticks after a peer has connected, and then with
+/// exponential backoff. The answer to a registration carries the version.
 const FIRST_ASK_TICKS: u64 = 32;
 
 impl Control {
@@ -39,15 +40,15 @@ impl Control {
         Ok(())
     }
 
-    /// Proposes a switch once every store knows the newer version. For the controller's leader.
+    /// On the controller's leader: proposes a switch once every store supports the newer version.
     fn switch(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         if leadership(shards, times).is_none() || self.client.is_recording() {
             return;
         }
         let version = host.version.in_force();
         let command = if version > self.machine.version() {
-            // The controller has lost its newest entries for ever (`ctl recover`), and with them a switch. But stores
-            // have already written data of that version.
+            // The controller lost its newest entries in a forced recovery (`ctl recover`), including a switch. Stores
+            // have already written data of that version, so the switch is recorded again.
             Some(ControlCommand::Switch { version })
         } else {
             self.machine.version_switch(&|store| version_of(host, store))
@@ -58,7 +59,8 @@ impl Control {
     }
 }
 
-/// Whether all connected stores know a newer version than this store may use.
+/// Whether all connected peers support a newer version than the one in force here, and no local replica of shard 0
+/// would show a switch.
 fn may_have_missed_a_switch(host: &Host, shards: &Shards) -> bool {
     let version = host.version.in_force();
     version < CLUSTER_VERSION_MAX
@@ -69,7 +71,7 @@ fn may_have_missed_a_switch(host: &Host, shards: &Shards) -> bool {
             .all(|peer| version_of(host, peer) > Some(version))
 }
 
-/// The newest version that a store knows, if it is connected.
+/// The newest version that a store supports; `None` if it is not connected.
 fn version_of(host: &Host, store: StoreId) -> Option<u16> {
     if store == host.id() {
         Some(CLUSTER_VERSION_MAX)

@@ -1,7 +1,8 @@
-//! Creates a replica of the shard with which a key space begins.
+//! Creates a replica of the first shard of an on-demand key space, as instructed by the controller.
 //!
-//! Each of its stores writes the same empty state, as for the new shard of a split (P4). A store that misses the instruction
-//! gets its replica from the leader, by a snapshot. The instruction may come again at any later time.
+//! Each member store writes the same empty state, as for the child of a split (P4). A store that misses the instruction
+//! gets its replica from the leader, by snapshot. The instruction may be repeated at any later time, so it must be
+//! idempotent.
 
 use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals, UnsplittableSet};
 use quorate_raft::ConfState;
@@ -25,7 +26,7 @@ pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) 
     let (shard, replica, span) = (first.shard, first.members[nth].0, first.space.span());
     let registry = host.registry().clone();
     let mut registry = registry.lock();
-    // A replica that began a second time would have forgotten its votes and entries.
+    // A replica that was created a second time would have forgotten its votes and entries.
     let has_begun =
         registry.knows(shard) || registry.was_here(shard, replica) || !registry.is_free(shard, &span);
     let is_outdated = shards.reported(shard).is_some_and(|info| info.epoch != EPOCH);

@@ -1,4 +1,5 @@
-//! Moves leadership: campaigning early, handing it over, spreading it over the stores.
+//! Leadership policy on top of Raft: campaigning early when the leader is known to be gone, transferring leaderships
+//! away from a store that is stopping or unhealthy, and balancing leaders when the controller does not.
 
 use quorate_raft::{ProgressState, ReplicaId, Role};
 use quorate_storage::{ShardId, StoreId};
@@ -16,7 +17,7 @@ const SETTLED_US: u64 = 2_000_000;
 /// The most entries that a replica may lag behind when it gets the leadership.
 pub(crate) const TRANSFER_LAG: u64 = 256;
 
-/// Hands leaderships away if this store stops or is not healthy, and otherwise spreads them.
+/// Transfers all leaderships away if this store is stopping or unhealthy. Otherwise balances them.
 pub(crate) fn tick(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), StoreError> {
     // Otherwise the controller's schedulers spread leaders, and the two would undo each other's work.
     let spreads = host.options.spread_leaders && host.options.schedule.is_none();
@@ -29,7 +30,7 @@ pub(crate) fn tick(host: &mut Host, shards: &mut Shards, times: Times) -> Result
     }
 }
 
-/// The store that should lead a shard when all are up. The shards take the stores in turn.
+/// The store that should lead a shard when all stores are up, chosen round-robin by shard id.
 fn preferred(host: &Host, shards: &Shards, at: usize) -> StoreId {
     let descriptor = shards[at].descriptor();
     let voters = &descriptor.conf_state.voters;
@@ -39,10 +40,12 @@ fn preferred(host: &Host, shards: &Shards, at: usize) -> StoreId {
     store.unwrap_or(host.id())
 }
 
-/// Campaigns right after the election timeout, without the random rest, if waiting longer is useless. That is so if the
-/// leader's store is not connected, or if there was no leader since the start and this store is the preferred one.
-/// Peers still refuse their votes until their own timeout has passed (L2). The other replicas wait by rank, so that
-/// they do not split the vote.
+/// Campaigns as soon as the minimum election timeout has passed, skipping its randomized part, if waiting longer is
+/// pointless. That is the case if the leader's store is disconnected, or if there has been no leader since startup and
+/// this store is the preferred one.
+///
+/// Replicas are staggered by rank to avoid a split vote. Peers still refuse to vote until their own timeout has passed
+/// (L2).
 pub(crate) fn campaign_early(
     host: &Host,
     shards: &mut Shards,
@@ -77,7 +80,7 @@ pub(crate) fn campaign_early(
     };
     let wait = host.options.election_timeout_us() + host.options.tick_us * (1 + 2 * rank);
     let due = since.saturating_add(wait).max(host.process.started_us() + 1);
-    // Only once, in the first tick from then on. That may be late if the node is busy.
+    // Campaign only once, in the first tick at or after `due`. That tick may be late if the node is busy.
     if host.process.ticked_us() < due && due <= times.mono_us {
         let shard = descriptor.shard;
         shards[at].raft.campaign().map_err(StoreError::raft(shard))?;
@@ -111,14 +114,14 @@ fn spread(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), Stor
     Ok(())
 }
 
-/// Hands all leaderships to healthy stores, because this one stops or is not healthy.
+/// Transfers all leaderships to healthy stores, because this store is stopping or unhealthy.
 fn hand_over(host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
     for at in 0..shards.len() {
         if !shards[at].is_leader() {
             continue;
         }
         let mut others: Vec<_> = shards[at].other_voters().collect();
-        // The first candidate changes with time, since one that stops too does not take the leadership.
+        // Rotate the candidates over time: a store that is stopping too will not accept the leadership.
         let turn = host.ticks() / u64::from(host.options.election_ticks.max(1));
         let first = (turn + shards[at].descriptor().shard.0) as usize % others.len().max(1);
         others.rotate_left(first);
@@ -162,9 +165,9 @@ pub(crate) fn transfer(
         return Ok(false);
     }
     let last = replica.raft.last_index().0;
-    // Writes pause until the target has caught up, so it must be close behind. Under heavy load no replica may ever be
-    // so close. But if a node stops without a transfer, writes pause for a whole election, so a stopping node accepts a
-    // larger lag with each tick.
+    // Writes pause until the target has caught up, so it should lag only a little. Under heavy load no replica may ever
+    // be that close. But stopping without a transfer pauses writes for a whole election, so a stopping node doubles the
+    // accepted lag with each tick.
     let lag = TRANSFER_LAG << host.process.stopping().unwrap_or_default().min(10);
     let ready = replica.raft.progress(target).is_some_and(|progress| {
         progress.state == ProgressState::Replicate && !progress.is_learner && progress.matched.0 + lag >= last

@@ -1,12 +1,12 @@
-//! Creates and removes replicas while the store runs.
+//! Creates and removes replicas while the store is running, in steps that are safe against a crash at any point.
 //!
-//! **Creation** (P4): a leader sends a message to a replica that this store has never had. The store writes an empty
-//! replica to the engine. Once that is durable, the log gets its first records, and the replica begins to take part: it
-//! waits for a snapshot, and has no vote before. A replica that was lost with the engine is created in the same way, but in
-//! quarantine, and its log stays as it is (P3).
+//! **Creation** (P4) is triggered by a leader's message to a replica that this store has never had. The store writes an
+//! empty replica to the engine. Once that is durable, it writes the first records to the Raft log, and the replica
+//! starts to participate: it waits for a snapshot, and is not a voter until then. A replica that was lost with the
+//! engine is recreated in the same way, but in quarantine, and its log is left untouched (P3).
 //!
-//! **Removal** (M4): one batch writes the tombstone and deletes the replica's records. Once that is durable, the data
-//! is removed in slices, and then the log. If a crash interrupts this, the next start finishes it.
+//! **Removal** (M4) begins with one engine batch that writes a tombstone and deletes the replica's metadata. Once that
+//! is durable, the data is deleted in slices, and then the log. If a crash interrupts this, the next start finishes it.
 
 use std::collections::BTreeMap;
 
@@ -81,13 +81,13 @@ impl UnknownShards {
         Ok(())
     }
 
-    /// Whether candidates of an unknown shard have asked for a vote for so long that the store should create its
+    /// Whether candidates of an unknown shard have been asking for a vote for so long that the store should create its
     /// replica.
     ///
-    /// The shard may be the child of a split. Usually this store applies the split in a moment, and that creates the
-    /// replica with its data. But if it got a snapshot of the parent instead, it never applies the split. Then, without
-    /// its vote, there may be no leader that could send it the child's data. Such a vote is safe although the replica
-    /// has no state: it has never had any that it could have lost, and every other new voter has the state (M1).
+    /// The shard may be the child of a split. Usually this store is about to apply the split, which creates the replica
+    /// with its data. But if the store received a snapshot of the parent instead, it never applies the split, and
+    /// without its vote there may never be a leader to send it the child's data. Voting without any state is safe here:
+    /// the replica never had state that it could have lost, and every other new voter has the state (M1).
     fn is_known(&mut self, host: &Host, shard: ShardId) -> bool {
         let (now, wait) = (host.ticks(), u64::from(host.options.election_ticks));
         self.0.retain(|_, since| now < *since + 20 * wait);
@@ -99,7 +99,7 @@ impl UnknownShards {
     }
 }
 
-/// Handles a message for another replica of the shard than the one here.
+/// Handles a message that is addressed to a different replica of the shard than the local one.
 pub(crate) fn misdirected(
     host: &mut Host,
     shards: &Shards,
@@ -113,8 +113,8 @@ pub(crate) fn misdirected(
     if to < replica.descriptor().replica || is_removed(envelope.message.from) {
         shards.tell(host, from, shard);
     } else if is_from_leader(&envelope.message.body) {
-        // The replica here is no member any more: a store gets a new replica of a shard only after the old one was
-        // removed.
+        // The local replica must have been removed: a store gets a new replica of a shard only after the old one has
+        // left.
         let info = replica.info().unwrap_or_else(|| nothing_known(shard));
         host.pending_actions.remove_replica(shard, info);
     }
@@ -149,7 +149,8 @@ fn create(
     let applied = Applied::default();
     let records = [descriptor.record(), applied.record(shard)];
     let records = records.into_iter().map(|(key, value)| (key, Some(value)));
-    // P3: an orphan has lost what it acknowledged, so it must not vote until it has caught up.
+    // A replica that was lost with the engine has forgotten what it acknowledged. It must not vote until it has caught
+    // up (P3).
     let lost_term = registry.orphans_term(shard, own);
     let mark = lost_term.map(|term| mark_record(shard, Some(term)));
     let batch = host.write(records.chain(mark).collect())?;
@@ -182,7 +183,7 @@ fn create(
     Ok(())
 }
 
-/// The first state of a replica is durable: it begins to take part, and the log gets its first records.
+/// Called when a new replica's initial state is durable. Writes its first log records and lets it participate.
 pub(crate) fn created(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     if !replica.finish_creation(|batch| host.durability.has(batch)) {
@@ -204,7 +205,8 @@ pub(crate) fn remove(
 ) -> Result<(), StoreError> {
     let registry = host.registry().clone();
     let mut registry = registry.lock();
-    // K2: the engine has another state of it than this worker knows. It is told again within a second.
+    // A split on another worker has just written a newer state of this replica (K2). Skip the removal; it is reported
+    // again within a second.
     if registry.is_being_born(shards[at].descriptor().shard) {
         return Ok(());
     }
@@ -219,7 +221,7 @@ pub(crate) fn remove(
         mark_record(shard, None),
         Forced::removed(shard),
     ];
-    // A new engine may have brought back an earlier replica than the last one that was removed.
+    // After the engine was recreated, this may be an older replica than the last one that was removed.
     let newest = registry.remove(shard, own);
     let tombstone = Tombstone {
         replica: newest,
@@ -238,7 +240,7 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Ends or returns all requests that wait for a replica that is removed.
+/// Fails or reroutes all requests that wait for a replica which is being removed.
 fn end_all(host: &mut Host, shards: &mut Shards, at: usize) {
     drop_split_plan(host, shards, at, Outcome::NotLeader { leader: None });
     let replica = &mut shards[at];
@@ -250,7 +252,7 @@ fn end_all(host: &mut Host, shards: &mut Shards, at: usize) {
     }
 }
 
-/// The tombstone is durable: removes the replica's data and log.
+/// Deletes a removed replica's data and log. Called once its tombstone is durable.
 pub(crate) fn erase(host: &mut Host, shard: ShardId, replica: ReplicaId, garbage: Vec<Garbage>) {
     host.spaces.drop_data(garbage);
     host.turn.log([LogOp::Tombstone { shard, replica }]);

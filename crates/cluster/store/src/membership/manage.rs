@@ -1,4 +1,20 @@
-//! Changes the members of a shard, on its leader (rules M). `steps` decides what comes next.
+//! Drives membership changes on a shard's leader, using joint consensus (rules M).
+//!
+//! A request does not change the voters directly. It only records the *wanted* voters in the shard's log. From then on,
+//! whoever leads the shard takes one step towards them per tick, so a change survives a change of leader. To replace
+//! voter 3 with 4 (M1):
+//!
+//! ```text
+//! add learner 4     4 gets a snapshot and catches up
+//! enter joint       incoming 1 2 4, outgoing 1 2 3
+//! transfer          only if 3 leads: to an incoming voter
+//! leave joint       voters 1 2 4, learner 3
+//! remove 3          its store writes a tombstone and deletes the data
+//! ```
+//!
+//! If a new voter stays unreachable, the wanted voters are reset to the previous ones, and the same steps roll the
+//! change back (M2). `next_step` in `replica/steps.rs` chooses each step; this module supplies liveness, timeouts and
+//! proposals.
 
 use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, Unsplittable, encode_membership};
 use quorate_raft::{
@@ -16,9 +32,10 @@ use crate::replica::steps::{Place, Step, can_roll_back, is_settled, next_step, w
 use crate::shards::Shards;
 use crate::time::Times;
 
-/// Election timeouts for which new voters may be away before the change is rolled back (M2).
+/// Election timeouts for which new voters may be unreachable before the change is rolled back (M2).
 const AWAY_TIMEOUTS: u64 = 20;
-/// Election timeouts for which a replica that is to be removed may take to follow a new leader: as long as a request has.
+/// Election timeouts for which the removal of a replica waits for it to hear from a new leader. About one request
+/// timeout.
 const REMOVAL_TIMEOUTS: u64 = 10;
 
 /// A configuration change that only sets the wanted voters. It carries them as a membership whose other fields are
@@ -106,7 +123,7 @@ fn request_transfer(
         None => Some(CommandError::NotAMember),
         Some(_) if to == host.id() => None,
         Some(_) if !host.peers.is_up(to) => Some(CommandError::StoreAway),
-        // It would refuse the leadership, and writes would pause until that shows.
+        // The target would refuse the leadership, and writes would pause until the transfer times out.
         Some(_) if host.health.is_peer_unhealthy(to) => Some(CommandError::NotReady),
         Some(target) if transfer(host, shards, at, target)? => None,
         Some(_) => Some(CommandError::NotReady),
@@ -122,7 +139,7 @@ fn propose_change(
     change: ConfChange,
     write: Option<NewWrite>,
 ) -> Result<(), StoreError> {
-    // Writes that were taken earlier come before it in the log.
+    // Writes that arrived earlier must precede the change in the log.
     shards[at].propose_new(host, times)?;
     let replica = &mut shards[at];
     let shard = replica.descriptor().shard;
@@ -199,8 +216,8 @@ pub(crate) fn membership_tick(
     }
 }
 
-/// Whether a change removes a replica that has no entry of this leader yet. It may be the former leader, whose clients
-/// wait to hear what became of their writes, and a removed replica hears nothing.
+/// Whether a change removes a reachable replica that has no entry of the current term yet. It may be the former leader,
+/// with clients waiting for the outcome of their writes. Once removed, it would never learn that outcome.
 fn removes_too_early(host: &Host, shards: &Shards, at: usize, change: &ConfChange) -> bool {
     let raft = &shards[at].raft;
     let follows = |id| {

@@ -1,13 +1,13 @@
-//! The members of a shard: changing them (rules M), splitting the shard, creating and removing replicas.
+//! Changes to the set of shards and to their members (rules M): who holds a shard, who leads it, and where it ends.
 //!
-//! | file | duty |
+//! | file | purpose |
 //! | --- | --- |
-//! | `manage` | takes the steps of a change, on the leader |
-//! | `leaders` | moves leadership |
-//! | `first_region` | creates the first shard of an ordered key space |
+//! | `manage` | drives a membership change, on the shard's leader |
+//! | `leaders` | early campaigns and leadership transfers |
 //! | `lifecycle` | creates and removes replicas (P4, M4) |
-//! | `split` | splits a shard |
-//! | `split_checker` | decides whether to split, and asks the model where |
+//! | `split_checker` | decides whether and where to split, and proposes the split |
+//! | `split` | applies a split |
+//! | `first_region` | creates the first shard of an on-demand key space |
 
 pub(crate) mod first_region;
 pub(crate) mod leaders;

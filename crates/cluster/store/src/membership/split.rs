@@ -1,26 +1,26 @@
-//! Splits a shard: what is below a slot or a key stays, and the rest becomes a new shard.
+//! Applies a shard split. The parent keeps everything below the border (a slot or a key), and the rest becomes a new
+//! shard, the child.
 //!
-//! The shard's leader proposes the split when its members are not changing. From then until it has applied the split,
-//! it has no lease (L3). The result depends only on the state, as for any entry, and is written as one engine batch:
+//! A split is an entry in the parent's log, so all replicas split at the same point. The leader proposes it only while
+//! no membership change is in progress, and serves no lease reads until it has applied it (L3). A background job
+//! divides the session table, and the result is written as one engine batch:
 //!
-//! - The range of the shard shrinks, and the version of both shards rises.
-//! - The new shard begins at the log position at which every shard begins, with a replica on each store that has a
-//!   voter.
-//! - It gets the shard's time (T1) and its part of the session table (S2, S3, S5).
-//! - The data stays where it is. Keys begin with their slot, so both shards find theirs in the same space. A shard gets
-//!   a space of its own with its next flush or snapshot.
+//! - The parent's span shrinks, and the epoch version of both shards rises.
+//! - The child starts at the log position at which every shard starts, with a replica on each store that has a voter.
+//! - The child inherits the parent's time (T1) and its part of the session table (S2, S3, S5).
+//! - No data is copied. Engine keys begin with their slot, so both shards find theirs under the same prefix (space). A
+//!   shard gets its own space with its next flush or snapshot.
 //!
-//! If a write on one of the new shard's slots comes behind the split in the log, it does not run, and is sent to the
-//! new shard. A read checks the range again when it is answered (R2).
+//! The child's replicas participate once their initial state is durable (P4). The one on the leader's store campaigns
+//! immediately, and requests for the child wait until it leads. A write to the child's range that follows the split in
+//! the parent's log is not executed but rerouted. A read checks the range again when it is answered (R2).
 //!
-//! If a store gets a snapshot instead of applying the entry, it gets the new shard by a snapshot too. If such a replica
-//! exists before the store applies the entry after all, the entry gives it the data (scenarios ).
+//! A store that receives a snapshot of the parent instead of applying the entry gets the child by snapshot too. If it
+//! has already created an empty child and then applies the entry after all, the entry supplies the data (scenarios
+//!
 //!
-//! The new shard's replicas take part once their first state is durable (P4). The one on the leader's store campaigns
-//! at once. Requests for its slots wait until it leads.
-//!
-//! A split at the address of a [`Unsplittable`] key space gives that a shard of its own, if it is empty. The range stays, and the new
-//! shard gets a copy of the session table.
+//! A split at the address of an [`Unsplittable`] key space is a special case: it gives that key space a dedicated
+//! shard, provided that it is empty. The parent's span is unchanged, and the child gets a copy of the session table.
 
 use quorate_model_common::Space;
 use quorate_proto::ordered::KEY_BYTES_MAX;
@@ -49,7 +49,7 @@ use crate::shards::Shards;
 use crate::workers::notes::{Birth, Note};
 use crate::workers::registry::Registry;
 
-/// Election timeouts for which the new shard's replica on the leader's store goes on campaigning.
+/// Election timeouts for which the child's replica on the leader's store keeps campaigning.
 const CAMPAIGN_TIMEOUTS: u64 = 4;
 
 /// Checks whether this split of the shard is possible.
@@ -79,7 +79,7 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
     Ok(())
 }
 
-/// Has a job work out the next entry, which is a split.
+/// Starts the background job that computes the result of the replica's next entry, which must be a split.
 #[cold]
 pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), StoreError> {
     let (shard, entry) = (replica.descriptor().shard, replica.next_entry());
@@ -98,7 +98,8 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
     let (parent, sessions, stamp_ms) = (replica.descriptor().clone(), replica.sessions(), command.stamp_ms);
     let (view, here, table) = (host.engine.snapshot(), host.id(), host.spaces.take());
     let work = move || -> Result<Beside, StoreError> {
-        // C6: the prepared row would stay here, and some of its slots would not.
+        // Refuse while a cross-shard batch is prepared here: its record would stay with the parent while some of its
+        // slots move to the child (C6).
         let checked = match prepared::load(&*view, &parent)? {
             Some(_) => Err(CommandError::ShardChanged),
             None => check(&parent, &split),
@@ -122,7 +123,7 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
     Ok(())
 }
 
-/// Applies the split that the job has worked out, in a batch of its own.
+/// Applies a split that the job has computed, in an engine batch of its own.
 pub(crate) fn apply_split(
     host: &mut Host,
     shards: &mut Shards,
@@ -150,17 +151,18 @@ pub(crate) fn apply_split(
     Ok(ended)
 }
 
-/// Whether the split gives this store its replica of the new shard. The store may have it already, without any state.
+/// Whether the split should initialize this store's replica of the child. The replica may already exist without any
+/// state.
 ///
-/// A store that has lost its engine applies old splits again. Their first state would not give a replica back what it has
-/// acknowledged since, so such a replica is rebuilt from its peers instead (P3).
+/// A store that has lost its engine replays old splits. The child's initial state would not restore what that replica
+/// has acknowledged since, so it is rebuilt from its peers instead (P3).
 fn is_wanted_here(registry: &Registry, child: ShardId, own: ReplicaId) -> bool {
     !registry.is_removed(child, own)
         && registry.orphans_term(child, own).is_none()
         && registry.replica_of(child).is_none_or(|here| here == own)
 }
 
-/// The new shard as a store has it, with its sessions in `table`.
+/// The child's descriptor on the store `here`, with its session table in `table`.
 fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> Descriptor {
     let own = split.replicas.iter().find(|(_, store)| *store == here);
     let own = own.map(|(replica, _)| *replica);
@@ -210,7 +212,8 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
 
     let registry = host.registry().clone();
     let mut registry = registry.lock();
-    // No overlap with the parent has kept a snapshot of a whole key space from coming first.
+    // An unsplittable key space does not overlap the parent's span, so nothing has stopped a snapshot of the child from
+    // arriving before the split.
     let is_first = whole.is_none() || registry.is_free(replica.descriptor().shard, &child.span);
     let own = own.filter(|own| is_first && is_wanted_here(&registry, shard, *own));
     if own.is_some() {
@@ -248,7 +251,8 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
     Ok(())
 }
 
-/// Creates the new shard's replica, at its worker. It takes part once its first state is durable (P4).
+/// Creates a new shard's replica on the worker that owns the shard. The replica participates once its initial state is
+/// durable (P4).
 pub(crate) fn take_birth(host: &mut Host, shards: &mut Shards, birth: Birth) -> Result<(), StoreError> {
     let Birth {
         descriptor: child,
@@ -296,8 +300,8 @@ pub(crate) fn take_birth(host: &mut Host, shards: &mut Shards, birth: Birth) -> 
     Ok(())
 }
 
-/// Campaigns for a new shard, if this store led the shard that was split. That is repeated for a while, because the
-/// other replicas may not exist yet. No other replica would campaign soon.
+/// Campaigns for a new shard if this store led its parent, so that clients need not wait for an election timeout.
+/// Repeated for a while, because the other replicas may not exist yet.
 pub(crate) fn campaign_for_child(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     if matches!(replica.stage(), Stage::Creating { .. }) || !replica.changing.take_campaign_tick() {
@@ -313,7 +317,7 @@ pub(crate) fn campaign_for_child(host: &mut Host, shards: &mut Shards, at: usize
     Ok(())
 }
 
-/// The log has the first records of a replica, so its descriptor need not mark it as new any more.
+/// Clears the descriptor's `is_new` flag, once the replica's first log records are durable.
 pub(crate) fn first_records_written(host: &mut Host, replica: &mut Replica) -> Result<(), StoreError> {
     if replica.mark_logged() {
         let (key, value) = replica.descriptor().record();
@@ -362,7 +366,7 @@ mod tests {
         assert_eq!(check(&parent, &behind), Err(CommandError::SlotNotInside));
     }
 
-    /// Scenario PS-09: a split is void if either part of the shard's epoch has changed since it was planned.
+    /// Scenario PS-09: a split is refused if either part of the shard's epoch has changed since it was planned.
     #[test]
     fn ps_09_a_split_of_another_epoch_is_void() {
         let parent = parent();

@@ -1,7 +1,11 @@
-//! Decides whether and where to split a shard, on its leader. When enough was written since the last time, the leader
-//! measures the shard, a slice per tick. If the shard is too large, it is split where about half of the data lies on
-//! either side. A split by hand that names no border is handled in the same way. The controller assigns the ids of the
-//! new shard and its replicas.
+//! Decides whether and where to split a shard, on its leader, and proposes the split.
+//!
+//! 1. When enough has been written since the last check, background jobs measure the shard, one slice per tick.
+//! 2. If the shard is too large, the border is chosen so that about half of the data is on either side.
+//! 3. The controller allocates ids for the new shard and its replicas.
+//! 4. The leader proposes the split, which `split` applies.
+//!
+//! A manual split takes the same path. It skips the size limit, and also the measurement if it names a border.
 
 use quorate_proto::{Answer, CommandError, ControlCommand, Op, Outcome, Split, SplitIds};
 use quorate_raft::ReplicaId;
@@ -21,10 +25,10 @@ use crate::replica::steps::is_settled;
 use crate::shards::Shards;
 use crate::time::Times;
 
-/// A shard is measured once this part of the size bound was written to it.
+/// A shard is measured once `split_bytes` divided by this has been written to it.
 const LOOK_PART: u64 = 4;
-/// Microseconds after which an automatic split is given up, from the moment at which the border is known. It is then
-/// measured again.
+/// Microseconds that an automatic split may take from the moment its border is known. After that it is abandoned, and
+/// the shard is measured again.
 const OWN_TIMEOUT_US: u64 = 30_000_000;
 
 /// Takes a request to split a shard that this store leads.
@@ -39,7 +43,8 @@ pub(crate) fn request_split(
 ) -> Result<(), StoreError> {
     let refusal = match (border, ids) {
         (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids) {
-            // C1: it waits like a write on all slots. E12: it also waits for the receipts of earlier messages.
+            // The split queues like a write to all slots (C1), and also until subscribers have acknowledged earlier
+            // messages (E12).
             Ok(split) if shards[at].is_guarded() || host.has_subscribers && shards[at].model.publishes() => {
                 shards[at].take_in_turn(host, times, Op::Split(Box::new(split)), None, write);
                 return Ok(());
@@ -51,7 +56,7 @@ pub(crate) fn request_split(
         (border, None) => match can_split(shards, at, border) {
             Ok(()) => {
                 plan_split(shards, at, border, write);
-                // So that it wakes, if it sleeps.
+                // Wakes the replica if it is hibernating.
                 shards[at].mark_dirty(host);
                 return border.map_or(Ok(()), |border| {
                     request_split_ids(host, shards, times, at, border)
@@ -158,7 +163,7 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
     });
 }
 
-/// Has a job measure the next slice. After the last one it chooses the border, if the shard is to be split.
+/// Starts a job that measures the next slice. After the last slice, chooses the border if the shard should be split.
 fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     let descriptor = replica.descriptor().clone();
@@ -177,7 +182,7 @@ fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Res
     if !has_ended {
         *stage = Stage::Slicing(host.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
             loop {
-                // An operator waits, so there are few slices, and no pause between them.
+                // For a manual split somebody is waiting, so the whole shard is measured in one job.
                 let has_ended = sizes.slice(rows, &descriptor, !is_own)?;
                 if has_ended || is_own {
                     return Ok((sizes, has_ended));
@@ -190,7 +195,7 @@ fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Res
     let border = if is_own {
         border.filter(|_| sizes.total() > host.options.split_bytes)
     } else {
-        // A split by hand does not depend on the size.
+        // A manual split does not depend on the size.
         Some(border.unwrap_or_else(|| descriptor.span.middle()))
     };
     let Some(border) = border else {
@@ -200,7 +205,7 @@ fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Res
     request_split_ids(host, shards, times, at, &border)
 }
 
-/// The border is known: asks the controller for ids.
+/// Asks the controller for the ids of the new shard and its replicas, once the border is known.
 pub(crate) fn request_split_ids(
     host: &mut Host,
     shards: &mut Shards,
@@ -250,7 +255,7 @@ pub(crate) fn ids_for_split(
         return Ok(());
     };
     let (Stage::AwaitingIds { border }, Answer::Int(first)) = (plan.stage, answer) else {
-        // The controller has refused, or its answer is no id. The shard is measured again.
+        // The controller refused, or did not answer with an id. The shard will be measured again.
         replica.changing.measure_again();
         let refusal = match answer {
             Answer::Error(reason) => *reason,
@@ -293,7 +298,7 @@ pub(crate) fn propose_split(
     split: Split,
     write: NewWrite,
 ) -> Result<(), StoreError> {
-    // Writes that were taken earlier come before it in the log.
+    // Writes that arrived earlier must precede the split in the log.
     shards[at].propose_new(host, times)?;
     shards[at].take_write(host, times, Op::Split(Box::new(split)), None, write);
     let before = shards[at].raft.last_index();

@@ -1,7 +1,8 @@
-//! The records that the engine has of a shard besides its data, and those of the store.
+//! The metadata that the engine holds for each replica, and for the store as a whole.
 //!
-//! Each replica has two records. The descriptor changes rarely: with its members, a split, a snapshot or a flush. The
-//! applied position is written with every batch.
+//! Each replica has two records. Its [`Descriptor`] changes rarely: on a membership change, a split, a snapshot or a
+//! flush. Its [`Applied`] position is written with every batch of applied entries. The store has a marker that the
+//! engine is formatted, and the incarnation of each peer.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_model_common::{Space, Spaces};
@@ -27,34 +28,36 @@ const DESCRIPTOR_FORMAT: u8 = 4;
 const DESCRIPTOR_HEADER_BYTES: usize = 42;
 const FLAG_SHARED: u8 = 1;
 const FLAG_NEW: u8 = 2;
-/// The span follows the flags, with its length, and the slots mean nothing.
+/// The span is a key range. It follows the flags with a length prefix, and the slot fields are unused.
 const FLAG_ORDERED: u8 = 4;
 const FLAG_GIVEN: u8 = 8;
 
-/// A shard, as this store's replica has applied it.
+/// A shard's range, members and storage location, as of the last entry that this store's replica has applied.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Descriptor {
     /// The shard.
     pub shard: ShardId,
     /// This store's replica.
     pub replica: ReplicaId,
-    /// What it holds; empty for shard 0, and before the first snapshot.
+    /// The range of slots or keys. Empty for shard 0, and before the first snapshot.
     pub span: Span,
     /// Raised by membership changes and splits.
     pub epoch: Epoch,
     /// The Raft configuration in effect.
     pub conf_state: ConfState,
-    /// The members, and the wanted ones.
+    /// The current and the wanted members, with their stores.
     pub membership: Membership,
-    /// The space of its data in this store's engine.
+    /// The key prefix of the shard's data in this store's engine.
     pub space: Space,
-    /// The space of its session table. It is the same as the data's until the shard is flushed or split.
+    /// The key prefix of the shard's session table. The same as `space` until the shard is flushed or split.
     pub sessions: Space,
-    /// Whether the data space may have keys of other shards too. A split copies no data.
+    /// Whether `space` may also contain keys of other shards, because a split copies no data.
     pub is_shared: bool,
-    /// A split has created it, and its first records may not be durable in the log yet (P4).
+    /// Whether the replica was just created, for example by a split, and its first log records may not be durable yet
+    /// (P4).
     pub is_new: bool,
-    /// The key spaces of one shard that were split off. Its model's rows say the same.
+    /// The unsplittable key spaces that have moved from this shard to dedicated ones. Mirrors a row of the shard's
+    /// data.
     pub given_away: UnsplittableSet,
 }
 
@@ -95,8 +98,8 @@ impl Descriptor {
         }
     }
 
-    /// Whether keys at this address belong to the shard. Shard 0 has keys at every address, and a database's own shard
-    /// at the slot of the databases.
+    /// Whether keys at this address belong to the shard. Shard 0 accepts every address. A database's dedicated shard
+    /// also accepts the slot of the unsharded databases.
     #[inline]
     #[must_use]
     pub fn has(&self, address: &Address) -> bool {
@@ -105,7 +108,7 @@ impl Descriptor {
             || address.slot() == DATABASES_SLOT && self.span.database().is_some()
     }
 
-    /// The address of a request's key space, if that has left this shard.
+    /// The address of a request's unsplittable key space, if that has moved from this shard to a dedicated one.
     #[inline]
     pub(crate) fn gave_away(&self, whole: impl FnOnce() -> Option<Unsplittable>) -> Option<Address> {
         if self.given_away == UnsplittableSet::NONE {
@@ -239,7 +242,7 @@ impl Descriptor {
     }
 }
 
-/// A membership that is as wanted.
+/// A membership with no change in progress.
 pub(crate) fn members_only(members: Vec<(ReplicaId, StoreId)>) -> Membership {
     Membership {
         last_replica: members.iter().map(|(id, _)| *id).max().unwrap_or_default(),
@@ -249,7 +252,7 @@ pub(crate) fn members_only(members: Vec<(ReplicaId, StoreId)>) -> Membership {
     }
 }
 
-/// The removal of a record.
+/// The batch change that deletes a record.
 pub(crate) fn removed(key: Pair) -> (Bytes, Option<Bytes>) {
     (key.0, None)
 }
@@ -287,7 +290,7 @@ pub(crate) fn is_formatted(view: &dyn View) -> Result<bool, EngineError> {
     Ok(view.get(FORMATTED)?.is_some())
 }
 
-/// The incarnation that a peer showed at first contact (P7).
+/// The record of the incarnation that a peer presented at first contact (P7).
 pub(crate) fn binding_record(store: StoreId, incarnation: quorate_storage::Incarnation) -> Pair {
     (
         key_of(BINDING_PREFIX, store.0),

@@ -1,5 +1,5 @@
-//! The forced configuration of a shard that lost its majority: one replica is the only member, and what it must
-//! remember of that.
+//! The persistent state of a forced recovery, in which one surviving replica becomes the only member of a shard that
+//! lost its majority. `repair/recovery.rs` describes the procedure.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_proto::{RUNS_MAX, Recovery};
@@ -15,9 +15,9 @@ const MARK_FORMAT: u8 = 1;
 /// What a replica must remember after it became the only member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Forced {
-    /// It campaigns in a term above this one.
+    /// The replica campaigns in a term above this one.
     pub(crate) term: Term,
-    /// Membership changes up to this index are void, because they were made for the former members.
+    /// Membership changes up to this index are ignored, because they were made for the former members.
     pub(crate) through: Index,
 }
 
@@ -29,7 +29,7 @@ impl Forced {
         (key_of(MARK_PREFIX, shard.0), Some(out.into()))
     }
 
-    /// The removal of the record.
+    /// The batch change that deletes the record.
     pub(crate) fn removed(shard: ShardId) -> (Bytes, Option<Bytes>) {
         (key_of(MARK_PREFIX, shard.0), None)
     }
@@ -47,8 +47,7 @@ impl Forced {
         }))
     }
 
-    /// The hard state that the replica starts with, in a term above all those in which the lost members may have
-    /// decided something.
+    /// Raises a hard state above all terms in which the lost members may have committed something.
     pub(crate) fn raise(self, state: HardState) -> HardState {
         if state.term >= self.term {
             return state;
@@ -79,8 +78,8 @@ pub(crate) fn sole_member(before: &Descriptor, own: StoreId, recovery: &Recovery
     }
 }
 
-/// The first index of each term in a log, as (index, term). Begins with the term of the entry at `from`, and has at
-/// most the newest [`RUNS_MAX`].
+/// Run-length encodes the terms of a log: returns the first `(index, term)` of each term, starting at `from`. Keeps
+/// only the newest [`RUNS_MAX`].
 pub(crate) fn runs(log: impl DoubleEndedIterator<Item = (Index, Term)>, from: Index) -> Vec<(Index, Term)> {
     let mut runs: Vec<(Index, Term)> = Vec::new();
     for (index, term) in log.rev() {

@@ -1,4 +1,5 @@
-//! The mark of a replica that is rebuilt after damage (P3), in the state engine.
+//! The engine record that marks a replica as being rebuilt after damage (P3). It keeps the replica from voting even
+//! across restarts; see `repair/rebuild.rs`.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_raft::{HardState, Index, Term};
@@ -21,7 +22,8 @@ pub(crate) fn load_mark(view: &dyn View, shard: ShardId) -> Result<Option<Term>,
     Ok(Some(Term(value.get_u64_le())))
 }
 
-/// A hard state in a term in which the replica has done nothing.
+/// The hard state with which a rebuilt replica starts: in a term in which it has neither voted nor acknowledged
+/// anything.
 pub(crate) fn fresh_state(lost_term: Term, applied: Index) -> HardState {
     HardState {
         term: lost_term.next(),

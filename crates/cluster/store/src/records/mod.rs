@@ -1,13 +1,13 @@
-//! The store's own rows in the engine, beside the state of its shards.
+//! The store's own metadata in the state engine, as opposed to the data of its shards.
 //!
 //! | file | what it records |
 //! | --- | --- |
-//! | `descriptor` | a shard's span and members, and how far it has applied |
-//! | `tombstone` | a replica that was removed (M4) |
-//! | `marks` | a replica that is being rebuilt (P3) |
-//! | `forced` | a shard that has continued without its majority |
-//! | `versions` | the version that the cluster has switched to |
-//! | `atomic` | whether writes over several slots are atomic |
+//! | `descriptor` | a shard's span and members, and its applied position |
+//! | `tombstone` | that a replica was removed (M4) |
+//! | `marks` | that a replica is being rebuilt (P3) |
+//! | `forced` | that a shard was forced to continue without its majority |
+//! | `versions` | the cluster version |
+//! | `atomic` | whether multi-slot writes are atomic |
 
 pub(crate) mod atomic;
 pub(crate) mod descriptor;

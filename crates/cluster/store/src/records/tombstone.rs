@@ -1,7 +1,8 @@
-//! The record that a replica was removed (M4). The store answers messages to the replica with it, and does not create
-//! the replica again.
+//! The record that a replica was removed (M4). It prevents a late message from creating the replica again, and tells
+//! the sender about the removal.
 //!
-//! Replica ids rise within a shard (M3), so one tombstone covers all replicas that a store ever had of it.
+//! Replica ids only increase within a shard (M3), so one tombstone covers all replicas of the shard that a store ever
+//! had.
 
 use std::collections::BTreeMap;
 

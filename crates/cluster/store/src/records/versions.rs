@@ -1,13 +1,15 @@
-//! The version that the cluster has switched to, which says what this store may write.
+//! The cluster version, which determines what this store may write during and after a rolling upgrade.
 //!
-//! A node stops at an entry that it cannot read. So features of a new release are used only after the cluster has
-//! switched to its version ([`quorate_proto::Feature`]). The controller's leader decides that, because it sees which stores are
-//! connected and what they know. The switch is an entry of shard 0's log. Stores with a replica of shard 0 find it
-//! there, and the others learn of it when they register. A store also knows of the switch when it applies an entry of
-//! the new version, or gets a snapshot that contains data of it.
+//! A node stops at a log entry that it cannot decode. So the features of a new release are used only after the cluster
+//! has switched to its version ([`quorate_proto::Feature`]). The controller's leader decides when, because it sees
+//! which stores are connected and which versions they support.
 //!
-//! A store makes a record of the switch durable before it uses the new version. Otherwise it could forget the switch at
-//! a restart, and admit stores that cannot read what it has written.
+//! The switch is an entry in shard 0's log. Stores with a replica of shard 0 find it there, and the others learn of it
+//! when they register. A store also infers the switch when it applies an entry of the new version, or receives a
+//! snapshot with data of that version.
+//!
+//! A store makes the switch durable before it uses the new version. Otherwise it could forget the switch at a restart,
+//! and admit stores that cannot read what it has written.
 
 use bytes::{Buf, Bytes};
 use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
@@ -18,17 +20,17 @@ use crate::error::StoreError;
 
 const ROW: &[u8] = b"v";
 const FORMAT: u8 = 1;
-/// A record of the engine; `None` removes it.
+/// A change to the engine: a key and its value, or `None` to delete it.
 type Record = (Bytes, Option<Bytes>);
 
 /// The cluster's version, as far as this store knows it.
 #[derive(Debug)]
 pub(crate) struct ClusterVersion {
-    /// What this store may write.
+    /// The version whose features this store may use.
     in_force: u16,
     /// The newest version that the controller has announced. It is in force here once a record of it is durable.
     announced: u16,
-    /// What was in force when the store was opened.
+    /// The version that was in force when the store was opened.
     at_open: u16,
 }
 
@@ -56,8 +58,8 @@ impl ClusterVersion {
         self.at_open == CLUSTER_VERSION_MIN && self.in_force < CLUSTER_VERSION_MAX
     }
 
-    /// The controller has announced a version. Returns whether that is news: then its record must be durable before it is in
-    /// force here.
+    /// Notes a version that the controller has announced. Returns true if it is newer than any known. The caller must
+    /// then make its record durable, and call `record_is_durable`.
     pub(crate) fn switched(&mut self, version: u16) -> Result<bool, StoreError> {
         check_known(version)?;
         let is_news = version > self.announced;
@@ -65,12 +67,12 @@ impl ClusterVersion {
         Ok(is_news)
     }
 
-    /// The record of an announced version is durable.
+    /// Puts an announced version in force, once its record is durable.
     pub(crate) fn record_is_durable(&mut self, version: u16) {
         self.in_force = self.in_force.max(version);
     }
 
-    /// The store has met data of a version. Returns whether that is news.
+    /// Puts a version in force because the store has seen data of that version. Returns true if this raised it.
     pub(crate) fn note(&mut self, version: u16) -> bool {
         let is_news = version > self.in_force;
         self.in_force = self.in_force.max(version);

@@ -1,6 +1,6 @@
 //! Reads what the log and the engine of a stopped store hold of each shard.
 //!
-//! For operators and bug reports (`quorate debug`). It changes nothing, and shows contradictions as they are.
+//! For operators and bug reports (`quorate debug`). Nothing is modified, and inconsistencies are reported as found.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub struct StateReport {
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or its metadata is damaged.
 pub fn shards(view: &dyn View, recovered: &Recovered) -> Result<Vec<ShardReport>, EngineError> {
     let descriptors = Descriptor::load_all(view)?;
     let known: BTreeSet<ShardId> = descriptors

@@ -1,8 +1,10 @@
-//! Finds out what a store has lost, by comparing its engine with its logs before any replica is opened (P3).
+//! Detects lost replicas at startup, by comparing the engine with the Raft logs before any replica is opened (P3).
 //!
-//! Each of the two knows what the other must have. A replica is in the engine before it has records in the log (P4), so one
-//! that only the log knows, an *orphan*, was lost with the engine. A replica that has applied entries has records, so one that
-//! only the engine knows has lost them.
+//! The engine and the log each prove what the other must contain:
+//!
+//! - A replica is written to the engine before it gets log records (P4). So a replica that only the log knows, an
+//!   *orphan*, was lost with the engine.
+//! - A replica that has applied entries must have log records. So if only the engine knows it, its log was lost.
 
 use quorate_proto::RECOVERY_STRIDE;
 use quorate_raft::{Index, ReplicaId, Term};
@@ -14,7 +16,7 @@ use crate::records::marks::{load_mark, mark_record};
 use crate::records::tombstone::Tombstone;
 use crate::workers::registry::Registry;
 
-/// Lists the store's replicas, the removed ones, and the orphans.
+/// Fills the registry with the store's existing replicas, its removed ones, and the orphans.
 pub(crate) fn fill_registry(
     registry: &mut Registry,
     view: &dyn View,
@@ -26,8 +28,9 @@ pub(crate) fn fill_registry(
     }
     let records = || logs.iter().flat_map(|log| &log.shards);
     for (shard, log) in records() {
-        // A new engine has no tombstones, and has the first replicas again. But the log knows which were removed: a store
-        // gets a replica only after the shard's earlier one has left it, and ids rise (M3).
+        // A recreated engine has no tombstones, and contains the bootstrap replicas again. But the log shows which were
+        // removed: a store gets a new replica only after the shard's earlier one has left it, and ids only increase
+        // (M3).
         let earlier = log.replica.map(|id| ReplicaId(id.0.saturating_sub(1)));
         if let Some(removed) = log.tombstone.max(earlier) {
             registry.remove(*shard, removed);
@@ -45,11 +48,11 @@ pub(crate) fn fill_registry(
     Ok(())
 }
 
-/// Marks the replicas whose records in the log are lost.
+/// Marks the replicas whose log records were lost, so that they are rebuilt.
 ///
-/// A new replica may lack them only because a crash came before their first write. Whether they were lost instead shows in
-/// the other replicas, but only until these are rebuilt. So the finding is written to the engine. It needs no sync: a log is
-/// started over only after a later batch is durable.
+/// A new replica may also lack records because the node crashed before writing them. Only the state of the other
+/// replicas tells the two cases apart, and that evidence disappears once they are rebuilt. So the conclusion is written
+/// to the engine. It needs no sync, because a log is reset only after a later batch is durable.
 pub(crate) fn mark_lost_logs(
     engine: &mut dyn Engine,
     registry: &Registry,
@@ -74,15 +77,16 @@ pub(crate) fn mark_lost_logs(
     Ok(())
 }
 
-/// The term with which a first replica must be marked in a new engine, if its log cannot simply be applied again.
+/// For a bootstrap replica in a recreated engine: the term for its rebuild mark, or `None` if its log can simply be
+/// replayed.
 pub(crate) fn mark_in_new_engine(first: &Descriptor, logs: &[&Recovered]) -> Option<Term> {
     let log = records_of(first, logs)?;
     let state = log.hard_state;
     let last_term = log.entries.last().map_or(log.base.1, |entry| entry.term);
-    // The old engine may have had a mark. While a replica is rebuilt it gives no vote, and its log is whole again once it
-    // has an entry of the present term.
+    // The lost engine may have had a rebuild mark. A replica that is being rebuilt casts no vote, and its log is
+    // complete again only once it has an entry of the current term.
     let may_be_unfinished = state.vote.is_none() && last_term < state.term;
-    // A forced recovery changes the members in the engine alone, so the log would lead to other ones.
+    // A forced recovery changes the members only in the engine, so replaying the log would yield the wrong members.
     let was_forced = state.term.0 >= RECOVERY_STRIDE;
     (may_be_unfinished || was_forced).then_some(state.term)
 }

@@ -1,11 +1,16 @@
-//! Handles damaged data and lost majorities.
+//! Repair after the two failures that Raft does not handle by itself.
 //!
-//! | file | duty |
+//! - **A replica has lost durable state.** Raft assumes that votes and acknowledged entries are never forgotten, so the
+//!   replica is quarantined and rebuilt from its peers. This is automatic, and loses no committed data.
+//! - **A shard has permanently lost its majority.** An operator can force it to continue with one replica, like TiKV's
+//!   unsafe recovery. This may lose acknowledged writes.
+//!
+//! | file | purpose |
 //! | --- | --- |
-//! | `losses` | finds out at the start which replicas the engine or the log has lost (P3) |
-//! | `rebuild` | rebuilds a replica with a damaged log from its peers (P3) |
-//! | `recovery` | lets a shard that lost its majority for ever continue with one replica |
-//! | [`recovery_offline`] | does the same for a store that does not run |
+//! | `losses` | detects at startup which replicas the engine or the log has lost (P3) |
+//! | `rebuild` | rebuilds a quarantined replica from its peers (P3) |
+//! | `recovery` | forced recovery, ordered through the controller |
+//! | [`recovery_offline`] | forced recovery on the files of a stopped store |
 //! | [`inspect`] | reads the log and the engine of a stopped store |
 
 pub mod inspect;

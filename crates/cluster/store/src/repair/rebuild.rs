@@ -1,19 +1,21 @@
-//! Rebuilds a quarantined replica from its peers, under its own id (P3, docs/adr/0004).
+//! Rebuilds a quarantined replica from its peers, keeping its replica id (P3, docs/adr/0004).
 //!
-//! If the log is damaged below a synced offset, it may have lost entries that the replica acknowledged, and votes that
-//! it gave. If the engine has lost what it had made durable, it has a gap that the log does not fill. The replica does
-//! not vote, campaign or acknowledge until that cannot do harm any more:
+//! A log that is damaged below a synced offset may have lost acknowledged entries and votes. An engine that lost
+//! durable data has a gap that the log cannot fill. Such a replica could vote twice in a term, or help to elect a
+//! leader that lacks a committed entry. So it does not vote, campaign or acknowledge until that is safe again:
 //!
-//! 1. It asks every other voter for its term. Let `lost_term` be the highest one, its own included. The replica's votes
-//!    and acknowledgements can only count in terms up to `lost_term`, now and later.
-//! 2. It makes `lost_term` durable in the engine. Then it starts its log over behind what the engine has applied, in
-//!    term `lost_term + 1` and without a vote. Leaders of older terms can no longer count it.
-//! 3. It follows leaders of newer terms, and acknowledges their entries. They were elected without it, so they have
-//!    everything that was ever committed. Once it has applied an entry of a term above `lost_term`, and its engine has
-//!    made that durable, its log has all of that too. The mark is removed, and the replica votes again.
+//! 1. It asks every other voter for its term. Let `lost_term` be the highest, including its own. Whatever the replica
+//!    has forgotten can only matter in terms up to `lost_term`.
+//! 2. It makes `lost_term` durable in the engine, as the *mark*. It then resets its log to the engine's applied
+//!    position, in term `lost_term + 1` and without a vote. Leaders of older terms can no longer count it towards a
+//!    quorum.
+//! 3. It follows leaders of newer terms and acknowledges their entries. They were elected without it, so they have
+//!    every committed entry. Once it has durably applied an entry of a term above `lost_term`, so does the replica. The
+//!    mark is removed, and the replica votes again.
 //!
-//! The voters are those of the newest membership that any peer reports, since the replica may have missed changes or lost them
-//! with its engine. A replica that only the log knows, an orphan, is created again without any state, and then begins at step 1.
+//! "Every other voter" refers to the newest membership that any peer reports, since the replica may have missed or lost
+//! membership changes. A replica that only the log knows (an orphan) is first recreated without state, and then starts
+//! at step 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -39,14 +41,14 @@ const ASK_TICKS: u64 = 3;
 /// How far a quarantined replica has been rebuilt, for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RebuildStatus {
-    /// The other voters are not a quorum, so they cannot know everything that this replica may have lost.
+    /// The other voters do not form a quorum, so they may not have everything that this replica has lost.
     Impossible,
-    /// It waits for the replicas on these stores to report their terms. If they are needed for a quorum, replicas that
-    /// are quarantined themselves count as missing.
+    /// The replica is waiting for the voters on these stores to report their terms. Voters that are quarantined
+    /// themselves count as missing if they are needed for a quorum.
     WaitingFor(Vec<StoreId>),
-    /// It is starting its log over.
+    /// The replica is resetting its log.
     StartingOver,
-    /// It follows leaders. It will vote again once it has applied an entry of a term above `lost_term`.
+    /// The replica is following a leader. It votes again once it has applied an entry of a term above `lost_term`.
     CatchingUp {
         /// The highest term in which it may have lost something.
         lost_term: Term,
@@ -74,11 +76,12 @@ impl fmt::Display for RebuildStatus {
     }
 }
 
-/// The stage of a replica when its store is opened. `mark` is the highest term in which it may have lost something, if
-/// an earlier process has begun to rebuild it.
+/// The stage in which a replica starts when its store is opened. `mark` is the stored `lost_term`, if an earlier
+/// process began a rebuild.
 pub(crate) fn at_open(is_damaged: bool, mark: Option<Term>, term: Term) -> (Stage, Option<Untrusted>) {
     match mark {
-        // Otherwise the log was not started over, and only seems to be sound this time.
+        // A term above the mark proves that the log was reset. Without that, the damaged log may only appear intact
+        // this time.
         Some(lost_term) if !is_damaged && term > lost_term => {
             (Stage::Serving, Some(Untrusted::since(lost_term)))
         }
@@ -90,7 +93,7 @@ pub(crate) fn at_open(is_damaged: bool, mark: Option<Term>, term: Term) -> (Stag
 /// The voters of a shard, by the newest membership that a quarantined replica knows.
 struct Voters {
     conf_ver: u64,
-    /// A quorum is a majority of each of these sets. There is none if the replica knows no membership.
+    /// A quorum is a majority of each of these sets. Empty if the replica knows no membership.
     sets: Vec<Vec<Place>>,
     own: ReplicaId,
 }
@@ -99,7 +102,8 @@ impl Voters {
     fn of(replica: &Replica) -> Self {
         let descriptor = replica.descriptor();
         let (conf_ver, mut sets) = match replica.newer_membership() {
-            // A report does not say how far a change has come. Either set may vote, as long as all of it are members.
+            // A report does not say how far a change has progressed. So assume that both the old and the wanted set
+            // vote, provided that all their replicas are members.
             Some((conf_ver, reported)) => {
                 let may_vote = |set: &&Vec<Place>| set.iter().all(|place| reported.members.contains(place));
                 let sets = [&reported.before, &reported.wanted].into_iter().filter(may_vote);
@@ -133,13 +137,13 @@ impl Voters {
         !self.sets.is_empty() && self.sets.iter().all(is_majority)
     }
 
-    /// Whether a voter has answered that it is sound, and has applied this membership.
+    /// Whether a voter has answered that its own state is intact, and that it has applied this membership.
     fn is_sound(&self, answers: &Answers, id: ReplicaId) -> bool {
         let answer = answers.get(&id);
         answer.is_some_and(|answer| answer.is_sound && answer.conf_ver == self.conf_ver)
     }
 
-    /// The other voters that have not given such an answer.
+    /// The other voters for which `is_sound` does not hold yet.
     fn missing<'a>(&'a self, answers: &'a Answers) -> impl Iterator<Item = Place> + 'a {
         let others = self.others().into_iter();
         others.filter(move |(id, _)| !self.is_sound(answers, *id))
@@ -156,15 +160,15 @@ impl Voters {
 type Answers = BTreeMap<ReplicaId, VotersTerm>;
 
 impl Replica {
-    /// Whether its log has a membership change that it has not applied. Then there may be voters that it does not know,
-    /// and they may have decided something.
+    /// Whether the log contains an unapplied membership change. If so, there may be voters that this replica does not
+    /// know of, and they may have committed entries.
     fn has_unapplied_change(&self) -> bool {
         let newer = |entry: &&Entry| entry.index > self.applied().index;
         let mut unapplied = self.raft.log().iter().filter(newer);
         unapplied.any(|entry| matches!(entry.payload, Payload::ConfChange(_)))
     }
 
-    /// How far it has been rebuilt; `None` if its data is sound.
+    /// The progress of this replica's rebuild; `None` if its data is intact.
     pub(crate) fn rebuild_status(&self) -> Option<RebuildStatus> {
         let answers = match (self.stage(), self.untrusted()) {
             (Stage::Asking(answers), _) => answers,
@@ -183,22 +187,22 @@ impl Replica {
     }
 }
 
-/// The tick of a replica that is being rebuilt. It replaces the tick of the core, which could only campaign.
+/// Ticks a replica that is being rebuilt. Replaces the Raft core's tick, which could start a campaign.
 pub(crate) fn tick(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     if matches!(replica.stage(), Stage::Asking(_)) {
         if (host.ticks() + at as u64).is_multiple_of(ASK_TICKS) {
             ask_terms(host, replica);
         }
-        // The answers may have become sufficient without a further one: the replica may have learned the members since.
+        // The answers so far may have become sufficient, because the replica may have learned the members since.
         if replica.backlog.is_empty() {
             mark_if_answered(host, shards, at)?;
         }
         return Ok(());
     }
     if replica.notice_caught_up() {
-        // The mark goes only once that is durable. Otherwise a power loss could bring it back, and the replica would
-        // not vote although others count it as sound.
+        // Remove the mark only once the applied entries are durable. Otherwise a power loss could bring the mark back,
+        // and the replica would refuse to vote while the others count on it.
         let next = Next::Trust(replica.descriptor().replica);
         let last = host.engine.last_batch();
         host.durability
@@ -227,9 +231,9 @@ fn ask_terms(host: &mut Host, replica: &Replica) {
     }
 }
 
-/// Answers a quarantined replica that asks for the term of the one here. `None` if either of the two is no member.
+/// Answers a quarantined replica's query for the local replica's term. Returns `None` if either is not a member.
 ///
-/// The replica here need not know the asking one: it may be behind, or have lost its own state.
+/// The local replica need not know the asking one: it may be lagging, or have lost its own state.
 pub(crate) fn answer_term(shards: &Shards, from: StoreId, query: TermQuery) -> Option<PeerMessage> {
     let replica = shards.get(query.shard)?;
     let descriptor = replica.descriptor();
@@ -251,7 +255,7 @@ pub(crate) fn answer_term(shards: &Shards, from: StoreId, query: TermQuery) -> O
     }))
 }
 
-/// Takes another voter's answer. After the last one it writes the mark, and the log can be started over.
+/// Handles another voter's answer. After the last answer, writes the mark so that the log can be reset.
 pub(crate) fn term_answer(
     host: &mut Host,
     shards: &mut Shards,
@@ -265,7 +269,8 @@ pub(crate) fn term_answer(
     let is_ours = answer.process == host.process.number()
         && answer.to == replica.descriptor().replica
         && replica.address_of(answer.from) == Some(from);
-    // A2: the log starts over behind the applied entries, so none may be on its way. The voter is asked again.
+    // The log is reset to the applied position, so no entries may be waiting to be applied (A2). An ignored answer is
+    // requested again.
     if !is_ours || !replica.backlog.is_empty() {
         return Ok(());
     }
@@ -278,7 +283,7 @@ pub(crate) fn term_answer(
     mark_if_answered(host, shards, at)
 }
 
-/// Writes the mark once the voters have told their terms.
+/// Writes the mark once the voters have reported their terms.
 fn mark_if_answered(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &shards[at];
     let Stage::Asking(answers) = replica.stage() else {
@@ -307,7 +312,7 @@ fn mark_if_answered(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(
     Ok(())
 }
 
-/// The mark is durable: starts the log over behind what the engine has applied.
+/// Step 2, once the mark is durable: resets the log to the engine's applied position.
 pub(crate) fn start_log_over(host: &mut Host, replica: &Replica, lost_term: Term) {
     let descriptor = replica.descriptor();
     let base = (replica.applied().index, replica.applied().term);
@@ -317,7 +322,7 @@ pub(crate) fn start_log_over(host: &mut Host, replica: &Replica, lost_term: Term
     host.log_and_then(records, descriptor.shard, next);
 }
 
-/// The log has been started over: the replica begins to follow leaders.
+/// Step 3, once the log reset is durable: restarts the Raft core as a follower that does not vote.
 pub(crate) fn follow(
     host: &mut Host,
     shards: &mut Shards,
@@ -343,7 +348,7 @@ pub(crate) fn follow(
     Ok(())
 }
 
-/// The replica has caught up, durably: removes the mark, so that it votes again.
+/// Ends the rebuild once the replica has durably caught up: removes the mark, so that it votes again.
 pub(crate) fn trust(host: &mut Host, replica: &mut Replica) -> Result<(), StoreError> {
     host.write(vec![mark_record(replica.descriptor().shard, None)])?;
     replica.vote_again();

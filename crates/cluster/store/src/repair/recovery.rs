@@ -1,20 +1,19 @@
-//! Lets a shard that lost its majority for ever continue with one replica (docs/adr/0006). Only here can something be
-//! lost that a majority has acknowledged. It happens only if an operator has ordered it, by a command in the
-//! controller's log.
+//! Forced recovery: lets a shard that has permanently lost its majority continue with one replica (docs/adr/0006). This
+//! is the only operation that can lose acknowledged writes. It runs only when an operator has ordered it, through a
+//! command in the controller's log.
 //!
-//! A replica without a leader reports what it holds to the controller's leader ([`Survivor`]). When a [`Recovery`]
-//! names it:
+//! A replica without a leader reports its log position to the controller's leader, as a [`Survivor`]. The controller
+//! picks one survivor and sends it a [`Recovery`]. That replica then takes three steps:
 //!
-//! 1. It commits and applies everything that any survivor knows to be committed. The old configuration is still in
-//!    force.
-//! 2. One engine batch writes a configuration of which it is the only member, and a *mark*. The configuration has an
-//!    epoch that the lost members cannot have reached. The mark holds the term above which the replica campaigns, and
-//!    the last index of its log: membership changes up to there are void, because they were made for the former
-//!    members. The replica uses none of this until it is durable (P4).
-//! 3. It campaigns above that term, becomes leader at once, and commits the rest of its log.
+//! 1. It commits and applies everything that any survivor knows to be committed, still under the old configuration.
+//! 2. It writes, in one engine batch, a configuration with itself as the only member, and a *mark* (`Forced`). The
+//!    configuration has an epoch that the lost members cannot have reached. The mark holds the term above which the
+//!    replica campaigns, and the last index of its log: membership changes up to there were made for the former
+//!    members, and are ignored. None of this is used before it is durable (P4).
+//! 3. It campaigns above that term, wins immediately, and commits the rest of its log.
 //!
-//! The lost replicas are no longer members. If one comes back, it is answered like any removed replica (M4), and erases
-//! itself. What it reports about the members carries an older epoch, and is ignored.
+//! The lost replicas are no longer members. If one comes back, it is treated like any removed replica (M4), and erases
+//! itself. Its own reports about the members carry an older epoch, and are ignored.
 
 use quorate_model_common::{Txn, sessions};
 use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor, UnsplittableSet};
@@ -39,11 +38,11 @@ use crate::snapshots::excerpt::Excerpt;
 use crate::time::Times;
 use crate::workers::notes::REPORT_TICKS_MAX;
 
-/// Election timeouts without a leader after which a replica reports what it holds.
+/// Election timeouts without a leader after which a replica reports itself as a survivor.
 const SILENT_TIMEOUTS: u64 = 3;
 
 impl Replica {
-    /// Whether it has heard no leader for `silent_us`.
+    /// Whether this replica has not heard from a leader for `silent_us`.
     fn is_silent(&self, now_us: u64, silent_us: u64) -> bool {
         let heard_us = self.lease.heard_at_us();
         !self.is_leader()
@@ -51,7 +50,8 @@ impl Replica {
             && heard_us.is_none_or(|heard| now_us >= heard.saturating_add(silent_us))
     }
 
-    /// Its report, if it has no leader. `known` is the newest epoch of the shard that other stores have reported.
+    /// This replica's survivor report, if it has no leader. `known` is the newest epoch of the shard that other stores
+    /// have reported.
     fn survivor(&self, now_us: u64, silent_us: u64, known: Option<Epoch>) -> Option<Survivor> {
         let heard_us = self.lease.heard_at_us();
         if !self.is_silent(now_us, silent_us)
@@ -60,7 +60,7 @@ impl Replica {
         {
             return None;
         }
-        // Everything that it reports must be durable.
+        // A replica may be chosen only if everything in its report is durable.
         let is_settled = !self.raft.is_writing() && matches!(self.stage(), Stage::Serving);
         let descriptor = self.descriptor();
         let log = self.raft.log();
@@ -105,8 +105,8 @@ fn silent_us(host: &Host) -> u64 {
     host.options.election_timeout_us() * SILENT_TIMEOUTS
 }
 
-/// Milliseconds without a leader after which the controller's leader has a replica's report: it comes with the next
-/// heartbeat, and one heartbeat may be lost.
+/// An upper bound on the milliseconds from the loss of a leader until the controller has the survivor's report. The
+/// report travels with a heartbeat, and one heartbeat may be lost.
 pub(crate) fn reports_after_ms(host: &Host) -> u64 {
     let on_the_way = if host.worker().has_company() {
         REPORT_TICKS_MAX
@@ -131,8 +131,10 @@ pub(crate) fn survivors(host: &Host, shards: &Shards, times: Times) -> Vec<Survi
     shards.awake().filter_map(survivor).collect()
 }
 
-/// Takes the next step of a recovery, which comes again until it is done: a replica here becomes the only member, or
-/// the shard begins again without data. `apart` are the databases that the controller knows to have left the shard.
+/// Takes the next step of a recovery. The controller repeats the instruction until it is done. Either the local replica
+/// becomes the only member, or, if no replica survived, the shard restarts empty.
+///
+/// `apart` holds the databases that the controller knows to have moved to dedicated shards.
 pub(crate) fn recover(
     host: &mut Host,
     shards: &mut Shards,
@@ -143,7 +145,7 @@ pub(crate) fn recover(
     if recovery.store != host.id() || host.is_stopping() {
         return Ok(());
     }
-    // A controller of an older release names none.
+    // A controller of an older release does not send them, so add the ones known locally.
     let apart = shards
         .unsplittables()
         .map(|(whole, _)| whole)
@@ -171,7 +173,8 @@ pub(crate) fn recover(
     force(host, shards, at, recovery, apart)
 }
 
-/// Whether the recovery is for this replica, the replica is as it reported itself, and nothing is under way.
+/// Whether the recovery names this replica, the replica has not changed since its report, and it has no work in
+/// progress.
 fn can_go_on(
     host: &Host,
     shards: &Shards,
@@ -230,7 +233,7 @@ fn force(
     let found = replica.giving_up.run(host, move |rows| {
         unsplittables::give_up(rows, &before, apart).map(|given_up| (basis, given_up))
     })?;
-    // A job may have to read the rows. The order comes again with the next heartbeat.
+    // The rows may have to be read by a job. The instruction is repeated after the next heartbeat.
     let Some((_, given_up)) = found.filter(|(read_for, _)| *read_for == basis) else {
         return Ok(());
     };
@@ -259,7 +262,7 @@ fn force(
     Ok(())
 }
 
-/// The batch that writes a forced descriptor and its mark, with the databases that the shard gives up.
+/// The batch that writes a forced descriptor and its mark, and gives up the databases that have dedicated shards.
 pub(super) fn forcing_batch(descriptor: &mut Descriptor, forced: Forced, given_up: GivenUp) -> WriteBatch {
     descriptor.given_away = given_up.given_away;
     let mut batch = given_up.rows;
@@ -288,8 +291,8 @@ pub(crate) fn lead_alone(host: &mut Host, shards: &mut Shards, at: usize) -> Res
     Ok(())
 }
 
-/// No replica of the shard is left, so it begins again here, without data. All sessions count as forgotten (S3), since
-/// nobody knows whether their writes ran.
+/// Recreates a shard here, empty, because no replica survived. All existing sessions count as forgotten (S3), since
+/// nobody knows whether their writes were applied.
 fn create_empty(
     host: &mut Host,
     shards: &mut Shards,

@@ -1,7 +1,7 @@
-//! Lets a shard continue with the replica of a store that does not run. This is for the case that the controller itself
-//! has lost its majority, so that it cannot order a recovery (docs/adr/0006).
+//! Forced recovery on the files of a stopped store. It is needed when the controller itself has lost its majority, and
+//! so cannot order the online recovery of `recovery` (docs/adr/0006).
 //!
-//! Only the engine is changed, in one batch. The next start finds the mark there, and needs no change of the log.
+//! Only the engine is changed, in one batch. The next start finds the recovery mark there; the log needs no change.
 
 use quorate_proto::{Epoch, RECOVERY_STRIDE, Recovery, UnsplittableSet};
 use quorate_raft::{Entry, Index, Payload, ReplicaId, Term};
@@ -13,7 +13,7 @@ use crate::records::forced::{Forced, runs, sole_member};
 use crate::repair::inspect::ShardReport;
 use crate::repair::recovery::forcing_batch;
 
-/// The positions of a stopped replica.
+/// The Raft state of a stopped replica, used to choose the best survivor.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Standing {
     /// The replica.
@@ -35,10 +35,10 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Reads the positions from a report.
+    /// Extracts the state from a report.
     ///
     /// # Errors
-    /// Why the shard cannot continue with this replica.
+    /// The reason why the shard cannot continue with this replica.
     pub fn of(report: &ShardReport) -> Result<Self, &'static str> {
         let state = report.state.as_ref().ok_or("the engine does not know it")?;
         let log = report.log.as_ref().ok_or("its log is lost")?;
@@ -56,8 +56,8 @@ impl Standing {
             entry.index > applied.index
                 && matches!(&entry.payload, Payload::Normal(data) if quorate_proto::is_split(data))
         };
-        // The new configuration would make the split void. If another replica has applied it, its slots would belong to
-        // two shards.
+        // The forced configuration would invalidate the split. If another replica has applied it, the child's slots
+        // would belong to two shards.
         if log.entries.iter().any(is_unapplied_split) {
             return Err("its log holds a split that its engine has not applied");
         }
@@ -67,7 +67,7 @@ impl Standing {
             .entries
             .last()
             .map_or(log.base, |entry| (entry.index, entry.term));
-        // If a snapshot was installed and the log not reset to it, the log's entries are older.
+        // If a snapshot was installed but the log not yet reset, the log ends before the applied position.
         let last = own_end.max((applied.index, applied.term));
         let commit = log.hard_state.commit.max(applied.index).min(last.0);
         let voters = descriptor.conf_state.voters.iter();
@@ -91,8 +91,8 @@ impl Standing {
     }
 }
 
-/// The replica to continue with: of those whose log has everything that any of them knows to be committed, the one with
-/// the most advanced log. `None` if no log has that.
+/// Chooses the replica to continue with: the one with the most up-to-date log, among those that contain every entry
+/// known to be committed. Returns its position in `standings`, or `None` if no log qualifies.
 #[must_use]
 pub fn best(standings: &[Standing]) -> Option<usize> {
     let most = standings.iter().max_by_key(|of| of.commit)?;
@@ -152,7 +152,7 @@ pub fn force(
     Ok(forcing_batch(&mut descriptor, forced, given_up))
 }
 
-/// The key spaces that have a shard of their own among these replicas.
+/// The unsplittable key spaces that have a dedicated shard among these replicas.
 pub fn own_shards<'a>(reports: impl Iterator<Item = &'a ShardReport>) -> UnsplittableSet {
     let unsplittables = reports.filter_map(|report| report.state.as_ref()?.descriptor.span.as_unsplittable());
     unsplittables.fold(UnsplittableSet::NONE, UnsplittableSet::with)
@@ -200,7 +200,8 @@ mod tests {
             Some(1),
             "a longer log of a later term"
         );
-        // Cut off in term 4, with an entry where the leader of term 5 has committed one of term 3.
+        // Replica 2 was partitioned in term 4. It has its own entry at an index where the leader of term 5 committed
+        // one of term 3.
         let cut_off = standing(2, 1, &[1, 4, 4]);
         let committed = standing(1, 2, &[1, 3]);
         assert_eq!(

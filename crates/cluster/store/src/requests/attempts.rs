@@ -1,9 +1,8 @@
-//! Decides what happens when an attempt at a client's request has ended: the client gets an answer, or there is another
-//! attempt (rules O).
+//! Decides, when an attempt at a client's request has ended, whether to answer the client or to retry (rules O).
 //!
-//! Reads may always be tried again, and so may writes that were certainly not proposed. A write under a session may be
-//! tried again whatever happened to the attempt, because it runs at most once (O2). But once the outcome of one attempt
-//! is unknown, the client must not be told that the write was not applied.
+//! Reads can always be retried, and so can writes that were certainly not proposed. A write under a session can be
+//! retried whatever happened to the attempt, because the shard applies it at most once (O2). But once the outcome of
+//! any attempt is unknown, the client must not be told that the write was not applied. `Routed::unsure` remembers that.
 
 use quorate_proto::{Answer, Command, ForwardBody, Outcome, SessionRefusal, UnknownReason};
 use quorate_storage::StoreId;
@@ -18,7 +17,7 @@ use crate::pending::waiters::{SealedSetBatch, Waiter};
 use crate::shards::Shards;
 
 impl Requests {
-    /// An attempt that a replica of this store had taken has ended.
+    /// Handles the outcome of a request that a local replica had accepted.
     pub(crate) fn ended(&mut self, host: &mut Host, waiter: Waiter, outcome: Outcome) {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
@@ -48,7 +47,7 @@ impl Requests {
         self.finish(host, &ticket, ClientOutcome::NotApplied(refusal));
     }
 
-    /// The SETs of an entry have one outcome. If they certainly did not run, each is tried again by itself.
+    /// Handles the outcome that all SETs of a batch share. If they certainly did not run, each is retried separately.
     fn set_batch_ended(&mut self, host: &mut Host, set_batch: &SealedSetBatch, outcome: &Outcome) {
         let tickets = set_batch.tickets.iter();
         match outcome {
@@ -66,13 +65,13 @@ impl Requests {
         }
     }
 
-    /// An attempt that was under way at this store has ended.
+    /// Handles the outcome of an attempt at this store.
     pub(crate) fn attempt_ended_here(&mut self, host: &mut Host, routed: Routed, outcome: Outcome) {
         let own = host.id();
         self.attempt_ended(host, routed, own, outcome);
     }
 
-    /// An attempt that was under way at store `from` has ended.
+    /// Handles the outcome of an attempt at the store `from`.
     pub(crate) fn attempt_ended(
         &mut self,
         host: &mut Host,
@@ -93,12 +92,12 @@ impl Requests {
                 self.return_premature(host, routed, answer.bytes() as u32)
             }
             Outcome::Done(answer) => self.conclude(host, &routed, ClientOutcome::Done(answer)),
-            // Certainly not proposed, so it is tried again: at once if the answer names another leader.
+            // Certainly not proposed, so retry. The retry is immediate if the answer names another leader.
             Outcome::NotLeader { leader } => {
                 let hint = leader.filter(|leader| *leader != from && *leader != host.id());
                 self.ordering_queues.returned(routed, hint);
             }
-            // The shard map is updated first.
+            // Update the shard map before retrying.
             Outcome::StaleEpoch { shards, .. } => host.pending_actions.tell_requests(RequestEvent::Moved {
                 routed: Box::new(routed),
                 reported: shards,
@@ -108,9 +107,11 @@ impl Requests {
             Outcome::DiskFull if routed.unsure.is_none() => {
                 self.conclude(host, &routed, ClientOutcome::NotApplied(Refusal::DiskFull));
             }
-            // An earlier attempt may have run. If the shard says that it did not, the next one is refused with the reason.
+            // An earlier attempt may have been applied, so ask the shard. If it was not, the next attempt is refused
+            // with this reason.
             Outcome::DiskFull => self.ordering_queues.returned_as_question(routed),
-            // Q3: it will get another session, so an earlier attempt must never run.
+            // The script will be sent to the coordinator under another session, so first make sure that no earlier
+            // attempt can still run (Q3).
             Outcome::LeavesSlot if routed.unsure.is_some() && routed.own_session.is_some() => {
                 self.ordering_queues.returned_as_question(routed)
             }
@@ -141,7 +142,7 @@ impl Requests {
         }
     }
 
-    /// Ends a request whose last attempt was not applied. An earlier one may have been.
+    /// Fails a request whose last attempt was not applied. The outcome is unknown if an earlier attempt may have been.
     fn refuse(&mut self, host: &mut Host, routed: &Routed, refusal: Refusal) {
         let outcome = routed
             .unsure
@@ -168,7 +169,8 @@ impl Requests {
             (SessionRefusal::NeverRuns, _) => {
                 self.conclude(host, &routed, ClientOutcome::NotApplied(Refusal::NeverRuns));
             }
-            // The shard keeps the answer of the other command, so no attempt at this one can have run.
+            // The shard has stored another command's answer under this sequence number, so no attempt at this command
+            // can have run.
             (_, _) => self.conclude(host, &routed, ClientOutcome::NotApplied(Refusal::OtherCommand)),
         }
     }
@@ -181,13 +183,13 @@ impl Requests {
         self.ordering_queues.returned(routed, None);
     }
 
-    /// Ends a request that was under way.
+    /// Completes a request that was in flight.
     pub(crate) fn conclude(&mut self, host: &mut Host, routed: &Routed, outcome: ClientOutcome) {
         self.release_session(routed);
         self.finish(host, &routed.ticket(), outcome);
     }
 
-    /// Ends a request that was waiting.
+    /// Fails a request that was waiting in its ordering queue.
     pub(crate) fn end_waiting(&mut self, host: &mut Host, routed: &Routed, refusal: Refusal) {
         self.release_session(routed);
         let outcome = match routed.unsure {
@@ -206,7 +208,7 @@ impl Requests {
         }
     }
 
-    /// Tries a request again whose slot belongs to another shard by now.
+    /// Retries a request whose slot has moved to another shard.
     pub(crate) fn reroute(&mut self, host: &mut Host, shards: &Shards, routed: Routed) {
         host.counters.rerouted += 1;
         let names_key = model::address_of_body(&routed.request.body).is_some();
@@ -221,19 +223,21 @@ impl Requests {
         }
         let shard = shards.shard_of(&routed.request);
         let leader = shard.and_then(|shard| shards.leader_of(shard));
-        // If its key space has left for a shard that is not known yet, it would come back at once.
+        // If the key space has moved to a dedicated shard that is not known here yet, an immediate retry would bounce
+        // again.
         let body = &routed.request.body;
         let leader = leader
             .filter(|_| model::unsplittables::of_body(body).is_none() || shards.place_apart(body).is_some());
         self.ordering_queues.returned(routed, leader);
     }
 
-    /// Whether this is a read that must not be answered, because an earlier request of its connection has come back.
+    /// Whether this is a read that must not be answered yet, because an earlier request of its connection is waiting
+    /// for a retry.
     pub(crate) fn is_premature(&self, routed: &Routed) -> bool {
         self.ordering_queues.is_premature(&routed.ticket())
     }
 
-    /// Tries a request again that was not proposed, once something has changed.
+    /// Queues a request that was not proposed, to be retried at the next tick or leader change.
     pub(crate) fn not_proposed(&mut self, routed: Routed) {
         self.ordering_queues.returned(routed, None);
     }

@@ -1,4 +1,8 @@
-//! Reads that wait until their client has room for the answer (rule 6 of `ordering_queues`).
+//! Backpressure for large read results (rule 6 of `ordering_queues`).
+//!
+//! A read can carry a limit on the size of its answer. If the answer would be larger, the read is *deferred*: it
+//! returns to its ordering queue, and the driver resumes it when the client's connection can take that much output. A
+//! slow client therefore cannot make the node buffer large answers without bound.
 
 use quorate_proto::{Outcome, Response};
 use quorate_storage::StoreId;
@@ -10,7 +14,7 @@ use crate::io::BULK_ANSWER_BYTES_MIN;
 use crate::pending::routed::{Room, Routed};
 
 impl Requests {
-    /// Takes back a read that was under way, and tells the driver.
+    /// Defers a read that was in flight, and tells the driver how large its answer is.
     pub(crate) fn defer(&mut self, host: &mut Host, routed: Routed, bytes: u32) {
         let request = &routed.request;
         debug_assert!(!routed.ticket().write, "request {} is a write", request.id.0);
@@ -23,8 +27,8 @@ impl Requests {
         self.ordering_queues.defer(routed);
     }
 
-    /// Whether a read under way is behind one that was deferred. Then it is deferred too. If it only came back, a
-    /// pipeline would be sent anew behind each of its long answers.
+    /// Whether a read in flight follows a deferred one, and so should be deferred too. If it were simply retried, the
+    /// rest of a pipeline would be resent after each of its large answers.
     pub(super) fn follows_deferred(&self, routed: &Routed) -> bool {
         let was_deferred = |first: &Routed| matches!(first.room, Room::Deferred | Room::Resumed(_));
         routed.room != Room::Any
@@ -35,8 +39,8 @@ impl Requests {
                 .is_some_and(was_deferred)
     }
 
-    /// Takes back a read that must not be answered yet, because an earlier request of its ordering queue has come back (rule 5).
-    /// It goes on as soon as that request does.
+    /// Requeues a read that must not be answered yet, because an earlier request of its ordering queue is waiting for a
+    /// retry (rule 5). It continues as soon as that request does.
     pub(crate) fn return_premature(&mut self, host: &mut Host, routed: Routed, bytes: u32) {
         if self.follows_deferred(&routed) {
             self.defer(host, routed, bytes);
@@ -45,8 +49,11 @@ impl Requests {
         }
     }
 
-    /// Takes a response. A long one may have overtaken the news that an earlier read is deferred, which rule 2 would then
-    /// have to refuse. So it waits for those reads.
+    /// Handles the response to a forwarded request.
+    ///
+    /// Large responses travel on the bulk connection, and may overtake the message that an earlier read was deferred.
+    /// Rule 2 would then have to refuse that read. So a large response is held until earlier size-limited reads are
+    /// answered.
     pub(crate) fn take_response(&mut self, host: &mut Host, from: StoreId, response: Response) {
         if matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN) {
             self.early.insert(response.id, (from, response));
@@ -65,7 +72,7 @@ impl Requests {
         }
     }
 
-    /// Whether a read with a limit is under way that was forwarded before this request, in the same ordering queue.
+    /// Whether an earlier size-limited read of the same ordering queue is still in flight.
     fn follows_limited(&self, id: u64) -> bool {
         self.forwards.get(&id).is_some_and(|forward| {
             let ordering_queue = forward.routed.ticket().ordering_queue;
@@ -78,7 +85,7 @@ impl Requests {
         self.ordering_queues.resume(read, bytes_max);
     }
 
-    /// Keeps deferred reads from becoming late, and ends those that nobody wants any more.
+    /// Extends the deadlines of deferred reads, and fails those that the driver no longer wants.
     pub(crate) fn keep_deferred(
         &mut self,
         host: &mut Host,

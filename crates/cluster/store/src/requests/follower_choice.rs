@@ -1,7 +1,8 @@
-//! Whether a read goes to the replica on this node.
+//! Decides whether a read is served by this node's replica instead of the leader (follower reads).
 //!
-//! R7: to an ordering queue, a follower is one more store. So a read goes there only when the earlier writes of its ordering queue have ended,
-//! and its read index covers them. A follower answers in order, and the rules of `ordering_queues` do the rest.
+//! An ordering queue treats the follower as a separate store (R7). So a read goes there only after the earlier writes
+//! of its queue have completed, and its read index covers them. The follower answers in order, and the rules of
+//! `ordering_queues` do the rest.
 
 use quorate_proto::Feature;
 use quorate_storage::StoreId;
@@ -12,7 +13,8 @@ use crate::model;
 use crate::shards::Shards;
 use crate::shards::router::Place;
 
-/// If the replica on this node is to get a request instead of `leader`: the id that stands for it in ordering queues.
+/// If the local replica should serve the request instead of `leader`, returns the pseudo store id that represents that
+/// replica in ordering queues.
 #[inline]
 pub(super) fn follower_for(
     host: &Host,
@@ -30,7 +32,8 @@ pub(super) fn follower_for(
         return None;
     }
     let (shard, _) = shards.epoch_of(place?)?;
-    // The two shards of a split know nothing of each other's reads, and stale reads would pass those that wait.
+    // One id per shard and kind of read: the two shards of a split do not order their reads with each other, and stale
+    // reads would overtake reads that wait for a read index.
     let queue = shard.0 << 1 | u64::from(request.read_from == ReadFrom::Stale);
     shards.is_in_store(shard).then_some(StoreId(u64::MAX - queue))
 }

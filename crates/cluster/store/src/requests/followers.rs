@@ -14,7 +14,7 @@ use crate::shards::router::Place;
 use crate::workers::notes::Note;
 
 impl Requests {
-    /// Passes a read to the worker that has its shard. It counts as forwarded, and ends like those if it is late.
+    /// Passes a read to the worker that owns its shard. It is tracked as a forwarded request, and times out like one.
     pub(super) fn send_to_follower(
         &mut self,
         host: &mut Host,
@@ -53,9 +53,9 @@ impl Requests {
         self.forwards.insert(id, forward);
     }
 
-    /// Takes a follower's answer. Without one, the read goes to the leader at once.
+    /// Handles a follower's answer. If `outcome` is `None`, the read is sent to the leader immediately.
     pub(crate) fn follower_answered(&mut self, host: &mut Host, id: u64, outcome: Option<Outcome>) {
-        // After the deadline the request was already answered.
+        // The request has already timed out.
         let Some(Forward { mut routed, .. }) = self.forwards.remove(&id) else {
             return;
         };
@@ -65,7 +65,8 @@ impl Requests {
             return self.attempt_ended_here(host, routed, outcome);
         }
         host.counters.reads_left_to_leader += 1;
-        // A cluster client has asked a right node. A redirect would make it read the map again.
+        // A cluster-mode client chose a valid node. Forward the read, since a redirect would make the client reload its
+        // slot map.
         (routed.request.read_from, routed.request.mode) = (ReadFrom::Leader, RouteMode::Proxy);
         self.ordering_queues.wait_again(routed);
     }

@@ -1,11 +1,11 @@
-//! Sends each client request to the leader of its shard, here or on another store, or refuses it.
+//! Routes each client request to the leader of its shard, on this store or another, or refuses it.
 //!
-//! Every forwarded write has a session: its client's, or one of this node's (S6). So it can be sent again until its
-//! deadline, whatever happens to an attempt (O2; see `attempts`). Requests of one connection keep their order,
-//! whichever route they take (`ordering_queues`).
+//! Every forwarded write has a session, either the client's or one of this node's (S6). It can therefore be retried
+//! until its deadline, whatever happens to an attempt (O2; see `attempts`). Requests of one connection keep their
+//! order, whichever route they take (see `ordering_queues`).
 //!
-//! A request for a shard that another worker of this store leads is forwarded too, but gets no session: nothing is lost on
-//! that way.
+//! A request for a shard led by another worker of this store is forwarded too, but needs no session, because messages
+//! between workers are never lost.
 
 use std::collections::BTreeMap;
 
@@ -29,17 +29,17 @@ use crate::shards::router::Place;
 use crate::time::Times;
 use crate::workers::division::{WORKERS_MAX, Worker};
 
-/// A request for a replica here that leads.
+/// A request to be handed to a leader replica of this worker.
 #[derive(Debug)]
 pub(crate) struct ForLeader {
-    /// The replica's place.
+    /// The replica's index in `Shards`.
     pub(crate) at: usize,
     pub(crate) waiter: Waiter,
     pub(crate) deadline_us: u64,
-    /// Whether earlier requests of its connection are under way, which it must not overtake.
+    /// Whether earlier requests of the connection are in flight, which this one must not overtake.
     pub(crate) in_order: bool,
     pub(crate) body: ForwardBody,
-    /// How long a read's answer may be.
+    /// The size limit for a read's answer.
     pub(crate) bytes_max: Option<u32>,
     pub(crate) session: Option<Session>,
     /// The client's request, which is tried elsewhere if the replica no longer leads.
@@ -71,13 +71,13 @@ impl ForLeader {
     }
 }
 
-/// A request that was sent to another store.
+/// A request in flight to another store, another worker, or the local follower.
 #[derive(Debug)]
 pub(super) struct Forward {
     pub(super) to: StoreId,
     pub(super) shard: ShardId,
     pub(super) routed: Routed,
-    /// The tick in which another store became known as the shard's leader.
+    /// The tick in which `to` was found to have lost the shard's leadership.
     pub(super) deposed: Option<u64>,
 }
 
@@ -88,12 +88,12 @@ pub(crate) struct Requests {
     under_way: usize,
     /// The id of the last forward. Each process starts at another number.
     last_forward: u64,
-    /// The number of the last request.
+    /// The sequence number of the last request, which defines the order within ordering queues.
     last_order: u64,
     pub(super) forwards: BTreeMap<u64, Forward>,
-    /// Responses that have come before those to earlier reads, by id: see `deferring`.
+    /// Large responses that overtook those to earlier reads, by forward id; see `deferring`.
     pub(super) early: BTreeMap<u64, (StoreId, Response)>,
-    /// Their order. Also holds the requests that wait.
+    /// Orders each connection's requests, and holds those that are waiting.
     pub(super) ordering_queues: OrderingQueues,
     pub(super) own: OwnSessions,
 }
@@ -131,7 +131,7 @@ impl Requests {
         &mut self.own
     }
 
-    /// Takes a new request. Returns it if a replica here leads its shard.
+    /// Accepts a new request. Returns it if a replica of this worker leads its shard and can take it now.
     pub(crate) fn arrive(
         &mut self,
         host: &mut Host,
@@ -150,7 +150,7 @@ impl Requests {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::KeyTooLong));
             return None;
         }
-        // The clients' requests may be waiting for the store's own.
+        // The store's own requests are exempt from the limit, since client requests may depend on them.
         if self.under_way > host.options.requests_max && !request.id.is_own() {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::Busy));
             return None;
@@ -164,7 +164,7 @@ impl Requests {
             .filter(|_| is_flush)
             .and_then(|place| shards.epoch_of(place))
             .map(|(_, epoch)| epoch.version);
-        // A leader needs it boxed, and each move on the way there would copy it.
+        // Boxed right away: the leader needs a box, and each move on the way there would copy the struct.
         let routed = Box::new(Routed {
             version,
             deadline_us: times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000),
@@ -188,13 +188,14 @@ impl Requests {
         }
     }
 
-    /// Whether requests of an ordering queue are under way or wait.
+    /// Whether an ordering queue has requests in flight or waiting.
     #[inline]
     pub(crate) fn has_ordering_queue(&self, ordering_queue: OrderingQueueKey) -> bool {
         self.ordering_queues.has(ordering_queue)
     }
 
-    /// Takes a write that a leader here takes next, unless it would have to wait.
+    /// Fast path: registers a write that the caller hands directly to a local leader. Returns `None` if the write would
+    /// have to wait.
     #[inline]
     pub(crate) fn write_here(
         &mut self,
@@ -253,13 +254,13 @@ impl Requests {
         } else {
             replica.leader_store()
         };
-        // The store that returned requests of the ordering queue may know a newer leader than this one does.
+        // The store that bounced this queue's requests may know of a newer leader than the local replica does.
         let hint = self.ordering_queues.hint(ticket.ordering_queue);
         hint.or(known)
             .filter(|store| *store != own && host.peers.is_up(*store))
     }
 
-    /// Sends the next request of its ordering queue to `to`. Returns it if that is this store.
+    /// Sends a request whose turn has come to `to`. Returns it instead if a replica of this worker is to take it.
     #[inline(always)]
     fn dispatch(
         &mut self,
@@ -294,7 +295,8 @@ impl Requests {
             model::unsplittables::ask_as_before(&mut routed.request.body);
         }
         if to == host.id() {
-            // A script's entry has its effects, from which it could not be run again. With a session the request is kept.
+            // A script's log entry contains only its effects, so it could not be retried from the entry. With a
+            // session, the original request is kept.
             if model::needs_session(&routed.request.body) {
                 self.give_session(host, shards, times, place, &mut routed);
             }
@@ -335,7 +337,8 @@ impl Requests {
         let Some((shard, epoch)) = shards.epoch_of(place) else {
             unreachable!("{place:?} was looked up in this turn")
         };
-        // O3: a write that is on its way at its deadline has an unknown outcome. This one is still known not to be applied.
+        // A write that is in flight at its deadline has an unknown outcome. Close to the deadline, it is better to fail
+        // now, while the write is known not to be applied (O3).
         let reserve_us = routed.reserve_us(host.options.election_timeout_us());
         if reserve_us > 0
             && host
@@ -353,13 +356,14 @@ impl Requests {
         }
         let mut timeout_us = routed.deadline_us.saturating_sub(times.mono_us);
         if to != host.id() {
-            // If the leader proposes the write and then runs out of time, the reserve is left for asking again.
+            // If the leader proposes the write and then times out, the reserve leaves time to ask for the outcome.
             timeout_us = timeout_us.saturating_sub(reserve_us);
             host.counters.forwards += 1;
         }
         self.ordering_queues.sent(&routed.ticket(), to);
         let id = self.next_forward();
-        // Other stores may have reported a split that the worker has not applied. It would refuse their epoch again and again.
+        // Use the epoch that the other worker has. Other stores may have reported a split that it has not applied, and
+        // it would keep refusing the newer epoch.
         let neighbor = shards.neighbor(shard).filter(|_| to == host.id());
         let epoch = neighbor.map_or(epoch, |neighbor| neighbor.descriptor.epoch);
         let request = Request {
@@ -387,13 +391,13 @@ impl Requests {
         self.forwards.insert(id, forward);
     }
 
-    /// The id for another forward.
+    /// Allocates the id of a forwarded request.
     pub(super) fn next_forward(&mut self) -> u64 {
         self.last_forward = self.last_forward.wrapping_add(WORKERS_MAX as u64);
         self.last_forward
     }
 
-    /// S6: gives a write a session before it is forwarded, so that it can be forwarded again.
+    /// Gives a write a session before it is forwarded, so that it can be retried safely (S6).
     fn give_session(
         &mut self,
         host: &mut Host,
@@ -455,7 +459,7 @@ impl Requests {
         here
     }
 
-    /// Ends a request that a leader had taken.
+    /// Completes a request that a leader had accepted.
     #[inline]
     pub(crate) fn finish(&mut self, host: &mut Host, ticket: &Ticket, outcome: ClientOutcome) {
         let effect = matches!(outcome, ClientOutcome::Done(_) | ClientOutcome::Unknown(_));
@@ -475,7 +479,7 @@ impl Requests {
 
     /// Takes a peer's response to a forward.
     pub(super) fn answered(&mut self, host: &mut Host, from: StoreId, response: Response) {
-        // After the deadline the request was already answered.
+        // The request has already timed out.
         let Some(forward) = self.forwards.remove(&response.id) else {
             return;
         };
@@ -483,7 +487,8 @@ impl Requests {
         self.attempt_ended(host, forward.routed, from, response.outcome);
     }
 
-    /// The leader asks for more time. The store's own requests keep their deadlines, by which they are repeated or given up.
+    /// Extends the deadline of a forwarded request, because the leader is still working on it. The store's own requests
+    /// keep their deadlines, which drive their retries.
     pub(crate) fn prolong(&mut self, id: u64, until_us: u64) {
         if let Some(Forward { routed, .. }) = self.forwards.get_mut(&id)
             && !routed.request.id.is_own()
@@ -515,12 +520,12 @@ impl Requests {
         ids.iter().filter_map(|id| forwards.remove(id)).collect()
     }
 
-    /// The request that was forwarded under this id, until it is answered.
+    /// The client request behind a forward id, while it is unanswered.
     pub(crate) fn forwarded_as(&self, id: u64) -> Option<RequestId> {
         self.forwards.get(&id).map(|forward| forward.routed.ticket().id)
     }
 
-    /// Answers all requests, because the node stops without being drained.
+    /// Fails all requests, because the node is stopping before it has drained.
     pub(crate) fn abandon(&mut self, host: &mut Host) {
         for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
             for routed in self.ordering_queues.extract(ordering_queue, |_| true) {

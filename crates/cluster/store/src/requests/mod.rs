@@ -1,14 +1,15 @@
-//! Requests of this node's clients: they are sent to the leaders of their shards, and answered (rules O).
+//! The client-facing half of request handling: routing each request to its shard's leader, retrying it, and keeping
+//! each connection's requests in order (rules O). What the leader does with a request is in `replica`.
 //!
-//! | file | duty |
+//! | file | purpose |
 //! | --- | --- |
-//! | `gateway` | sends a request to a leader here or on another store, or refuses it |
-//! | `waiting` | sends or answers the requests that wait |
+//! | `gateway` | routes a request to a local or remote leader, or refuses it |
 //! | `ordering_queues` | keeps the requests of a connection in order |
-//! | `attempts` | answers a request or tries it again after an attempt |
-//! | `deferring` | keeps reads whose answers are too long until their client has room |
-//! | `follower_choice`, `followers` | send reads to the replica on this node, and on to the leader if that cannot answer |
-//! | `own_sessions` | the sessions of forwarded writes (S6) |
+//! | `attempts` | answers or retries a request when an attempt ends |
+//! | `waiting` | resumes or times out waiting requests |
+//! | `deferring` | backpressure for reads with large answers |
+//! | `follower_choice`, `followers` | follower reads, with fallback to the leader |
+//! | `own_sessions` | the sessions that make forwarded writes safe to retry (S6) |
 
 mod attempts;
 mod deferring;
@@ -21,8 +22,8 @@ mod waiting;
 
 pub(crate) use gateway::{ForLeader, Requests};
 
-/// The number from which a process counts its ids. These are far apart, even if the processes are numbered one after
-/// the other.
+/// The starting point of a process's ids. Multiplicative hashing puts them far apart even for consecutive process
+/// numbers.
 pub(crate) fn spread(process: u64) -> u64 {
     process.wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }

@@ -1,23 +1,27 @@
-//! Keeps the requests of a connection in order.
+//! Keeps a connection's pipelined requests in order across retries and leader changes.
 //!
-//! The requests of one stream (a connection) for one target (a slot) form a **ordering queue**. They take effect in the order in
-//! which they came, whichever route they take. Several may be under way at once, because a leader takes the requests of
-//! one connection in order. Where that is not enough, six rules keep the order:
+//! The requests of one stream (a connection) for one target (a slot) form an **ordering queue**. They must take effect
+//! in arrival order, whichever route they take. Several may be in flight at once, because a leader processes a
+//! connection's requests in order. But a request can *come back* for a retry, because it was not proposed (O1) or
+//! because it has a session and its outcome is unknown (O2). Six rules preserve the order:
 //!
-//! 1. All requests under way are at one store. A request for another store waits until they have ended, because neither
-//!    store would know of the other's requests. A follower that serves reads counts as a store of its own (R7).
-//! 2. A request that came back is sent again only if no later one is under way, has taken effect, or may have taken
-//!    effect. Otherwise it is refused. (It came back because it was not proposed (O1), or because it has a session
-//!    (O2).) So if a leader is lost with several writes under this node's sessions, each becomes a **question**: the
-//!    shard says whether the write ran, and makes sure that it never will if it did not. Questions go first, and the
-//!    last one first, so that the writes which ran are the earliest. When all are answered, the others are sent anew.
-//! 3. A new request waits behind those that already wait.
-//! 4. A write waits for the reads before it. A read takes effect when it is answered, which may be after the next
-//!    write. A read need not wait: the leader takes it `in_order`, behind the earlier requests.
-//! 5. A read is not answered while an earlier request waits that came back. It is made again behind that one, which
-//!    rule 2 would otherwise have to refuse.
-//! 6. A read whose answer is too long for its client comes back, and is **deferred**: it keeps its place, but waits until
-//!    the driver resumes it (`deferring`).
+//! 1. All requests in flight are at the same store. A request for another store waits until they have completed,
+//!    because neither store would know of the other's requests. A follower that serves reads counts as a separate store
+//!    (R7).
+//! 2. A request that came back is resent only when no later one is in flight. It is refused if a later one has, or may
+//!    have, taken effect.
+//! 3. A new request queues behind those that are already waiting.
+//! 4. A write waits for earlier reads, because a read takes effect when it is answered, which could be after the write.
+//!    A read does not wait: it is sent with `in_order`, and the leader serves it after the earlier requests.
+//! 5. A read is not answered while an earlier request is waiting for a retry, since rule 2 would then have to refuse
+//!    that request. The read is repeated after it instead.
+//! 6. A read whose answer is too large for its client comes back and is **deferred**: it keeps its position, but waits
+//!    until the driver resumes it (see `deferring`).
+//!
+//! If a leader is lost with several writes in flight, rule 2 alone would allow only the last to be retried. So each
+//! write under one of this node's sessions is turned into a **question**: the shard says whether the write was applied,
+//! and if not, guarantees that it never will be. Questions are sent first, in reverse order, so that the applied writes
+//! form a prefix. When all are answered, the remaining writes are sent again.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};
@@ -31,8 +35,10 @@ use crate::model;
 use crate::pending::routed::{OrderingQueueKey, Room, Routed, Ticket};
 
 impl Routed {
-    /// Turns a write that may have run into the question whether it did. Returns false if that is not possible. It
-    /// must not be done under a client's own session: if the client sent the write again, it would be refused for ever.
+    /// Turns a write that may have been applied into the question whether it was. Returns false if that is not
+    /// possible.
+    ///
+    /// Never done under a client's own session: if the client retried the write, it would be refused forever.
     pub(crate) fn settle(&mut self) -> bool {
         let ForwardBody::Write(op) = &self.request.body else {
             return false;
@@ -49,7 +55,7 @@ impl Routed {
         true
     }
 
-    /// Sorts the requests that wait (rule 2).
+    /// The sort key of waiting requests: questions first and in reverse, then the others in arrival order.
     fn turn(&self) -> i128 {
         let order = i128::from(self.order);
         if self.in_question.is_some() { -order } else { order }
@@ -59,7 +65,7 @@ impl Routed {
 /// Whether a request may be sent now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
-    /// Yes. `in_order`: earlier ones are under way.
+    /// Yes. `in_order` is set if earlier requests are in flight.
     Go { in_order: bool },
     /// Not yet.
     Wait,
@@ -67,24 +73,26 @@ pub(crate) enum Verdict {
     Overtaken,
 }
 
-/// Invariants: `waiting` is sorted by [`Routed::turn`]; nothing above `newest` is under way, except questions.
+/// The requests of one connection for one target.
+///
+/// Invariants: `waiting` is sorted by [`Routed::sort_key`], and no request with an order above `newest` is in flight,
+/// except questions.
 #[derive(Debug)]
 pub(crate) struct OrderingQueue {
     waiting: VecDeque<Routed>,
     reads: u32,
     writes: u32,
-    /// Those of the writes that are questions.
+    /// How many of the writes in flight are questions, which only ask whether an earlier attempt was applied.
     questions: u32,
-    /// The store that has the requests under way (rule 1).
+    /// The store to which the requests in flight were sent (rule 1).
     at: StoreId,
-    /// The highest order among them.
+    /// The highest order (sequence number) among the requests in flight.
     newest: u64,
     /// The highest order of a request that has taken effect, or may take effect.
     decided: u64,
     /// The leader, according to the store that returned the waiting requests.
     hint: Option<StoreId>,
-    /// Whether the waiting requests wait for a tick, or for a new leader, because another attempt would end like the
-    /// last one.
+    /// Set when an immediate retry would fail like the last attempt. The queue then waits for a tick or a new leader.
     held: bool,
     /// The order of the earliest read that has been deferred since [`OrderingQueues::renew`].
     deferred_from: Option<u64>,
@@ -127,14 +135,14 @@ impl OrderingQueue {
     }
 }
 
-/// All ordering queues with requests that are under way or wait.
+/// All ordering queues that have requests in flight or waiting.
 #[derive(Debug, Default)]
 pub(crate) struct OrderingQueues {
-    /// Never iterated, so its order shows nowhere.
+    /// Never iterated, so the hash order cannot break determinism.
     ordering_queues: FxHashMap<OrderingQueueKey, OrderingQueue>,
     /// The ordering queues with waiting requests.
     with_waiting: BTreeSet<OrderingQueueKey>,
-    /// Ordering queues of which a request has ended or come back, so that others may be sent.
+    /// Queues in which a request has completed or come back, so that waiting ones may be sendable.
     ready: Vec<OrderingQueueKey>,
 }
 
@@ -154,7 +162,7 @@ impl OrderingQueues {
         }
     }
 
-    /// Records that a new write is sent to `to`, if it may be. Returns whether it is.
+    /// If a new write may be sent to `to` now, records it as in flight and returns true.
     #[inline]
     pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId) -> bool {
         let ordering_queue = self
@@ -192,7 +200,7 @@ impl OrderingQueues {
         self.ordering_queues.get(&key)?.waiting.front()
     }
 
-    /// Whether this is a read under way that must be made again (rule 5).
+    /// Whether this read must be repeated because an earlier request is waiting for a retry (rule 5).
     pub(crate) fn is_premature(&self, ticket: &Ticket) -> bool {
         !ticket.write
             && !self.with_waiting.is_empty()
@@ -257,7 +265,7 @@ impl OrderingQueues {
         }
     }
 
-    /// Records that a request under way has ended. `effect`: it has taken effect, or may take effect.
+    /// Records that a request is no longer in flight. `effect` is whether it has, or may have, taken effect.
     pub(crate) fn ended(&mut self, ticket: &Ticket, effect: bool) {
         let Entry::Occupied(mut found) = self.ordering_queues.entry(ticket.ordering_queue) else {
             debug_assert!(false, "request {} ends without an ordering queue", ticket.id.0);
@@ -280,7 +288,7 @@ impl OrderingQueues {
         }
     }
 
-    /// Records that a waiting request has ended and may take effect.
+    /// Records that a waiting request was given up although it may have taken effect.
     pub(crate) fn decided(&mut self, ticket: &Ticket) {
         if let Some(ordering_queue) = self.ordering_queues.get_mut(&ticket.ordering_queue) {
             ordering_queue.decided = ordering_queue.decided.max(ticket.order);
@@ -298,7 +306,7 @@ impl OrderingQueues {
         self.with_waiting.insert(key);
     }
 
-    /// Takes back a request that was under way, to try it again. `hint` is the leader, if the answer named it.
+    /// Requeues a request for a retry. `hint` is the leader, if the answer named one.
     pub(crate) fn returned(&mut self, routed: Routed, hint: Option<StoreId>) {
         let has_company = self
             .ordering_queues
@@ -313,15 +321,14 @@ impl OrderingQueues {
         self.take_back(routed, hint, has_company);
     }
 
-    /// Takes back a request that was under way and has had no effect. Nothing speaks against another attempt, so unlike
-    /// [`OrderingQueues::returned`] this does not make the ordering queue wait for a tick.
+    /// Requeues a request that had no effect. Unlike [`OrderingQueues::returned`], this allows an immediate retry.
     pub(crate) fn wait_again(&mut self, routed: Routed) {
         let ticket = routed.ticket();
         self.wait(routed);
         self.ended(&ticket, false);
     }
 
-    /// Takes back a read that was under way, until it is resumed (rule 6).
+    /// Requeues a read until the driver resumes it (rule 6).
     pub(crate) fn defer(&mut self, mut routed: Routed) {
         let ticket = routed.ticket();
         routed.room = Room::Deferred;
@@ -332,7 +339,7 @@ impl OrderingQueues {
         }
     }
 
-    /// Lets a deferred read go on, unless it has ended.
+    /// Resumes a deferred read, if it is still waiting.
     pub(crate) fn resume(&mut self, read: Deferred, bytes_max: u32) {
         let Deferred {
             id, stream, target, ..
@@ -349,8 +356,8 @@ impl OrderingQueues {
         }
     }
 
-    /// Gives all their time anew to the requests that have waited for their own client: deferred reads, and those behind
-    /// them. Returns whether a read is still deferred.
+    /// Restarts the timeouts of deferred reads and of the requests after them, which are only waiting for their own
+    /// client. Returns whether a read is still deferred.
     pub(crate) fn renew(&mut self, key: OrderingQueueKey, now_us: u64) -> bool {
         let Some(ordering_queue) = self.ordering_queues.get_mut(&key) else {
             return false;
@@ -372,7 +379,7 @@ impl OrderingQueues {
         ordering_queue.deferred_from.is_some()
     }
 
-    /// Takes back a write that may have run and would be refused now, to ask whether it did.
+    /// Requeues a write as a question, because an earlier attempt may have been applied and a retry would be refused.
     pub(crate) fn returned_as_question(&mut self, routed: Routed) {
         self.take_back(routed, None, true);
     }
@@ -382,7 +389,8 @@ impl OrderingQueues {
         if asks {
             routed.settle();
         }
-        // If it may have taken effect, earlier requests must not run after it. A question holds them back until it knows.
+        // If the request may have taken effect, earlier ones must not run after it. A question only delays them until
+        // its answer is known.
         let effect = routed.unsure.is_some() && routed.in_question.is_none();
         self.wait(routed);
         self.ended(&ticket, effect);
@@ -392,7 +400,8 @@ impl OrderingQueues {
         }
     }
 
-    /// A question was answered: the write has not run, and never will under its session. It waits again like a new one.
+    /// Handles the answer to a question that the write was not applied, and never will be under its session. The write
+    /// is requeued like a new one.
     pub(crate) fn never_ran(&mut self, mut routed: Routed) {
         let ticket = routed.ticket();
         routed.request.body = *routed.in_question.take().expect("it is a question");
@@ -401,7 +410,7 @@ impl OrderingQueues {
         self.ended(&ticket, false);
     }
 
-    /// Cleans up after the waiting requests of an ordering queue were examined.
+    /// Cleans up after an attempt to send a queue's waiting requests, and drops the queue if it is empty.
     pub(crate) fn examined(&mut self, key: OrderingQueueKey) {
         let Some(ordering_queue) = self.ordering_queues.get_mut(&key) else {
             return;
@@ -418,7 +427,7 @@ impl OrderingQueues {
         }
     }
 
-    /// Allows another attempt, because something has changed.
+    /// Allows another attempt, after a tick or a change of leader.
     pub(crate) fn release(&mut self, key: OrderingQueueKey) {
         if let Some(ordering_queue) = self.ordering_queues.get_mut(&key) {
             ordering_queue.held = false;

@@ -1,5 +1,5 @@
-//! The sessions under which a gateway forwards for clients that have none (S6), so that a forward may be repeated
-//! (O2): a few for each shard, opened anew from time to time.
+//! The sessions that a node opens on behalf of clients that have none (S6). They deduplicate forwarded writes, which
+//! makes them safe to retry (O2). Each shard has a pool of sessions, which are replaced periodically.
 
 use std::collections::BTreeSet;
 use std::hash::Hasher;
@@ -9,17 +9,17 @@ use quorate_request::{Identity, Sessions, session_id};
 use quorate_storage::ShardId;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-/// Sessions of a shard that are used side by side.
+/// The most sessions that are in use for one shard at a time.
 const IN_TURN_MAX: usize = 256;
 
 /// A gateway's sessions.
 #[derive(Debug)]
 pub(crate) struct OwnSessions {
-    /// No two processes have the same.
+    /// The seed of session ids, unique to this process.
     seed: [u64; 3],
     opened: u64,
     sessions: Sessions<ShardId>,
-    /// Shards that called a session one from the future: this store's clock is ahead of theirs.
+    /// Shards that refused a session as coming from the future, because this store's clock is ahead of theirs.
     behind: BTreeSet<ShardId>,
 }
 
@@ -33,8 +33,8 @@ impl OwnSessions {
         }
     }
 
-    /// An identity for a write on a shard whose own time is at least `shard_ms`. A session is opened anew when it
-    /// is `reopen_ms` old.
+    /// Assigns a session and sequence number to a write, for a shard whose own time is at least `shard_ms`. A session
+    /// is replaced when it is `reopen_ms` old.
     pub(crate) fn assign(&mut self, shard: ShardId, wall_ms: u64, shard_ms: u64, reopen_ms: u64) -> Session {
         let now_ms = if self.behind.contains(&shard) {
             shard_ms
@@ -70,18 +70,18 @@ impl OwnSessions {
         session_id(now_ms, hasher.finish128().as_u128())
     }
 
-    /// The lowest number under way in a session, for an attempt at a write of it.
+    /// The lowest sequence number of the session that is still in flight. The shard may drop the answers below it.
     pub(crate) fn lowest(&self, session: &Session) -> u64 {
         self.sessions.lowest(identity(session))
     }
 
-    /// Nobody waits for this write any more.
+    /// Records that a write has completed, so that its answer is no longer needed.
     pub(crate) fn ended(&mut self, session: &Session) {
         self.sessions.end(identity(session));
     }
 
-    /// The shard refused a write that certainly never ran: it has forgotten the session, or takes it for one from
-    /// the future.
+    /// Retires a session that the shard has forgotten, or refused as coming from the future. The write certainly did
+    /// not run.
     pub(crate) fn refused(&mut self, shard: ShardId, session: &Session, from_future: bool) {
         if from_future {
             self.behind.insert(shard);

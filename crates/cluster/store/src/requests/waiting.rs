@@ -1,5 +1,5 @@
-//! Moves requests on that wait: when a leader becomes known, when their deadline passes, and when there has been no
-//! leader for too long.
+//! Resumes waiting requests when a leader becomes known, and fails them when their deadline passes or their shard has
+//! had no leader for too long.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,11 @@ use crate::shards::router::Place;
 use crate::time::Times;
 
 impl Requests {
-    /// A leader of the shard is known: sends the requests that waited for it, and the reads that are still with another
-    /// store.
+    /// Called when a leader of the shard becomes known. Sends the requests that waited for it, and resends reads that
+    /// are in flight to the former leader.
     ///
-    /// Writes stay with the former leader for a while. It usually learns their outcome in a moment, and reports it.
-    /// Without that, the new leader would have to be asked about each of them (see `ordering_queues`).
+    /// Writes stay with the former leader for a while, because it usually learns and reports their outcome soon.
+    /// Otherwise the new leader would have to be asked about each of them (see `ordering_queues`).
     pub(crate) fn retry_parked(&mut self, host: &mut Host, shards: &Shards, shard: ShardId) {
         let leader = shards.leader_of(shard);
         for forward in self
@@ -28,7 +28,7 @@ impl Requests {
             .values_mut()
             .filter(|forward| forward.shard == shard)
         {
-            // Another worker answers by itself.
+            // A request at another worker of this store is always answered.
             forward.deposed = if Some(forward.to) == leader || forward.to == host.id() {
                 None
             } else {
@@ -155,8 +155,8 @@ impl Requests {
             })
     }
 
-    /// The outage that the requests of an ordering queue wait for, if there is one. If the shard is not here, a store that holds
-    /// it was asked for its leader at the last tick, or cannot be reached.
+    /// The outage that an ordering queue is waiting on, if any. For a shard without a local replica, an idle queue
+    /// implies one: at the last tick, a member either could not name a leader or was unreachable.
     fn outage_of_ordering_queue(
         &self,
         host: &Host,

@@ -1,4 +1,6 @@
-//! The replicas that are awake. What runs at each tick or turn looks only at those.
+//! The list of replicas that are awake, that is, not hibernating. Per-tick and per-turn work visits only these, so idle
+//! shards cost almost nothing. Work that must eventually reach hibernating replicas too visits a few at a time
+//! (`patrol`).
 
 use std::collections::BTreeSet;
 
@@ -8,13 +10,13 @@ use quorate_storage::engine::BatchSeq;
 use crate::replica::Replica;
 use crate::shards::Shards;
 
-/// Replicas that one tick wakes, so that the loss of a store does not hold up the worker (Z2).
+/// The most replicas that one tick wakes, so that the loss of a store does not stall the worker (Z2).
 pub(crate) const WAKES_PER_TICK: usize = 512;
-/// Places that one step of a patrol looks at.
+/// The number of replicas that one step of `patrol` examines.
 const PATROL_PLACES: usize = 16;
 
 impl Shards {
-    /// Their places, ascending.
+    /// The indexes of the awake replicas, ascending.
     #[inline]
     pub(crate) fn awake_places(&self) -> &[usize] {
         &self.awake
@@ -31,12 +33,12 @@ impl Shards {
             .filter_map(move |at| rest.nth(at - std::mem::replace(&mut next, at + 1)))
     }
 
-    /// The steps in which a patrol gets to every replica.
+    /// The number of steps in which `patrol` visits every replica.
     pub(crate) fn patrol_steps(&self) -> u64 {
         self.len().div_ceil(PATROL_PLACES).max(1) as u64
     }
 
-    /// A few of those that sleep, others at each step: for work that is in no hurry.
+    /// A few hibernating replicas, different ones at each step, for work that is not urgent.
     pub(crate) fn patrol(&self, step: u64) -> impl Iterator<Item = &Replica> {
         let first = (step % self.patrol_steps()) as usize * PATROL_PLACES;
         let visited = self.replicas[first..].iter().take(PATROL_PLACES);
@@ -64,14 +66,14 @@ impl Shards {
         self.sleepers_bytes + self.awake().map(Replica::bytes_since_durable).sum::<u64>()
     }
 
-    /// The engine was asked to become durable up to `batch`, its newest.
+    /// Records that the engine was asked to make everything up to `batch`, its newest, durable.
     pub(crate) fn durability_requested(&mut self, batch: BatchSeq) {
         self.sleepers_bytes = 0;
         self.iter_mut()
             .for_each(|replica| replica.durability_requested(batch));
     }
 
-    /// The controller may lack news of a shard that is not among those awake.
+    /// Remembers to include a hibernating or removed shard in the next report to the controller.
     pub(crate) fn note_unreported(&mut self, shard: ShardId) {
         self.unreported.insert(shard);
     }

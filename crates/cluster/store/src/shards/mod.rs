@@ -1,11 +1,11 @@
-//! The replicas of this worker, and which shard has a slot.
+//! The replicas of this worker, and its view of where all other shards are.
 //!
-//! | file | duty |
+//! | file | purpose |
 //! | --- | --- |
-//! | `awake` | lists the replicas that do not sleep |
-//! | `router` | finds the shard of an address |
-//! | `shard_map` | reports shards to the stores that do not hold them |
-//! | `no_leader` | finds out whether a shard has a leader that can be reached |
+//! | `router` | maps an address to its shard |
+//! | `shard_map` | tells stores about the shards that they do not hold |
+//! | `awake` | lists the replicas that are not hibernating |
+//! | `no_leader` | detects shards without a reachable leader |
 
 pub(crate) mod awake;
 mod no_leader;
@@ -27,14 +27,17 @@ use crate::replica::Replica;
 use crate::shards::router::{Place, Router};
 use crate::workers::neighbors::{Change, Neighbor};
 
-/// The index of a replica (its place) is valid until one is removed ([`Shards::remove`]), which happens only between
-/// turns.
+/// This worker's replicas and routing table.
+///
+/// A replica is addressed by its index, called `at` throughout the store. Indexes stay valid until a replica is removed
+/// ([`Shards::remove`]), which happens only between turns of the event loop.
 #[derive(Default)]
 pub(crate) struct Shards {
     replicas: Vec<Replica>,
-    /// The places of those that do not sleep, ascending.
+    /// The indexes of the replicas that are not hibernating, ascending.
     awake: Vec<usize>,
-    /// Bytes that replicas have applied before they fell asleep, and that the engine was not asked to make durable.
+    /// Bytes that replicas applied before they began to hibernate, and that the engine has not been asked to make
+    /// durable.
     sleepers_bytes: u64,
     unreported: BTreeSet<ShardId>,
     router: Router,
@@ -73,12 +76,12 @@ impl Shards {
         self.replicas.iter_mut()
     }
 
-    /// The place of a shard's replica, if this store has one.
+    /// The index of a shard's replica, if this worker has one.
     pub(crate) fn find(&self, shard: ShardId) -> Option<usize> {
         self.router.replica_of(shard)
     }
 
-    /// A shard's replica, if this store has one.
+    /// A shard's replica, if this worker has one.
     pub(crate) fn get(&self, shard: ShardId) -> Option<&Replica> {
         self.find(shard).map(|at| &self.replicas[at])
     }
@@ -114,7 +117,7 @@ impl Shards {
         }
     }
 
-    /// Takes what another worker tells of its replicas. Returns the shards that have another leader, or another epoch.
+    /// Records changes to another worker's replicas. Returns the shards whose leader or epoch has changed.
     pub(crate) fn take_changes(&mut self, changes: &[Change]) -> Vec<ShardId> {
         let route = |of: Option<&Neighbor>| of.map(|of| (of.leader, of.descriptor.epoch));
         let mut rerouted = Vec::new();
@@ -165,7 +168,7 @@ impl Shards {
         removed
     }
 
-    /// Brings the routing table up to date after replicas were added or got other slots.
+    /// Rebuilds the routing table after replicas were added or their spans changed.
     pub(crate) fn refresh(&mut self) {
         self.router.rebuild(&self.replicas);
     }
@@ -182,7 +185,7 @@ impl Shards {
         }
     }
 
-    /// Where a request is served whose key space has left the shard of its slot. No redirection could name that place.
+    /// Where a request is served if its database has a dedicated shard. A `MOVED` reply cannot name such a shard.
     pub(crate) fn place_apart(&self, body: &ForwardBody) -> Option<Place> {
         if !self.router.has_dedicated_databases() {
             return None;
@@ -200,7 +203,7 @@ impl Shards {
         self.router.runs_in(space.into())
     }
 
-    /// The key spaces of one shard whose place is known, in order.
+    /// The unsplittable key spaces whose dedicated shard is known, in order.
     pub(crate) fn unsplittables(&self) -> impl Iterator<Item = (Unsplittable, Place)> + '_ {
         Unsplittable::all().filter_map(|whole| Some((whole, self.runs_in(whole).next()?.1)))
     }
@@ -215,7 +218,7 @@ impl Shards {
         self.router.reported(shard)
     }
 
-    /// Takes another store's report about a shard, unless a newer one is known. Returns whether it says anything new.
+    /// Records another store's report about a shard, unless a newer one is known. Returns whether anything changed.
     pub(crate) fn take_report(&mut self, info: ShardInfo) -> bool {
         self.router.take_reports([info])
     }
@@ -238,7 +241,7 @@ impl Shards {
         })
     }
 
-    /// The place of the coordinator's replica, if this worker has it.
+    /// The index of the coordinator's replica, if this worker has it.
     pub(crate) fn coordinator(&self) -> Option<usize> {
         self.find(self.shard_at(Unsplittable::Coordinator.slot())?)
     }
@@ -268,8 +271,8 @@ impl Shards {
         self.router.store_for(shard, is_reachable)
     }
 
-    /// The outcome of a request that was routed by another version of the shard at `at`. It names the shards that its
-    /// sender should know: this one, and the one that has `address` now.
+    /// The refusal for a request that was routed with an outdated epoch of the shard at `at`. It describes this shard
+    /// and the one that now has `address`, so that the sender can update its routing table.
     pub(crate) fn stale_epoch(&self, at: usize, address: Option<Address>) -> Outcome {
         let replica = &self[at];
         let now = address.and_then(|address| match self.router.place_at(&address)? {

@@ -1,4 +1,5 @@
-//! Finds out whether a shard has a leader that can be reached, and why not.
+//! Detects that a shard has no reachable leader, and whether that is for lack of a majority. `outage.rs` decides how
+//! long requests wait in each case.
 
 use quorate_storage::{ShardId, StoreId};
 

@@ -1,4 +1,5 @@
-//! Finds the shard that has an address, and whether this store or others hold it.
+//! The routing table: maps an address (a slot or an ordered key) to its shard, and says whether this worker has a
+//! replica of it.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +13,13 @@ use crate::replica::Replica;
 /// Where a shard is served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Place {
-    /// A replica of this worker.
+    /// A replica of this worker, by its index in `Shards`.
     Here(usize),
     /// Another worker or other stores hold the shard.
     Elsewhere(ShardId),
 }
 
-/// The span of a shard, in one of its versions.
+/// A shard's span as of one epoch version.
 #[derive(Clone, Debug)]
 struct Claim {
     version: u64,
@@ -26,13 +27,13 @@ struct Claim {
     place: Place,
 }
 
-/// The shards of this store, and those that other stores have reported.
+/// A routing table built from this worker's replicas and the reports of other stores.
 ///
-/// Every split raises the version of both shards. So if two shards claim a slot, it belongs to the one with the higher
-/// version. A replica here may be behind the reports of other stores.
+/// Either source may be outdated. Every split raises the epoch version of both shards, so if two shards claim a slot,
+/// the one with the higher version has it.
 #[derive(Debug, Default)]
 pub(crate) struct Router {
-    /// The place of every slot, so that a request costs one look.
+    /// The place of every slot, so that routing a request is one lookup.
     by_slot: Vec<Option<Place>>,
     /// The slots at which the place changes, ascending.
     edges: Vec<u16>,
@@ -41,7 +42,7 @@ pub(crate) struct Router {
     has_dedicated_databases: bool,
     here: Vec<Claim>,
     by_shard: BTreeMap<ShardId, usize>,
-    /// Reports of other stores (`shard_map`) about shards that have no replica here, or one that is behind.
+    /// Reports from other stores (see `shard_map`) about shards that have no replica here, or a lagging one.
     reported: BTreeMap<ShardId, ShardInfo>,
 }
 
@@ -73,7 +74,7 @@ impl Router {
     }
 
     fn fill(&mut self) {
-        // An older report than the replica here has applied would claim slots that the shard has lost.
+        // A report that is older than the local replica's state would claim slots that the shard has since lost.
         let is_newer = |info: &&ShardInfo| match self.by_shard.get(&info.shard) {
             None => true,
             Some(at) => {
@@ -112,7 +113,7 @@ impl Router {
         self.edges.dedup_by_key(place);
     }
 
-    /// Gives a span of keys to a place, whoever had parts of it.
+    /// Assigns a span of keys to a place, overriding earlier assignments.
     fn assign(&mut self, span: &Span, place: Place) {
         if span.is_empty() {
             return;
@@ -194,7 +195,7 @@ impl Router {
         self.reported.get(&shard)
     }
 
-    /// Takes reports about shards, unless newer ones are known. Returns whether they say anything new.
+    /// Records reports about shards, unless newer ones are known. Returns whether anything changed.
     pub(crate) fn take_reports(&mut self, reports: impl IntoIterator<Item = ShardInfo>) -> bool {
         let age = |info: &ShardInfo| (info.epoch.version, info.epoch.conf_ver, info.term);
         let (mut is_news, mut is_moved) = (false, false);
@@ -263,8 +264,8 @@ mod tests {
         }
     }
 
-    /// An old report claimed slots that the replica here had lost to a split. Requests for them went to that replica
-    /// and back, for ever, within one turn.
+    /// Regression test: an old report claimed slots that the local replica had lost to a split. Requests for them
+    /// bounced between the router and that replica forever, within one turn.
     #[test]
     fn a_report_from_before_a_split_claims_no_slots() {
         let mut router = router();

@@ -1,10 +1,12 @@
-//! Spreads the map of the shards. Each leader reports its shard to the stores that do not hold it: at once when
-//! something changes, and now and then. A store that is asked answers with what it knows. A replica that hears no
-//! leader for some election timeouts asks.
+//! Spreads routing information between stores, without involving the controller.
 //!
-//! The same reports tell a replica that it was removed (M4). A removed replica never comes back (M3), so any store may
-//! report that. But the report must not be older than what the replica has applied: if a shard continued without a lost
-//! majority, that majority's reports are ignored.
+//! Each leader reports its shard to the stores that do not hold it, immediately after a change and also periodically. A
+//! replica that has not heard from a leader for a few election timeouts asks other stores, which answer with what they
+//! know.
+//!
+//! The same reports tell a replica that it was removed (M4). Replica ids are never reused (M3), so any store may report
+//! that. But a report that is older than the replica's own configuration is ignored: after a forced recovery, it may
+//! come from the lost majority.
 
 use quorate_proto::{Membership, PeerMessage, ShardInfo};
 use quorate_storage::{ShardId, StoreId};
@@ -17,7 +19,7 @@ use crate::time::Times;
 const TELL_TICKS: u64 = 20;
 /// Ticks between two questions of a replica that hears no leader.
 const ASK_TICKS: u64 = 10;
-/// Election timeouts without a leader after which it asks.
+/// Election timeouts without a leader after which a replica starts to ask.
 const SILENT_TIMEOUTS: u64 = 3;
 
 impl Shards {
@@ -51,7 +53,7 @@ impl Shards {
         }
     }
 
-    /// Repeats a leader's report if that has become due in the last so many ticks.
+    /// Repeats a leader's report if it has become due within the last `ticks` ticks.
     pub(crate) fn repeat_report(&self, host: &mut Host, at: usize, ticks: u64) {
         if (host.ticks() + at as u64) % TELL_TICKS < ticks {
             self.tell_non_members(host, at);
@@ -76,7 +78,7 @@ impl Shards {
         }
     }
 
-    /// Takes another store's report about a shard. Returns whether requests for the shard may be worth another attempt.
+    /// Handles another store's report about a shard. Returns whether waiting requests for the shard should be retried.
     pub(crate) fn take_shard_info(&mut self, host: &mut Host, from: StoreId, info: ShardInfo) -> bool {
         let shard = info.shard;
         let Some(at) = self.find(shard) else {
@@ -94,7 +96,7 @@ impl Shards {
         if info.epoch.conf_ver > own.conf_ver {
             replica.note_membership(info.epoch.conf_ver, info.membership.clone());
         }
-        // An older report may come from members that the shard has continued without.
+        // An older report may come from members that a forced recovery has left behind.
         let is_current = info.epoch.conf_ver >= own.conf_ver;
         if info.membership.has_removed(replica.descriptor().replica) && is_current {
             host.pending_actions.remove_replica(shard, info);

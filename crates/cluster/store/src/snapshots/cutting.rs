@@ -1,4 +1,4 @@
-//! Cuts a view of a shard into chunks.
+//! Reads a consistent view of a shard as a sequence of snapshot chunks.
 
 use bytes::Bytes;
 use quorate_model_common::{Exported, Spaces};
@@ -10,15 +10,15 @@ use crate::model;
 
 /// The content of a chunk.
 pub(super) struct Cut {
-    /// The key behind which it begins.
+    /// The chunk begins after this key; `None` for the first chunk.
     pub(super) after: Option<Bytes>,
     pub(super) pairs: Bytes,
     pub(super) crc: u32,
-    /// The same of the next one, if there is one.
+    /// The key after which the next chunk begins; `None` for the last chunk.
     pub(super) more: Option<Bytes>,
 }
 
-/// Chunks of about `bytes` each, until they have as much as `count` such ones.
+/// Reads up to `count` chunks of about `bytes` each, or fewer if large values make them oversized.
 pub(super) fn cut(
     view: &dyn View,
     (spaces, span): (Spaces, &Span),

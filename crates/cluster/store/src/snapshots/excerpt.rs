@@ -1,4 +1,5 @@
-//! The rows of a snapshot that its installation reads. The engine may have moved them to the disk by then (J5).
+//! An in-memory copy of the few rows that are needed to install a snapshot. By then the engine may have flushed the
+//! staged rows, and the reactor must not wait for the disk (J5).
 
 use std::collections::BTreeMap;
 
@@ -11,12 +12,13 @@ use quorate_storage::engine::{EngineError, Pair, Pairs, View};
 use crate::model::rsm::CONTROLLER;
 use crate::model::unsplittables;
 
-/// Two rows of a shard with data, and all of the controller's, which keeps its state in memory anyway.
+/// For a data shard, two rows: the session totals and the key spaces that have moved away. For the controller, all
+/// rows, since it keeps its state in memory anyway.
 #[derive(Default)]
 pub(crate) struct Excerpt(BTreeMap<Bytes, Bytes>);
 
 impl Excerpt {
-    /// Takes what it needs of a chunk that is staged in `space`.
+    /// Copies the needed rows from a chunk that is being staged in `space`.
     pub(super) fn add(&mut self, shard: ShardId, space: Space, pairs: &[Pair]) {
         let (totals, _) = sessions::totals_record(space, &SessionTotals::default());
         let given_away = unsplittables::row_of_given_away(space);

@@ -1,11 +1,11 @@
-//! Holds the log that a follower needs after a snapshot, although it exceeds the bounds of log GC.
+//! Keeps log compaction from removing the entries that a follower will need after a snapshot.
 //!
-//! A snapshot takes a while, and afterwards the follower needs the log behind it. If log GC removed that meanwhile, the
-//! follower would need another snapshot, and with enough writes it would never catch up. The log is not held for a
-//! follower that is away.
+//! A snapshot takes a while to send. If the entries after it were compacted meanwhile, the follower would need another
+//! snapshot, and under enough writes it would never catch up. So the log is *held*: it may exceed its usual bounds, up
+//! to a second limit. It is not held for a follower that has stopped responding.
 //!
-//! If writes fill the held log faster than the snapshot is sent, holding it is useless too. So snapshots ignore their
-//! rate limit once the log has used half of what it may have beyond the ordinary bounds.
+//! If writes reach that limit before the snapshot arrives, holding was useless. Snapshots therefore ignore their rate
+//! limit once the log has used half of the extra allowance.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::host::Host;
 use crate::io::StoreOptions;
 use crate::shards::Shards;
 
-/// Held logs may take this part of the bytes that all logs of the store may take, in addition to these, all together.
+/// All held logs together may exceed the store's log budget by that budget divided by this.
 const SHARE: u64 = 4;
 
 /// The bytes and entries that a shard's log may have while it is held, if it is the only one.
@@ -29,7 +29,7 @@ pub fn log_held_max(options: &StoreOptions) -> (u64, u64) {
     (bytes.saturating_add(share), entries.saturating_mul(2))
 }
 
-/// The bytes and entries that a shard's log may have, in a store with so many replicas.
+/// The usual bounds on a shard's log, as (bytes, entries), in a store with `replicas` replicas.
 pub(crate) fn log_bounds(options: &StoreOptions, replicas: usize) -> (u64, u64) {
     if !options.log_compaction {
         return (u64::MAX, u64::MAX);
@@ -43,7 +43,7 @@ pub(crate) fn log_bounds(options: &StoreOptions, replicas: usize) -> (u64, u64) 
 }
 
 impl Snapshots {
-    /// A follower of this leader has installed a snapshot. Its log is held until it has caught up.
+    /// Holds the log for a follower that has installed a snapshot, until it has caught up.
     pub(crate) fn hold_log(&mut self, shard: ShardId, peer: ReplicaId) {
         self.catching_up.insert((shard, peer));
     }
@@ -63,8 +63,8 @@ impl Snapshots {
         self.ignores_rate = logs.any(|at| self.holds_more_than(host, shards, at, &held, 2));
     }
 
-    /// The index up to which a shard's log may be cut if followers need the rest. `None` if none do, or if the log has
-    /// grown beyond what held logs may take.
+    /// The highest index up to which a held log may be compacted. `None` if the log is not held, or has outgrown the
+    /// limit for held logs.
     pub(crate) fn log_needed_from(&self, host: &Host, shards: &Shards, at: usize) -> Option<Index> {
         let held = self.held_from(shards);
         let shard = shards[at].descriptor().shard;
@@ -73,8 +73,8 @@ impl Snapshots {
         (!self.holds_more_than(host, shards, at, &held, 1)).then_some(needed)
     }
 
-    /// The shards whose logs are needed, each with the index behind which: for snapshots that this store sends, for
-    /// those that others send for a leader here, and for followers that are catching up after one.
+    /// The held logs, each with the index after which entries are needed. Covers snapshots that this store sends,
+    /// snapshots that followers send for a leader here, and followers that are catching up afterwards.
     fn held_from(&self, shards: &Shards) -> Vec<(ShardId, Index)> {
         let sent = self.sending.iter();
         let sent = sent.map(|(of, sending)| (of.0, sending.index()));
@@ -86,7 +86,7 @@ impl Snapshots {
         sent.chain(asked).chain(catching_up).collect()
     }
 
-    /// Whether the log exceeds the ordinary bounds by more than one `part`th of what it may while it is held.
+    /// Whether the log exceeds its usual bounds by more than `1 / part` of the extra allowance for held logs.
     fn holds_more_than(
         &self,
         host: &Host,

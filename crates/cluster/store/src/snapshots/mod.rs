@@ -1,12 +1,26 @@
-//! Snapshots: they bring a shard's state to a follower whose next entry is no longer in the log.
+//! Raft snapshots: transferring a shard's state to a follower whose next entry is no longer in the log.
 //!
-//! | file | duty |
+//! There are no snapshot files. The sender streams chunks from a consistent view of the state engine, and the receiver
+//! writes them into its own engine under an unused key prefix (a *space*). Installing the snapshot is then one small
+//! atomic batch that points the shard at that space. The Raft core sees only the snapshot's metadata, and only after
+//! all data has arrived.
+//!
+//! ```text
+//! leader             up-to-date follower        receiver
+//!    -- request -->  takes a view
+//!                       ------- chunks ------>  stages them in a new space
+//!                                               switches the shard to that space
+//!                                               once that is durable, resets its log
+//!    <------------- append response ----------  once that is synced
+//! ```
+//!
+//! | file | purpose |
 //! | --- | --- |
-//! | `source` | chooses the sender: a follower that is up to date, or the leader itself |
-//! | `send`, `cutting` | send a snapshot in chunks |
-//! | `receive`, `excerpt` | stage the chunks, and install the snapshot (P5) |
-//! | `state` | the snapshots under way |
-//! | `log_hold` | holds the log that the receiver needs afterwards |
+//! | `source` | chooses the sender: an up-to-date follower, or the leader itself |
+//! | `send`, `cutting` | sends the chunks, with flow control and retransmission |
+//! | `receive`, `excerpt` | stages the chunks, and installs the snapshot (P5) |
+//! | `log_hold` | retains the log entries that the receiver needs afterwards |
+//! | `state` | the transfers in progress |
 
 mod cutting;
 pub(crate) mod excerpt;
@@ -25,7 +39,7 @@ pub use log_hold::log_held_max;
 pub(crate) use state::Snapshots;
 
 impl Snapshots {
-    /// Repeats lost messages, and gives up snapshots without progress.
+    /// Retransmits lost messages, and abandons snapshots that make no progress.
     pub(crate) fn tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         self.sending_tick(host, shards)?;
         self.delegated_tick(host, shards)?;

@@ -1,8 +1,11 @@
-//! Receives snapshots: stages the chunks in a space of their own, and installs the whole by one batch (P5).
+//! Receives and installs snapshots (P5).
 //!
-//! Nothing refers to the staging space. After the last chunk, the core steps the snapshot message. If it accepts the
-//! snapshot, one batch switches the shard to the new space. When that is durable the log is reset, and only then is the
-//! snapshot acknowledged. If the connection breaks, the staged chunks stay, and the sender continues behind them.
+//! Chunks are staged in a new space (key prefix) that nothing refers to, so a partial snapshot is harmless. If the
+//! connection breaks, the staged chunks are kept and the sender resumes after them.
+//!
+//! After the last chunk, the snapshot message is stepped into the Raft core. If the core accepts it, one engine batch
+//! switches the shard to the new space. When that batch is durable the log is reset, and only then is the snapshot
+//! acknowledged to the leader.
 
 use bytes::Bytes;
 use quorate_model_common::{Space, sessions};
@@ -93,11 +96,13 @@ impl Snapshots {
         {
             return Ok(());
         }
-        // P4: after a crash, a replica with data and without records in the log would count as damaged.
+        // Wait for the replica's first log records. After a crash, a replica with data but no records would count as
+        // damaged (P4).
         let is_early = chunk.last && host.awaits_first_records(chunk.shard);
-        // A2: the core would refuse the snapshot, and all of it would be sent again.
+        // While entries are being applied the core would refuse the snapshot, and all of it would be sent again (A2).
         let is_early = is_early || chunk.last && !replica.backlog.is_empty();
-        // The engine's memory is bounded. A chunk that is dropped gets no acknowledgement, so it is sent again.
+        // Also apply backpressure while the engine is overloaded. A dropped chunk is not acknowledged, so it is sent
+        // again.
         if is_early || host.engine.is_behind() {
             host.counters.snapshot_chunks_put_off += 1;
             return Ok(());
@@ -105,14 +110,15 @@ impl Snapshots {
         let (shard, header) = (chunk.shard, &chunk.header);
         let is_old = header.meta.index <= replica.raft.commit() || header.term < replica.raft.term();
         let fits = range_fits(host, replica, &header.span);
-        // The core may have accepted a complete snapshot and not said so yet, so no other one replaces it.
+        // A complete snapshot is never replaced, because the core may already have accepted it without having said so
+        // yet.
         let is_taken = self
             .receiving
             .get(&shard)
             .is_some_and(|r| r.complete && !r.is_of(&chunk));
         if is_old || !fits || is_taken || replica.is_installing() {
             if is_old && chunk.seq == 0 {
-                // The core's response tells the leader how far this replica is.
+                // The core's response tells the leader this replica's actual position.
                 step_snapshot(host, shards, times, at, &chunk)?;
             }
             acknowledge(host, from, &chunk, None);
@@ -124,7 +130,7 @@ impl Snapshots {
         let was_complete = self.is_complete(shard);
         let mut next = self.stage(host, &chunk)?;
         if !was_complete && self.is_complete(shard) {
-            // K2: until it is installed, no other replica may get the slots.
+            // Reserve the span, so that no other replica of this store gets it before the installation (K2).
             if replica.is_initialized() || host.registry().lock().claim(shard, &header.span) {
                 step_snapshot(host, shards, times, at, &chunk)?;
             } else {
@@ -161,7 +167,7 @@ impl Snapshots {
         let Some(receiving) = receiving.filter(|r| r.is_of(chunk) && r.header == chunk.header) else {
             return Ok(None);
         };
-        // Any chunk shows that the sender is alive. It may have to wait before it continues.
+        // Any chunk shows that the sender is alive, including the empty ones that it sends while rate-limited.
         receiving.last_chunk_tick = host.ticks();
         if chunk.seq != receiving.next_seq || receiving.complete {
             return Ok(Some(receiving.next_seq));
@@ -226,8 +232,8 @@ impl Snapshots {
     }
 }
 
-/// Whether a replica may take a snapshot with this span. A replica that has state takes its own range, or what splits
-/// have left of it. One that has none takes any range that no other replica of the store has.
+/// Whether a replica may accept a snapshot with this span. An initialized replica accepts its own span, or what splits
+/// have left of it. An empty one accepts any span that overlaps no other replica of the store.
 fn range_fits(host: &Host, replica: &Replica, span: &Span) -> bool {
     let descriptor = replica.descriptor();
     if replica.is_initialized() {
@@ -261,7 +267,7 @@ fn pairs_in(space: Space, chunk: &SnapshotChunk) -> Option<Vec<Pair>> {
     staged.collect()
 }
 
-/// Steps the snapshot's message into the core. Its data is staged.
+/// Steps the snapshot message, which carries only metadata, into the Raft core.
 fn step_snapshot(
     host: &mut Host,
     shards: &mut Shards,
@@ -284,7 +290,7 @@ fn step_snapshot(
     };
     replica.raft.step(message).map_err(StoreError::raft(shard))?;
     if replica.raft.term() == chunk.header.term && replica.raft.leader() == Some(leader) {
-        // This counts as a message of the leader, but without a send time for its lease.
+        // This counts as hearing from the leader, but has no send time to echo for the leader's lease.
         replica.lease.hear(chunk.header.term, 0, times.mono_us);
     }
     replica.mark_dirty(host);

@@ -1,9 +1,8 @@
-//! Sends a snapshot, a consistent view of the shard, in checksummed chunks.
+//! Sends a snapshot in checksummed chunks, with a sliding window and a per-store rate limit.
 //!
-//! `source` chooses the sender, which takes the view when it begins. A few chunks are in flight at a time, no faster
-//! than the store's rate limit. After a lost chunk or a broken connection the sender continues where it was: since the
-//! view does not change, the chunks come out the same. It starts over if the receiver has restarted and lost what it
-//! had staged, or if another replica leads.
+//! The sender, chosen in `source`, takes a consistent view of the engine when it begins. After a lost chunk or a broken
+//! connection it resumes from the last acknowledgement: the view does not change, so the same chunks are produced
+//! again. It starts over if the receiver has restarted and lost the staged chunks, or if the leader changes.
 
 use bytes::Bytes;
 use quorate_member::Chunks;
@@ -23,21 +22,22 @@ use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Search;
 use crate::shards::Shards;
 
-/// Chunks sent and not yet acknowledged.
+/// The most chunks that may be unacknowledged.
 const WINDOW: usize = 16;
-/// Chunks that are sent at once. Sending them takes the thread that drives Raft, so the rest follows with each
-/// acknowledgement and each tick.
+/// The most chunks sent in one go. Sending occupies the thread that drives Raft, so the rest follow with later
+/// acknowledgements and ticks.
 const BURST: usize = 2;
 /// Ticks without an acknowledgement after which the chunks in flight are sent again.
 const RESEND_TICKS: u64 = 20;
-/// A chunk with a large value takes longer. It gets one tick more for so many bytes.
+/// Timeouts are extended by one tick for each this many bytes of a chunk, since a large value takes longer to transfer.
 const SLOW_LINK_BYTES_PER_TICK: u64 = 16 << 10;
-/// Ticks without a chunk after which the receiver is told that more will come.
+/// Ticks without a chunk after which the receiver gets a keepalive.
 const ALIVE_TICKS: u64 = 40;
-/// The number of the empty chunk that says so. No receiver waits for a chunk with this number.
+/// The sequence number of a keepalive, which is an empty chunk. No receiver ever expects this number.
 const ALIVE: u32 = u32::MAX;
 
-/// The chunk behind a key; `None` while a job reads it, with some that follow.
+/// Returns the chunk that begins after the key `after`, or `None` while a background job is reading it and some that
+/// follow.
 fn next_cut(
     host: &mut Host,
     sending: &mut Sending,
@@ -47,7 +47,7 @@ fn next_cut(
     sending
         .ahead
         .extend(sending.cutting.take()?.into_iter().flatten());
-    // Otherwise earlier chunks are to be sent again.
+    // The read-ahead is useless if earlier chunks are being retransmitted.
     if sending.ahead.front().is_some_and(|cut| cut.after == after) {
         return Ok(sending.ahead.pop_front());
     }
@@ -220,7 +220,7 @@ impl Snapshots {
         }
     }
 
-    /// Sends chunks again that may have been lost with the last connection to a store.
+    /// Retransmits the chunks that may have been lost with the previous connection to a store.
     pub(crate) fn resume(&mut self, host: &mut Host, store: StoreId) -> Result<(), StoreError> {
         self.send_again(host, |sending, _| sending.to == store)
     }
@@ -244,8 +244,8 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Tells receivers that more will come. After a large chunk, the rate limit may delay the next one for longer than
-    /// a receiver waits.
+    /// Sends keepalives. After a large chunk, the rate limit may delay the next one for longer than a receiver would
+    /// wait.
     fn keep_receivers_waiting(&mut self, host: &mut Host) {
         for ((shard, peer), sending) in &mut self.sending {
             let is_new = sending.chunks.next().is_some_and(|(seq, _)| seq == 0);
@@ -268,7 +268,7 @@ impl Snapshots {
         }
     }
 
-    /// Renews the allowance, ends snapshots that are done or stalled, and sends lost chunks again.
+    /// Refills the rate limiter, ends snapshots that are complete or stalled, and retransmits lost chunks.
     pub(super) fn sending_tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         let senders = 1 + host
             .team

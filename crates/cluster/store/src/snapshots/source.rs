@@ -1,12 +1,12 @@
-//! Chooses the sender of a snapshot: a follower that is up to date, if there is one, and otherwise the leader.
+//! Chooses the sender of a snapshot: an up-to-date follower if there is one, and otherwise the leader.
 //!
-//! To read and send a shard costs disk, network, and time of the thread that drives Raft, and a leader is busiest. So
-//! it has a follower send the snapshot in its name: the receiver answers the leader as if the leader had sent it. This
-//! is safe. What the follower has applied is committed. And the snapshot has at least what the leader had applied when
-//! it asked, so the leader's log continues behind it.
+//! Sending a shard costs disk reads, bandwidth and time on the thread that drives Raft, and the leader is the busiest
+//! replica. So it delegates the snapshot to a follower, and the receiver answers the leader as if the leader had sent
+//! it. This is safe because everything that the follower has applied is committed. The snapshot also covers at least
+//! what the leader had applied when it asked, so the leader's log continues where the snapshot ends.
 //!
-//! The follower reports its progress. If it refuses, is silent or goes away, the leader sends the snapshot itself, from
-//! the start.
+//! The follower reports its progress. If it refuses, falls silent or disconnects, the leader sends the snapshot itself,
+//! from the start.
 
 use std::cmp::Reverse;
 
@@ -34,7 +34,7 @@ enum Readiness {
 }
 
 impl Snapshots {
-    /// Has a snapshot sent to `peer`, which the core of a leader has asked for.
+    /// Starts or delegates a snapshot for `peer`, as requested by the leader's Raft core.
     pub(crate) fn send(
         &mut self,
         host: &mut Host,
@@ -83,8 +83,8 @@ impl Snapshots {
         Ok(())
     }
 
-    /// The follower that is to send a snapshot: it is up to date, its store is healthy, and it has the fewest others to
-    /// send.
+    /// Chooses the follower to delegate to: one that is up to date and on a healthy store, preferring the store with
+    /// the fewest delegated snapshots.
     fn sender_among_followers(
         &self,
         host: &Host,
@@ -112,7 +112,7 @@ impl Snapshots {
         able.min().map(|(_, _, id, store)| (id, store))
     }
 
-    /// Takes a follower's report on a snapshot that it was to send.
+    /// Handles a follower's progress report on a delegated snapshot.
     pub(crate) fn report(
         &mut self,
         host: &mut Host,
@@ -164,7 +164,7 @@ impl Snapshots {
         }
     }
 
-    /// Ends delegated snapshots that were installed, and sends those from here that a follower has given up.
+    /// Ends delegated snapshots that were installed, and takes over those whose sender has fallen silent.
     pub(super) fn delegated_tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         let (mut arrived, mut lost, mut over) = (Vec::new(), Vec::new(), Vec::new());
         for (key, asked) in &self.delegated {

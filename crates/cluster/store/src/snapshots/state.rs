@@ -1,4 +1,4 @@
-//! The snapshots under way.
+//! The state of the snapshot transfers in progress, for each role: sender, receiver, delegating leader and delegate.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,7 +26,7 @@ pub(crate) struct Snapshots {
     /// Requests of leaders elsewhere that wait until this store has applied enough.
     pub(super) waiting: BTreeMap<Receiver, Waiting>,
     pub(super) last_id: u64,
-    /// Bytes that may be sent before the next tick. Negative after a chunk that was larger.
+    /// The rate limiter's tokens: bytes that may be sent before the next tick. Negative after an oversized chunk.
     pub(super) allowance: i64,
     /// Followers that have installed a snapshot and not caught up with the leader here.
     pub(super) catching_up: BTreeSet<Receiver>,
@@ -35,7 +35,7 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// `first_id` must differ from that of earlier processes, because a receiver may have staged chunks of theirs.
+    /// `first_id` must be far from the ids of earlier processes, whose chunks a receiver may still have staged.
     pub(crate) fn new(first_id: u64) -> Self {
         Self {
             sending: BTreeMap::new(),
@@ -87,14 +87,14 @@ pub(super) struct Sending {
     pub(super) view: Snapshot,
     pub(super) spaces: Spaces,
     pub(super) header: SnapshotHeader,
-    /// The chunks. Each begins behind a key, relative to the space.
+    /// The send window. A chunk is identified by the key after which it begins, without the space prefix.
     pub(super) chunks: Chunks<Option<Bytes>>,
-    /// Those that were read and not yet sent, and the job that reads further ones.
+    /// Chunks that were read ahead and not yet sent. `cutting` is the job that reads further ones.
     pub(super) ahead: VecDeque<Cut>,
     pub(super) cutting: Search<Vec<Cut>>,
-    /// The tick when the receiver last heard of the sender.
+    /// The tick in which the last chunk or keepalive was sent.
     pub(super) heard_at: u64,
-    /// Ticks that the longest chunk in flight may take on its way.
+    /// Extra ticks allowed for the largest chunk in flight to arrive.
     pub(super) travel_ticks: u64,
 }
 

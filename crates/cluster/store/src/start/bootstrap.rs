@@ -1,8 +1,8 @@
-//! Writes the first state of a cluster whose stores are listed. Every store writes its part of the same shards, so
-//! their logs agree from the first entry on.
+//! Writes the initial state of a new cluster from its list of stores. Every store independently computes the same
+//! shards and writes its own replicas, so their logs agree from the first entry on.
 //!
-//! All shards start as if a snapshot at [`FIRST`] had been installed. So a replica that is added later always gets a
-//! snapshot, and never only the entries behind the first state.
+//! All shards start as if a snapshot at [`FIRST`] had been installed. A replica that is added later therefore always
+//! gets a snapshot, and never just the log, which does not contain the initial state.
 
 use quorate_model_common::{Space, Txn};
 use quorate_proto::{Answer, ControlCommand, Epoch, FirstState, UnsplittableSet};
@@ -30,7 +30,7 @@ pub fn first_span(shard: ShardId, shards: u16) -> Span {
     }
 }
 
-/// What a cluster begins with.
+/// The parameters of a new cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bootstrap {
     /// The cluster.
@@ -119,8 +119,8 @@ impl Bootstrap {
         self.restore(engine, store, machine, &[])
     }
 
-    /// [`Bootstrap::write`] for a store that has lost its engine and still has these logs. Replicas that cannot be restored
-    /// from them are quarantined (P3). The caller makes the engine durable, and leaves the logs as they are.
+    /// Like [`Bootstrap::write`], for a store that has lost its engine but still has `logs`. Replicas that cannot be
+    /// restored from the logs are quarantined (P3). The caller makes the engine durable, and leaves the logs unchanged.
     pub fn restore(
         &self,
         engine: &mut dyn Engine,

@@ -5,15 +5,15 @@ pub(crate) const CONTROLLER_REPLICAS: usize = 3;
 
 /// The stores of each shard, as positions in the cluster's list. The controller's shard comes first.
 ///
-/// Every shard but the controller's is held by `replicas` stores, or by all if there are fewer. Without the
-/// controller's shard, no store holds two shards more than another, and leaderships are spread almost as evenly. The
-/// order of a shard's stores makes `Store` prefer the intended one as leader.
+/// Every data shard is held by `replicas` stores, or by all if there are fewer. The numbers of data shards per store
+/// differ by at most one, and leaders are spread almost as evenly. Each shard's stores are ordered so that the intended
+/// leader is the preferred one in `membership/leaders.rs`.
 pub(crate) fn first_placement(stores: usize, shards: u16, replicas: usize) -> Vec<Vec<usize>> {
     let replicas = replicas.clamp(1, stores);
     let (mut held, mut led) = (vec![0u32; stores], vec![0u32; stores]);
     let mut placed = vec![(0..stores.min(CONTROLLER_REPLICAS)).collect()];
     for shard in 1..=usize::from(shards) {
-        // The stores that hold least come first. Among equals, each shard begins with another store.
+        // Prefer the stores with the fewest replicas. Ties are broken in a different rotation for each shard.
         let turn = |store: &usize| (store + stores - shard % stores) % stores;
         let mut order: Vec<usize> = (0..stores).collect();
         order.sort_by_key(|store| (held[*store], turn(store)));
@@ -31,7 +31,7 @@ pub(crate) fn first_placement(stores: usize, shards: u16, replicas: usize) -> Ve
             .iter()
             .position(|store| *store == leader)
             .unwrap_or_default();
-        // `Store` prefers the voter at the position `shard % replicas`.
+        // The preferred leader is the voter at position `shard % replicas`.
         chosen.rotate_right((shard % replicas + replicas - at) % replicas);
         placed.push(chosen);
     }

@@ -1,4 +1,4 @@
-//! The first state of a cluster, and the first stores of its shards.
+//! Bootstrapping a new cluster: its initial state, and the initial placement of its shards.
 
 pub(crate) mod bootstrap;
 pub(crate) mod first_placement;

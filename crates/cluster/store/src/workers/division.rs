@@ -1,4 +1,4 @@
-//! Which worker has a shard, and which one a message is for.
+//! Assigns shards to the workers of a store, and routes incoming peer messages to the right worker.
 
 use quorate_proto::{Outcome, PeerMessage, PubSubMessage};
 use quorate_storage::ShardId;
@@ -8,13 +8,14 @@ use crate::io::BULK_ANSWER_BYTES_MIN;
 /// The most workers of a store.
 pub const WORKERS_MAX: usize = 32;
 
-/// The worker that speaks for the whole store.
+/// The worker that handles everything that concerns the store as a whole.
 pub(crate) const FIRST_WORKER: usize = 0;
 
-/// The worker that has a shard, in a store of `count` workers (K1). The logs on disk are divided by this.
+/// The worker that owns a shard, in a store with `count` workers (K1). This also decides which log on disk holds the
+/// shard, so it must never change.
 ///
-/// It goes by the sum of the id's digits. A remainder would divide the first shards evenly, too, but not those that splits
-/// make: their ids are a fixed step apart.
+/// It uses the digit sum of the id in base `count`. A plain remainder would spread the initial shards evenly, but not
+/// those created by splits, whose ids are a fixed step apart.
 #[must_use]
 pub fn worker_of(shard: ShardId, count: usize) -> usize {
     let (base, Some(mut rest)) = (count as u64, shard.0.checked_sub(1).filter(|_| count > 1)) else {
@@ -28,7 +29,8 @@ pub fn worker_of(shard: ShardId, count: usize) -> usize {
     (sum % base) as usize
 }
 
-/// K5: whether a worker leaves a message to the first one, although it has a connection of its own.
+/// Whether a message must be sent through the first worker even if the sending worker has its own link to the peer
+/// (K5).
 pub(crate) fn is_relayed(message: &PeerMessage) -> bool {
     match message {
         // These take the bulk connection.
@@ -36,7 +38,7 @@ pub(crate) fn is_relayed(message: &PeerMessage) -> bool {
         PeerMessage::Response(response) => {
             matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN)
         }
-        // E4: it must come behind what the first worker tells of subscribers and settings.
+        // A probe must not overtake the first worker's messages about subscribers and settings (E4).
         PeerMessage::PubSub(message) => matches!(**message, PubSubMessage::Probe(_)),
         _ => false,
     }
@@ -52,19 +54,19 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Whether it speaks for the whole store.
+    /// Whether this is the first worker, which handles everything that concerns the store as a whole.
     #[must_use]
     pub fn is_first(self) -> bool {
         self.number == FIRST_WORKER
     }
 
-    /// Whether the store has others.
+    /// Whether the store has more than one worker.
     #[must_use]
     pub fn has_company(self) -> bool {
         self.count > 1
     }
 
-    /// The numbers of the others.
+    /// The numbers of the other workers.
     pub fn others(self) -> impl Iterator<Item = usize> {
         (0..self.count).filter(move |other| *other != self.number)
     }
@@ -77,7 +79,8 @@ impl Worker {
         self.of(shard) == self.number
     }
 
-    /// The id from which this worker counts its forwards, in steps of [`WORKERS_MAX`]. So a response shows whose it is.
+    /// The first id for this worker's forwarded requests. Ids advance in steps of [`WORKERS_MAX`], so the id of a
+    /// response identifies the worker that it is for.
     pub(crate) fn first_forward(self, near: u64) -> u64 {
         near - near % WORKERS_MAX as u64 + self.number as u64
     }

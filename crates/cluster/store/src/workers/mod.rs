@@ -1,16 +1,17 @@
-//! Several workers that are one store to the cluster (rules K; docs/adr/0013).
+//! Lets a node use several cores, by running several workers that appear to the cluster as one store (rules K;
+//! docs/adr/0013).
 //!
-//! Each worker is a [`Store`](crate::Store) with clients, shards and a log of its own. They share the engine and the
-//! `registry`; all else goes by messages. The first worker also speaks for the whole store: it has the connections to the
-//! other stores, the controller's shard, the heartbeats and the users.
+//! Each worker is a thread with its own [`Store`](crate::Store), clients, shards and Raft log. Workers share the engine
+//! and the `registry`, and otherwise communicate by messages. The first worker also handles what concerns the whole
+//! store: connection handshakes with other stores, the controller's shard, store heartbeats and users.
 //!
-//! | file | duty |
+//! | file | purpose |
 //! | --- | --- |
-//! | `division` | which worker has a shard, and which one a message is for |
-//! | `registry` | what workers look at and change in one step: the store's replicas, and their slots |
-//! | `notes` | what workers tell each other |
-//! | `neighbors` | what a worker knows of the replicas of the others |
-//! | `team` | one worker's ties to the others: what it has heard, and its mail |
+//! | `division` | which worker owns a shard, and which one a peer message is for |
+//! | `registry` | the store's replicas and their spans, shared under a lock |
+//! | `notes` | the messages between workers |
+//! | `neighbors` | what a worker knows about the other workers' replicas |
+//! | `team` | one worker's outgoing messages, and the last known status of the others |
 
 pub(crate) mod division;
 pub(crate) mod neighbors;

@@ -1,4 +1,4 @@
-//! What a worker knows of the replicas of the others: enough to send requests where that replica would send them.
+//! What a worker knows about the replicas of the other workers: just enough to route requests as their owner would.
 
 use quorate_proto::ShardInfo;
 use quorate_storage::{ShardId, StoreId};
@@ -6,7 +6,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::outage::Outage;
 use crate::records::descriptor::Descriptor;
 
-/// A replica of another worker, as that has last told of it.
+/// A replica of another worker, as last reported by that worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Neighbor {
     pub(crate) descriptor: Descriptor,
@@ -14,12 +14,12 @@ pub(crate) struct Neighbor {
     pub(crate) outage: Option<Outage>,
 }
 
-/// A replica has changed.
+/// A worker's notice that one of its replicas has changed.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     pub(crate) shard: ShardId,
-    /// `None` if it was removed.
+    /// The new state; `None` if the replica was removed.
     pub(crate) now: Option<Neighbor>,
-    /// What it, or its tombstone, would report to another store.
+    /// What the replica, or its tombstone, would report to another store.
     pub(crate) info: Option<ShardInfo>,
 }

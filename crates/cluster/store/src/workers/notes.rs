@@ -1,4 +1,4 @@
-//! What workers tell each other.
+//! The messages that the workers of a store send each other.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::io::{HEARTBEAT_EVERY_TICKS, LeaseTiming};
 use crate::pending::waiters::FollowerRead;
 use crate::records::descriptor::{Applied, Descriptor};
 
-/// Ticks after which a [`Report`] is too old for a heartbeat. One comes after half as many.
+/// Ticks after which a [`Report`] is too old to be used in a heartbeat. Workers report twice as often.
 pub(crate) const REPORT_TICKS_MAX: u64 = 2 * HEARTBEAT_EVERY_TICKS;
 
 /// A message from one worker of a store to another. See [`Store::mail`](crate::Store::mail).
@@ -28,18 +28,19 @@ pub struct WorkerMessage {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Note {
-    /// A message of another store; or of this one, if a worker treats another like a peer.
+    /// A message from another store, or from this store when one worker forwards to another as if to a peer.
     Peer {
         from: StoreId,
         message: PeerMessage,
     },
-    /// The same from a worker link. It counts only while the connection with this number is up (K3).
+    /// A peer's message that arrived on a worker link (a per-worker connection). Valid only while connection number
+    /// `link` is up (K3).
     WorkerLink {
         from: StoreId,
         link: u64,
         message: PeerMessage,
     },
-    /// For the first worker: send this, if the connection with this number is still up (K3).
+    /// Asks the first worker to send a message, if connection number `link` is still up (K3).
     Send {
         to: StoreId,
         link: u64,
@@ -58,11 +59,11 @@ pub(crate) enum Note {
     Replicas(Arc<[Change]>),
     /// For the first worker's heartbeats.
     Report(Box<Report>),
-    /// What the controller wants of a shard of the receiver.
+    /// An order from the controller for one of the receiver's shards.
     Order(Box<Order>),
     Recover(Box<Recovery>, UnsplittableSet),
     FollowerRead(Box<FollowerRead>),
-    /// The outcome of the read with this id; `None` if it is left to the leader.
+    /// The outcome of the follower read with this id; `None` if the leader has to serve it.
     FollowerAnswer(u64, Option<Outcome>),
     Birth(Box<Birth>),
     Users(Box<UserLease>),
@@ -71,9 +72,9 @@ pub(crate) enum Note {
         id: RequestId,
         answer: Answer,
     },
-    /// The outcome of that change.
+    /// The final outcome of a change of the users, for the worker whose client requested it.
     Reply(RequestId, ClientOutcome),
-    /// How many clients of the sender subscribed to a topic, and how many do now.
+    /// The sender's number of subscribers to a topic has changed.
     Subscribers {
         topic: Topic,
         before: u32,
@@ -81,18 +82,17 @@ pub(crate) enum Note {
     },
 }
 
-/// What a worker has found out about the whole store.
+/// A worker's status, as far as it affects the whole store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Condition {
-    /// The cluster's version. The engine has the record of it.
+    /// The cluster version, which the worker has already recorded in the engine.
     pub(crate) version: u16,
-    /// A write to its log is late (H2).
+    /// Whether a write to the worker's log is taking too long (H2).
     pub(crate) is_late: bool,
     pub(crate) sends_snapshots: bool,
-    /// Until then, large writes may hold up others.
+    /// Until this time, large writes may delay other requests.
     pub(crate) held_up_until_us: u64,
-    /// Only the first worker finds these out: whether the disk is full (H1), how many replicas shards should have,
-    /// and whether writes over several slots are atomic.
+    /// Whether the disk is full (H1). This field and the following ones are set only by the first worker.
     pub(crate) is_full: bool,
     pub(crate) replicas: Option<u8>,
     pub(crate) is_atomic: bool,
@@ -101,7 +101,7 @@ pub(crate) struct Condition {
 /// A worker's part of the store's heartbeats.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
-    /// Its shards that may have changed since its last report.
+    /// The worker's shards that may have changed since its last report.
     pub(crate) shards: Vec<ShardNews>,
     pub(crate) survivors: Vec<Survivor>,
 }
@@ -109,31 +109,32 @@ pub(crate) struct Report {
 /// A shard, with its report if it is led here.
 pub(crate) type ShardNews = (ShardId, Option<(ShardSummary, ShardHeartbeat)>);
 
-/// The parts of a shard's report whose change causes a new one. Range and members follow from the epoch.
+/// The parts of a shard's report whose change triggers a new report. Span and members are covered by the epoch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ShardSummary {
     pub(crate) epoch: Epoch,
     pub(crate) term: Term,
     pub(crate) pending: Vec<ReplicaId>,
-    /// The size in eighths of a power of two, so that only a change of about an eighth is reported.
+    /// The size on a logarithmic scale with eight steps per power of two, so that only a change of about an eighth is
+    /// reported.
     pub(crate) size: Option<u64>,
-    /// The load, likewise. Small loads count as equal.
+    /// The load on the same scale. Small loads count as equal.
     pub(crate) load: u64,
 }
 
-/// A replica to which a split has given its first state.
+/// A new replica whose initial state is in the engine, and that its worker has yet to start.
 #[derive(Clone, Debug)]
 pub(crate) struct Birth {
     pub(crate) descriptor: Descriptor,
     pub(crate) applied: Applied,
     pub(crate) sessions: SessionTotals,
-    /// The batch of the engine that has the state.
+    /// The engine batch that wrote the state.
     pub(crate) batch: BatchSeq,
-    /// This store led the shard that was split.
+    /// Whether the replica should campaign immediately, for example because this store led the parent shard.
     pub(crate) campaigns: bool,
 }
 
-/// The first worker's users, and whether clients may be judged by them.
+/// The first worker's copy of the users and the state of its lease on them. The fields are those of `UserCopy`.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct UserLease {
     pub(crate) users: Users,

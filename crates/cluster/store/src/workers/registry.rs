@@ -1,8 +1,9 @@
-//! The replicas of a store, whichever worker has them (K2).
+//! The registry of all replicas of a store, shared by its workers (K2).
 //!
-//! A split makes a replica for another worker than the one that applies it, and a snapshot may take slots only if no other
-//! replica has them. A message would come too late for either. So whoever creates or removes a replica, or gives it slots,
-//! looks at the registry, writes to the engine and changes the registry under one lock.
+//! A split may create a replica for a different worker than the one that applies it, and a snapshot may claim a span
+//! only if no other replica overlaps it. Messages between workers would be too slow to prevent races here. So whoever
+//! creates or removes a replica, or changes its span, holds the registry's lock while checking it, writing to the
+//! engine and updating it.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,14 @@ use quorate_storage::ShardId;
 
 use crate::records::descriptor::Descriptor;
 
-/// A replica as the engine has it.
+/// A replica as recorded in the engine.
 #[derive(Debug)]
 struct Listed {
     replica: ReplicaId,
     span: Span,
-    /// The span of a complete snapshot that it is about to install.
+    /// The span of a fully received snapshot that the replica is about to install.
     claimed: Span,
-    /// A split has given it its first state, and its worker does not know that yet.
+    /// Whether a split has written the replica's initial state, and its worker has not started it yet.
     is_being_born: bool,
 }
 
@@ -28,8 +29,8 @@ pub(crate) struct Registry {
     listed: BTreeMap<ShardId, Listed>,
     /// The newest replica of each shard that was removed from this store (M4).
     removed: BTreeMap<ShardId, ReplicaId>,
-    /// Replicas that have lost their data, with the last term in their log. Such a replica never begins as a new one would,
-    /// since it may have voted and acknowledged entries (P3).
+    /// Replicas that were lost with the engine, with the last term in their log. Such a replica must never start like a
+    /// new one, since it may have voted and acknowledged entries (P3).
     orphans: BTreeMap<ShardId, (ReplicaId, Term)>,
 }
 
@@ -55,7 +56,7 @@ impl Registry {
         self.listed.insert(of.shard, listed);
     }
 
-    /// The engine has got a new descriptor.
+    /// Records a descriptor that was just written to the engine. Panics if its span overlaps another replica's.
     pub(crate) fn written(&mut self, of: &Descriptor) {
         let mut others = self.listed.iter().filter(|(shard, _)| **shard != of.shard);
         let other = others.find(|(_, other)| other.span.overlaps(&of.span));
@@ -68,7 +69,7 @@ impl Registry {
         self.found(of);
     }
 
-    /// Says whether a replica waits for its worker to learn of a split.
+    /// Sets whether a replica is waiting for its worker to learn of the split that created it.
     pub(crate) fn set_being_born(&mut self, shard: ShardId, is_being_born: bool) {
         self.listed
             .entry(shard)
@@ -79,7 +80,7 @@ impl Registry {
         self.listed.get(&shard).is_some_and(|listed| listed.is_being_born)
     }
 
-    /// Whether no replica has a part of this span, and none but that of `shard` is about to get one.
+    /// Whether `span` overlaps neither the span of any replica, nor a span claimed by a shard other than `shard`.
     pub(crate) fn is_free(&self, shard: ShardId, span: &Span) -> bool {
         let has_any = |(of, listed): (&ShardId, &Listed)| {
             listed.span.overlaps(span) || *of != shard && listed.claimed.overlaps(span)
@@ -87,7 +88,7 @@ impl Registry {
         !self.listed.iter().any(has_any)
     }
 
-    /// Keeps a span for the snapshot of a replica that has none, if it is free.
+    /// Reserves a span for the snapshot of an uninitialized replica. Returns false if the span is not free.
     pub(crate) fn claim(&mut self, shard: ShardId, span: &Span) -> bool {
         let is_free = self.is_free(shard, span);
         if is_free {
@@ -98,14 +99,15 @@ impl Registry {
         is_free
     }
 
-    /// The snapshot was not installed.
+    /// Drops a shard's claim, because its snapshot was not installed.
     pub(crate) fn release(&mut self, shard: ShardId) {
         self.listed
             .entry(shard)
             .and_modify(|listed| listed.claimed = Span::NONE);
     }
 
-    /// A replica was removed from this store. Returns the shard's newest one that was.
+    /// Records the removal of a replica. Returns the highest id among the shard's replicas that were removed from this
+    /// store.
     pub(crate) fn remove(&mut self, shard: ShardId, replica: ReplicaId) -> ReplicaId {
         if self.replica_of(shard) == Some(replica) {
             self.listed.remove(&shard);

@@ -1,4 +1,5 @@
-//! One worker's ties to the others.
+//! One worker's connection to the other workers of its store: shared state, their last known status, and outgoing
+//! messages.
 
 use super::division::Worker;
 use super::notes::{Condition, Note, WorkerMessage};
@@ -8,13 +9,13 @@ use crate::shared::Shared;
 pub(crate) struct Team {
     worker: Worker,
     common: Common,
-    /// What each of the other workers has told last, by its number.
+    /// The last status reported by each worker, indexed by worker number.
     others: Vec<Condition>,
-    /// Messages for them.
+    /// Outgoing messages, each with the number of its receiver.
     mail: Vec<(usize, WorkerMessage)>,
 }
 
-/// What the workers of a store share, beside the engine.
+/// The state that the workers of a store share, apart from the engine.
 #[derive(Clone)]
 pub(crate) struct Common {
     pub(crate) registry: Shared<Registry>,

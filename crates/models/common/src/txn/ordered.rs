@@ -1,4 +1,4 @@
-//! What ordered reads know of a transaction's changes.
+//! The ordered index of a transaction's changes, for range scans.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,12 @@ use bytes::Bytes;
 
 #[derive(Default)]
 pub(super) struct Ordered {
-    /// The latest change of each key.
+    /// The position of the latest change of each key.
     pub(super) latest: BTreeMap<Bytes, usize>,
-    /// The number of changes that it has.
+    /// The number of changes that are indexed.
     known: usize,
-    /// Start and end of ranges in which reads have found only rows that the transaction has deleted. They do not overlap.
+    /// Disjoint ranges, as start and end, in which scans have found only rows that the transaction has deleted. Later
+    /// scans skip them, so that repeatedly popping from the front of a collection is not quadratic.
     voids: BTreeMap<Bytes, Bytes>,
 }
 
@@ -36,7 +37,7 @@ impl Ordered {
         }
     }
 
-    /// Notes that `[start, end)` has no row. Returns up to where there is known to be none.
+    /// Records that `[start, end)` has no rows, merging it with adjacent ranges. Returns the end of the merged range.
     pub(super) fn note_void(&mut self, mut start: Bytes, mut end: Bytes) -> Bytes {
         while let Some((from, to)) = self.voids.range::<Bytes, _>(..=&end).next_back()
             && *to >= start

@@ -1,4 +1,5 @@
-//! Answers [`View::surplus`] from its last answer and the changes since, so that asking after each write is not quadratic.
+//! Implements [`View::surplus`] for a transaction: how much its changes add to the number of matching rows in a range.
+//! The result is cached and updated incrementally, so that asking after each write is not quadratic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,41 +8,41 @@ use quorate_storage::engine::{Counted, EngineError, View};
 
 use super::Txn;
 
-/// Passing so many changes takes about as long as reading a row.
+/// Skimming this many changes costs about as much as reading one row.
 const CHANGES_PER_ROW: usize = 32;
-/// The answers that a transaction keeps up to date.
+/// The most ranges whose results a transaction caches.
 const KEPT_MAX: usize = 16;
 
-/// What the changes of one transaction add to a count.
+/// The cached difference that a transaction makes to the count of one range.
 #[derive(Default)]
 pub(super) struct Surplus {
     start: Vec<u8>,
     end: Vec<u8>,
     version: [u64; 2],
-    /// The number of changes that it has seen.
+    /// The number of changes that were already examined.
     known: usize,
-    /// The rows whose shares may be outdated.
+    /// The rows whose contribution to `sum`, kept in `shares`, must be recomputed.
     stale: BTreeSet<Bytes>,
     shares: BTreeMap<Bytes, i64>,
     sum: i64,
 }
 
 impl Surplus {
-    /// A row has changed.
+    /// Marks a changed row for recomputation.
     pub(super) fn note(&mut self, row: &Bytes) {
         if *row >= self.start && *row < self.end {
             self.stale.insert(row.clone());
         }
     }
 
-    /// The changes from this one on are undone.
+    /// Marks the changes from position `from` on, which are being rolled back, for recomputation.
     pub(super) fn forget_from(&mut self, from: usize, changes: &[(Bytes, Option<Bytes>)]) {
         changes[from..].iter().for_each(|(row, _)| self.note(row));
         self.known = self.known.min(from);
     }
 }
 
-/// An answer that fails halfway is forgotten.
+/// Returns the surplus of `txn` and the layers beneath it. If this fails halfway, the cached result is dropped.
 pub(super) fn of(txn: &Txn<'_>, counted: &Counted<'_>) -> Result<i64, EngineError> {
     let mut kept = txn.surpluses.borrow_mut();
     let last = kept

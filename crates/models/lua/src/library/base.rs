@@ -1,4 +1,4 @@
-//! Global functions.
+//! Replacements for Lua's global functions, which respect read-only tables and the script's budget.
 
 use crate::budget::Buffer;
 use crate::raise::{Done, Raise, Returned};
@@ -36,7 +36,7 @@ fn next(stack: &mut Stack<'_>) -> Returned {
     stack.expect(1, Kind::Table)?;
     let has_key = stack.is_given(2);
     let table = contents(stack, 1)?;
-    // Lua's own raises an error for a wrong key, so it has to be called.
+    // Lua's own `next` raises an error for an invalid key, so it must go through a protected call.
     stack.push_upvalue(1)?;
     stack.push_copy(table)?;
     if has_key {
@@ -53,7 +53,8 @@ fn next(stack: &mut Stack<'_>) -> Returned {
     Ok(2)
 }
 
-/// Loops run on Lua's own `next`, which is quicker. They are handed their table, so a read-only one is copied.
+/// Returns Lua's own `next`, which is faster than ours. The script also gets the table to iterate, so a read-only one
+/// is copied.
 fn pairs(stack: &mut Stack<'_>) -> Returned {
     stack.expect(1, Kind::Table)?;
     let table = contents(stack, 1)?;
@@ -103,7 +104,7 @@ fn setmetatable(stack: &mut Stack<'_>) -> Returned {
     stack.push_copy(1).map(|()| 1)
 }
 
-/// Lua's own overflows an `int` when it counts a wide range.
+/// Replaces Lua's `unpack`, which overflows an `int` when it counts a wide range.
 fn unpack(stack: &mut Stack<'_>) -> Returned {
     stack.expect(1, Kind::Table)?;
     let first = stack.integer_or(2, 1)? as i32;
@@ -122,7 +123,7 @@ fn tostring(stack: &mut Stack<'_>) -> Returned {
     push_as_text(stack, 1).map(|()| 1)
 }
 
-/// Pushes what `tostring` gives.
+/// Pushes the result of `tostring` for a value.
 pub(crate) fn push_as_text(stack: &mut Stack<'_>, at: i32) -> Done {
     match stack.kind(at) {
         Kind::String => stack.push_copy(at),
@@ -141,7 +142,7 @@ pub(crate) fn push_as_text(stack: &mut Stack<'_>, at: i32) -> Done {
     }
 }
 
-/// Stands in for the address of an object, which would differ from run to run.
+/// A deterministic substitute for an object's address, which would differ from run to run.
 fn number_of(stack: &mut Stack<'_>, object: i32) -> Done<u32> {
     let mut names = stack.push_slot(Slot::Names)?;
     if stack.kind(names) == Kind::Nil {

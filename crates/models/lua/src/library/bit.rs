@@ -25,7 +25,7 @@ pub(super) fn open(stack: &mut Stack<'_>, library: i32) -> Done {
     )
 }
 
-/// Adding 2^52 + 2^51 rounds a number, and leaves its low bits at the end of the double.
+/// Converts an argument to 32 bits. Adding 2^52 + 2^51 rounds the number and leaves it in the low bits of the double.
 fn bits(stack: &Stack<'_>, at: i32) -> Done<u32> {
     Ok((stack.number_argument(at)? + (3u64 << 51) as f64).to_bits() as u32)
 }

@@ -1,5 +1,8 @@
-//! The libraries of a script: those that Redis adds, and the parts of Lua's own that could run for long without an
-//! instruction, write to a read-only table, or tell of an address or of an earlier script.
+//! The libraries available to scripts, implemented in Rust.
+//!
+//! These are the libraries that Redis adds, plus replacements for some of Lua's own functions: those that could run for
+//! long without reaching the instruction hook, modify a read-only table, or reveal an address or the state of an
+//! earlier script.
 
 mod base;
 mod bit;
@@ -21,7 +24,7 @@ pub(crate) use self::redis::set_version;
 use crate::raise::Done;
 use crate::vm::Stack;
 
-/// Fills the table at a place.
+/// Adds a library's functions to the table at a stack index.
 type Open = fn(&mut Stack<'_>, i32) -> Done;
 
 pub(crate) const LIBRARIES: [(&str, Open); 9] = [
@@ -36,12 +39,12 @@ pub(crate) const LIBRARIES: [(&str, Open); 9] = [
     ("bit", bit::open),
 ];
 
-/// What a script can set in the libraries. Each script begins anew.
+/// The library state that a script can change. It is reset for each script.
 pub(crate) struct Session {
-    /// In which version it sees the replies of commands.
+    /// The RESP version in which the script sees command replies.
     pub(crate) version: Cell<Resp>,
     random: Cell<u64>,
-    /// It has called `math.randomseed`.
+    /// Whether the script has called `math.randomseed`.
     pub(crate) has_own_seed: Cell<bool>,
     /// How many objects `tostring` has numbered.
     named: Cell<u32>,

@@ -7,7 +7,7 @@ use crate::raise::{Done, Raise, Returned};
 use crate::text::truncated;
 use crate::vm::{Kind, Stack};
 
-/// Tables that lie deeper are packed as nil, which also ends cycles.
+/// Tables nested deeper than this are packed as nil, which also terminates cycles.
 const NESTING_MAX: usize = 16;
 
 pub(super) fn open(stack: &mut Stack<'_>, library: i32) -> Done {
@@ -43,7 +43,7 @@ fn pack(stack: &mut Stack<'_>) -> Returned {
     stack.return_text(&out)
 }
 
-/// A tag, and the low bytes of a number.
+/// Writes a tag, followed by the low `bytes` bytes of a number in big-endian order.
 fn put_tagged(out: &mut Buffer<'_>, tag: u8, number: u64, bytes: usize) -> Done {
     let mut all = [tag; 9];
     all[1..=bytes].copy_from_slice(&number.to_be_bytes()[8 - bytes..]);
@@ -118,12 +118,13 @@ fn put_table(stack: &mut Stack<'_>, table: i32, depth: usize, out: &mut Buffer<'
     Ok(())
 }
 
-/// Unless both numbers are 0, the values follow the offset of the rest, which is -1 if there is none.
+/// Decodes up to `limit` values from `offset` on, or all if both are 0. Except in that case, the first result is the
+/// offset of the remaining input, or -1 if there is none.
 fn unpack(stack: &mut Stack<'_>, limit: i32, offset: i32) -> Returned {
     let text = stack.text_argument(1)?;
     let length = text.len();
     if offset < 0 || limit < 0 {
-        // Redis names the length where it says limit.
+        // Redis's message reports the input length as the limit.
         return Err(Raise::Placed(format!(
             "Invalid request to unpack with offset of {offset} and limit of {length}."
         )));

@@ -1,19 +1,20 @@
-//! Lua's patterns, by a matcher that counts its steps. Backtracking can take longer than anybody waits.
+//! Lua's pattern matching, reimplemented to count its steps. Backtracking can take practically forever, and Lua's own
+//! matcher cannot be interrupted.
 
 use crate::budget::Budget;
 use crate::raise::{Done, Raise};
 
 const CAPTURES_MAX: usize = 32;
-/// How many choices may be open at once. Each is a frame on the thread's stack.
+/// The most backtracking points at a time. Each is a frame on the thread's stack.
 const DEPTH_MAX: usize = 1000;
 
 #[derive(Clone, Copy)]
 pub(super) enum Capture {
-    /// Its `)` is still to come.
+    /// A capture that started at this offset and is not closed yet.
     Open(usize),
-    /// From here to there.
+    /// A completed capture: its start and end.
     Text(usize, usize),
-    /// `()`.
+    /// A position capture, `()`.
     Position(usize),
 }
 
@@ -37,13 +38,13 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Matches the pattern at this very place.
+    /// Matches the pattern at exactly this offset.
     pub(super) fn match_at(&mut self, at: usize) -> Found {
         self.captures.clear();
         self.rest(at, self.pattern, 0)
     }
 
-    /// The start and end of the first match from a place on.
+    /// The start and end of the first match at or after `from`.
     pub(super) fn search(&mut self, from: usize, is_anchored: bool) -> Done<Option<(usize, usize)>> {
         for start in from..=if is_anchored { from } else { self.text.len() } {
             if let Some(end) = self.match_at(start)? {
@@ -174,7 +175,7 @@ impl<'a> Matcher<'a> {
         Ok(((!is_in(at.wrapping_sub(1)) && is_in(at)).then_some(at), after))
     }
 
-    /// Matches what a capture has matched.
+    /// Matches a back reference, `%1` to `%9`.
     fn again(&self, at: usize, digit: u8) -> Found {
         match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
             None | Some(Capture::Open(_)) => Err(Raise::placed("invalid capture index")),
@@ -228,7 +229,8 @@ fn is_in_class(byte: u8, class: &[u8]) -> bool {
     }
 }
 
-/// The members come with their `]`, which Lua takes for the escaped byte behind a `%` that a range has left over.
+/// Whether a byte is in a set. `members` includes the closing `]`, because Lua treats it as the escaped byte if a range
+/// leaves a trailing `%`.
 fn is_in_set(byte: u8, mut members: &[u8]) -> bool {
     loop {
         let (is_in, length) = match *members {

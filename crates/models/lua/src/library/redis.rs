@@ -1,4 +1,4 @@
-//! `redis`: commands, and what else a script can ask of the server.
+//! The `redis` library: `redis.call`, and the script's other access to the server.
 
 use bytes::Bytes;
 use quorate_proto::{RedisVersion, Resp, Token};
@@ -21,7 +21,7 @@ const CONSTANTS: [(&str, u32); 9] = [
     ("REPL_REPLICA", 2),
     ("REPL_ALL", 3),
 ];
-/// A command can take any time, so `must_stop` is asked after every few.
+/// The steps charged for a command. Commands can be slow, so this makes `must_stop` be polled after every few.
 const STEPS_PER_COMMAND: usize = 128;
 
 pub(super) fn open(stack: &mut Stack<'_>, library: i32) -> Done {
@@ -88,7 +88,8 @@ fn acl_check_cmd(stack: &mut Stack<'_>) -> Returned {
         .map(|()| 1)
 }
 
-/// Runs the arguments as a command, behind the word `first` if there is one, and pushes its reply. False if that is an error.
+/// Runs the arguments as a command, with `first` prepended if given, and pushes the reply. Returns false if the reply
+/// is an error.
 fn command(stack: &mut Stack<'_>, first: Option<&'static str>) -> Done<bool> {
     let (budget, count) = (stack.budget(), stack.top());
     if count == 0 {
@@ -163,7 +164,7 @@ fn sha1hex(stack: &mut Stack<'_>) -> Returned {
     stack.return_text(&crate::digest(text))
 }
 
-/// Checks its arguments and writes nothing: a client is not to fill the log of a node.
+/// `redis.log` checks its arguments but writes nothing, so that a client cannot flood a node's log.
 fn log(stack: &mut Stack<'_>) -> Returned {
     match stack.number(1).map(truncated) {
         _ if stack.top() < 2 => fail(stack, "redis.log() requires two arguments or more."),
@@ -184,7 +185,7 @@ fn setresp(stack: &mut Stack<'_>) -> Returned {
     Ok(0)
 }
 
-/// Checks its argument and changes nothing: every write is replicated.
+/// `redis.set_repl` checks its argument but has no effect, since every write is replicated.
 fn set_repl(stack: &mut Stack<'_>) -> Returned {
     match stack.number(1).map_or(0, truncated) {
         _ if stack.top() != 1 => fail(stack, "redis.set_repl() requires two arguments."),

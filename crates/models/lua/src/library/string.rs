@@ -1,4 +1,5 @@
-//! The functions of `string` whose work is not bounded by the memory that they take.
+//! Replacements for the `string` functions whose running time is not bounded by the memory limit, so that they can be
+//! interrupted.
 
 use super::pattern::{Capture, Matcher};
 use crate::budget::Buffer;
@@ -182,7 +183,7 @@ fn expand(
 ) -> Done {
     while let Some(percent) = template.iter().position(|&byte| byte == b'%') {
         out.put(&template[..percent])?;
-        // Behind a last `%` Lua reads the zero that ends its strings.
+        // After a trailing `%`, Lua reads the string's terminating zero byte.
         match template.get(percent + 1).copied().unwrap_or(0) {
             b'0' => out.put(&text[span.0..span.1])?,
             digit @ b'1'..=b'9' => {

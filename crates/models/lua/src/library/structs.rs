@@ -19,10 +19,10 @@ struct Format<'a> {
     alignment: usize,
 }
 
-/// What stands for a value or for a byte of padding.
+/// A format item that stands for a value or a padding byte.
 struct Field {
     letter: u8,
-    /// 0 if the value tells.
+    /// The size in bytes; 0 if it depends on the value.
     size: usize,
     /// The bytes to skip before it.
     padding: usize,
@@ -51,7 +51,8 @@ impl<'a> Format<'a> {
         }
     }
 
-    /// The next field, given how many bytes lie before it. `struct.size` is lenient: it passes over unknown letters.
+    /// Parses the next field, which starts after `offset` bytes. With `is_lenient`, as for `struct.size`, unknown
+    /// letters are skipped.
     fn next(&mut self, offset: usize, is_lenient: bool) -> Done<Option<Field>> {
         while let Some(&letter) = self.rest.split_off_first() {
             self.budget.spend(1)?;
@@ -145,7 +146,7 @@ fn unsigned(number: f64) -> u64 {
 fn pack(stack: &mut Stack<'_>) -> Returned {
     let mut format = Format::new(stack)?;
     let mut out = Buffer::new(stack.budget());
-    // As in Redis, the first value that is missing is called nil.
+    // As in Redis, the first missing argument is reported as nil.
     stack.push_nil()?;
     let mut at = 1;
     while let Some(Field {

@@ -1,4 +1,5 @@
-//! The functions of `table` that loop. A few keys can make `#` say a billion, so they have to count their steps.
+//! Replacements for the `table` functions that loop, so that they count their steps. A table with only a few keys can
+//! make `#` return a billion.
 
 use crate::raise::{Done, Raise, Returned};
 use crate::sandbox::refuse_read_only;
@@ -166,7 +167,7 @@ impl Sorter<'_, '_> {
         Ok(is_wrong)
     }
 
-    /// Walks from an index over the elements that are on their side of the pivot.
+    /// Advances from `index` past the elements that are on the correct side of the pivot.
     fn walk(&mut self, mut index: i64, step: i64, bound: i64, pivot: i32) -> Done<i64> {
         loop {
             index += step;
@@ -209,7 +210,7 @@ impl Sorter<'_, '_> {
             }
             self.stack.pop(1);
             self.swap(high - 1, up)?;
-            // Recursion takes the smaller part, so it goes no deeper than the logarithm.
+            // Recurse into the smaller part only, so that the depth is logarithmic.
             if up - low < high - up {
                 self.sort(low, up - 1)?;
                 low = up + 1;
@@ -222,7 +223,7 @@ impl Sorter<'_, '_> {
     }
 }
 
-/// The number of a table's keys, and the highest. That is infinite unless all are whole numbers from 1 on.
+/// The number of a table's keys, and the highest key. The highest is infinite unless all keys are positive integers.
 pub(super) fn count_keys(stack: &mut Stack<'_>, table: i32) -> Done<(i32, f64)> {
     let (mut count, mut highest) = (0, 0.0f64);
     stack.for_each(table, |stack, key, _| {

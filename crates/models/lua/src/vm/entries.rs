@@ -1,4 +1,4 @@
-//! The functions that Lua's C code calls.
+//! The callbacks that Lua's C code calls: the allocator, the instruction hook, and the trampoline to Rust functions.
 
 use std::alloc::{self, Layout};
 use std::ffi::{c_int, c_void};
@@ -14,10 +14,11 @@ use crate::raise::{Done, Raise};
 
 /// Instructions between two calls of the hook.
 pub(super) const PERIOD: c_int = 256;
-/// The same once there is a large block: one instruction can then copy or compare megabytes.
+/// Instructions between two calls of the hook once a large block exists, since one instruction can then copy or compare
+/// megabytes.
 const SHORT_PERIOD: c_int = 8;
 const LARGE_BYTES: usize = 128 << 10;
-/// What Lua needs: that of a double or a pointer.
+/// The alignment that Lua needs: that of a double or a pointer.
 const ALIGNMENT: usize = 8;
 
 /// # Safety
@@ -34,7 +35,7 @@ unsafe fn shared<'a>(state: *mut lua_State) -> &'a Shared {
 /// # Safety
 /// The state is alive. Lua allows this call at any moment, even from a signal handler.
 pub(super) unsafe fn set_hook(state: *mut lua_State, period: c_int) {
-    // SAFETY: by the caller.
+    // SAFETY: guaranteed by the caller.
     unsafe { ffi::lua_sethook(state, Some(hook), ffi::LUA_MASKCOUNT, period) };
 }
 
@@ -77,7 +78,8 @@ pub(super) unsafe extern "C" fn allocate(
     block.cast()
 }
 
-/// Does Rust's work in the midst of Lua's. A panic cuts the script off, and goes on once Lua's frames are left.
+/// Runs Rust code inside a callback from Lua. A panic cuts the script off, and is resumed after Lua's frames have
+/// returned.
 pub(super) fn in_rust<T>(shared: &Shared, work: impl FnOnce() -> Done<T>) -> Done<T> {
     let was_in_rust = shared.is_in_rust.replace(true);
     let outcome = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
@@ -88,13 +90,13 @@ pub(super) fn in_rust<T>(shared: &Shared, work: impl FnOnce() -> Done<T>) -> Don
     outcome
 }
 
-/// Unwinds a script that is cut off, as a failed allocation: for those Lua calls no handler of `xpcall`, which would
-/// run with hooks turned off. Whoever catches it meets the hook again at the next instruction.
+/// Unwinds a script that is cut off, by provoking a failed allocation. For those, Lua calls no `xpcall` handler, which
+/// would run with hooks disabled. Code that catches the error meets the hook again at its next instruction.
 ///
 /// # Safety
 /// Lua has called the caller, the script is cut off, and no frame up to Lua's owns anything.
 unsafe fn unwind(state: *mut lua_State) -> ! {
-    // SAFETY: by the caller. The allocator refuses a script that is cut off, so nothing is pushed.
+    // SAFETY: guaranteed by the caller. The allocator refuses a script that is cut off, so nothing is pushed.
     unsafe {
         set_hook(state, 1);
         ffi::lua_newuserdata(state, 1);
@@ -148,8 +150,8 @@ pub(super) unsafe extern "C-unwind" fn native(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Redis's `pcall`, which gives the text of an error table. It is no [`Native`], since those keep their arguments, and
-/// the stack has no room for thousands of them twice.
+/// Redis's `pcall`, which unwraps the message of an error table. It is not a [`Native`], because those keep their
+/// arguments on the stack, which cannot hold thousands of them twice.
 pub(super) unsafe extern "C-unwind" fn protected_call(state: *mut lua_State) -> c_int {
     // SAFETY: Lua calls this with a running thread and 20 free slots. This frame owns nothing, so any call may raise.
     unsafe {

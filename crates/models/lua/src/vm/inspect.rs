@@ -10,7 +10,7 @@ use crate::raise::{Done, Raise};
 /// The compiler is given its text in pieces, so that it can be stopped between them.
 const PIECE_BYTES: usize = 1024;
 const STEPS_PER_PIECE: usize = 128;
-/// The first byte of a compiled chunk. Lua trusts those blindly.
+/// The first byte of precompiled bytecode, which Lua would execute without validation.
 const ESCAPE: u8 = 27;
 
 /// A function that is written against the C interface.
@@ -25,16 +25,16 @@ pub(crate) enum Builtin {
     Index,
 }
 
-/// A call that is under way.
+/// An active call on Lua's call stack.
 pub(crate) struct Frame {
-    /// The name of its chunk.
+    /// The name of the function's chunk.
     pub(crate) source: Vec<u8>,
-    /// The same as messages show it.
+    /// The chunk's name as abbreviated in error messages.
     pub(crate) short_source: Vec<u8>,
-    /// -1 if there is none.
+    /// The current line; -1 if there is none.
     pub(crate) line: i32,
     pub(crate) is_native: bool,
-    /// What the caller calls it.
+    /// The name by which the function was called.
     pub(crate) name: Option<Vec<u8>>,
     pub(crate) is_method: bool,
 }
@@ -72,11 +72,11 @@ impl Stack<'_> {
             Builtin::LessThan => entries::less_than,
             Builtin::Index => entries::index,
         };
-        // SAFETY: `push` makes room.
+        // SAFETY: `push` reserves stack space.
         self.push(|state| unsafe { ffi::lua_pushcclosure(state, function, 0) })
     }
 
-    /// Lets Lua work, in a call that catches its errors and returns a status.
+    /// Runs a Lua API call that catches its own errors and returns a status. The allocator may refuse during the call.
     fn in_lua(&mut self, work: impl FnOnce(*mut lua_State) -> i32) -> Done {
         self.budget().check()?;
         self.shared.is_in_rust.set(false);
@@ -88,12 +88,12 @@ impl Stack<'_> {
 
     /// Replaces a function and the arguments above it by its first result, or by its error.
     pub(crate) fn call(&mut self, arguments: i32) -> Done {
-        // The callee may be C's, which no hook interrupts.
+        // The callee may be a C function, which the hook cannot interrupt, so charge for the largest block in advance.
         self.budget().spend_bytes(self.budget().largest())?;
         self.call_with_handler(arguments, None)
     }
 
-    /// The same, with the error passed through the function at `handler` where it happens.
+    /// Like `call`, but an error is passed to the function at `handler` before the stack unwinds.
     pub(crate) fn call_with_handler(&mut self, arguments: i32, handler: Option<i32>) -> Done {
         assert!(arguments >= 0 && handler.is_none_or(|at| self.kind(at) == Kind::Function));
         self.assert_removable(arguments + 1);
@@ -101,10 +101,10 @@ impl Stack<'_> {
         self.in_lua(|state| unsafe { ffi::lua_pcall(state, arguments, 1, handler.unwrap_or(0)) })
     }
 
-    /// Pushes the function of a text, or the compiler's error.
+    /// Compiles source text, and pushes the function or the compiler's error.
     pub(crate) fn compile(&mut self, text: &[u8], name: &[u8]) -> Done {
         let name = CString::new(crate::text::until_nul(name)).unwrap_or_default();
-        // Behind a space it is text to Lua, and is refused as such.
+        // Bytecode is refused: after a leading space, Lua parses it as source text and reports a syntax error.
         let rest = if text.first() == Some(&ESCAPE) {
             &[b' ', ESCAPE]
         } else {
@@ -122,11 +122,11 @@ impl Stack<'_> {
     /// Pushes the metatable of a value, if it has one.
     pub(crate) fn push_metatable(&mut self, at: i32) -> Done<bool> {
         self.reserve(1)?;
-        // SAFETY: the place is valid, and there is room.
+        // SAFETY: the index is valid, and there is room.
         Ok(self.kind(at) != Kind::Absent && unsafe { ffi::lua_getmetatable(self.state, at) } != 0)
     }
 
-    /// Makes the top, a table or nil, the metatable of a table.
+    /// Pops a table or nil, and makes it the metatable of `table`.
     pub(crate) fn set_metatable(&mut self, table: i32) {
         self.assert_table(table);
         self.assert_removable(1);
@@ -135,14 +135,14 @@ impl Stack<'_> {
         unsafe { ffi::lua_setmetatable(self.state, table) };
     }
 
-    /// Pushes the table in which new functions look for globals, and tells its place.
+    /// Pushes the table in which new functions look up globals, and returns its stack index.
     pub(crate) fn push_environment(&mut self) -> Done<i32> {
-        // SAFETY: `push` makes room.
+        // SAFETY: `push` reserves stack space.
         self.push(|state| unsafe { ffi::lua_pushvalue(state, ffi::LUA_GLOBALSINDEX) })?;
         Ok(self.top())
     }
 
-    /// Makes the top that table.
+    /// Pops a table, and makes it the one in which new functions look up globals.
     pub(crate) fn set_environment(&mut self) {
         self.assert_table(self.top());
         self.assert_removable(1);

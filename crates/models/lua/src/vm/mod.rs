@@ -1,14 +1,17 @@
-//! The border to Lua's C interface. All unsafe code of the crate is in this module.
+//! A safe wrapper around Lua's C API. All of the crate's unsafe code is in this module.
 //!
-//! mlua's safe interface does not do for scripts of strangers: it panics when 8,000 strings or tables are in Rust's
-//! hands, which `redis.call(unpack(list))` reaches; it cannot raise a plain Lua value; and its allocator does not tell
-//! that it has refused, so `pcall` could swallow that.
+//! mlua's safe interface is not enough for untrusted scripts. It panics when Rust holds 8,000 strings or tables, which
+//! `redis.call(unpack(list))` can reach. It cannot raise a plain Lua value. And its allocator does not report that it
+//! has refused an allocation, so `pcall` could swallow the error.
 //!
-//! Lua raises errors by `longjmp`, which must not cross a frame that has anything to drop. Three rules see to that:
-//! 1. While Rust works, the allocator never refuses. It cuts the script off, which Rust sees at its next step.
-//! 2. [`Stack`] uses only calls that raise nothing else: raw accesses with checked keys, and `lua_pcall`. Scripts cannot
-//!    make userdata, so the collector runs no `__gc`.
-//! 3. Errors are raised only by the functions of `entries`, from frames that own nothing.
+//! Lua raises errors with `longjmp`, which must not cross a Rust frame that has anything to drop. Three rules ensure
+//! that:
+//!
+//! 1. While Rust code runs, the allocator never refuses. Instead it cuts the script off, which Rust notices at its next
+//!    step.
+//! 2. [`Stack`] uses only calls that can raise no other error: raw accesses with checked keys, and `lua_pcall`. Scripts
+//!    cannot create userdata, so the collector runs no `__gc`.
+//! 3. Errors are raised only by the functions in `entries`, from frames that own nothing.
 
 #![allow(unsafe_code)]
 
@@ -34,7 +37,7 @@ use crate::raise::Returned;
 /// A function that scripts can call.
 pub(crate) type Native = fn(&mut Stack<'_>) -> Returned;
 
-/// Runs a command.
+/// The callback that executes a Redis command. `None` aborts the script.
 pub(crate) type Host<'a> = dyn FnMut(Vec<Bytes>) -> Option<Reply> + 'a;
 
 /// What the allocator, the hook and all functions of one state share.
@@ -46,14 +49,14 @@ struct Shared {
     is_in_rust: Cell<bool>,
     /// Set only within [`Vm::enter`], and taken out while it is called.
     host: Cell<Option<NonNull<Host<'static>>>>,
-    /// A panic that waits until Lua's frames are left.
+    /// A caught panic, to be resumed after Lua's frames have returned.
     panic: Cell<Option<Box<dyn Any + Send>>>,
 }
 
-/// A state of Lua.
+/// A Lua state.
 pub(crate) struct Vm {
     state: NonNull<ffi::lua_State>,
-    /// The state points to it, so it must neither move nor be borrowed uniquely.
+    /// The state holds a pointer to this, so it must neither move nor be borrowed mutably.
     shared: Rc<Shared>,
 }
 
@@ -79,7 +82,7 @@ impl Vm {
         &self.shared.budget
     }
 
-    /// Works on an empty stack, with commands going to `host`.
+    /// Runs `work` on an empty stack. The script's commands go to `host`.
     pub(crate) fn enter<T>(&mut self, host: &mut Host<'_>, work: impl FnOnce(&mut Stack<'_>) -> T) -> T {
         struct Leave<'a>(&'a Shared);
         impl Drop for Leave<'_> {

@@ -1,7 +1,7 @@
-//! A safe view of the values of one call.
+//! A safe view of Lua's value stack for one call.
 //!
-//! Places count from 1. Those up to the floor, at first the arguments, cannot be removed, so strings in them can be
-//! borrowed for the whole call.
+//! Stack indexes (`at`) count from 1. Values up to the *floor*, initially the arguments, cannot be removed, so strings
+//! among them can be borrowed for the whole call.
 
 use std::ffi::c_void;
 
@@ -17,7 +17,7 @@ use crate::raise::{Done, Raise};
 /// The type of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// The place is above the top.
+    /// The index is above the top of the stack.
     Absent,
     Nil,
     Boolean,
@@ -30,18 +30,18 @@ pub(crate) enum Kind {
     Thread,
 }
 
-/// A place in the registry, which scripts cannot reach.
+/// An entry of Lua's registry, which scripts cannot reach.
 #[derive(Clone, Copy)]
 pub(crate) enum Slot {
     /// The table behind `_G`.
     Globals = 1,
-    /// For each read-only table, the one that has its content.
+    /// Maps each read-only proxy to the table that has its contents.
     Contents,
     /// The numbers that `tostring` has given to objects.
     Names,
     /// Compiled scripts by digest.
     Scripts,
-    /// The function that words a script's error.
+    /// The error handler that formats a script's error.
     Handler,
     /// Strings that Lua must never have to allocate.
     Pinned,
@@ -53,7 +53,7 @@ pub(crate) struct Stack<'a> {
     pub(super) state: *mut lua_State,
     pub(super) shared: &'a Shared,
     floor: i32,
-    /// Up to here Lua has made room.
+    /// The highest index for which stack space is reserved.
     room: i32,
 }
 
@@ -62,7 +62,7 @@ impl<'a> Stack<'a> {
     /// The thread belongs to `shared`, is the one that runs, and stays in its current call for `'a`. Rust is at work, by
     /// the first rule of the module.
     pub(super) unsafe fn new(state: *mut lua_State, shared: &'a Shared) -> Self {
-        // SAFETY: by the caller.
+        // SAFETY: guaranteed by the caller.
         let floor = unsafe { ffi::lua_gettop(state) };
         Self {
             state,
@@ -80,7 +80,7 @@ impl<'a> Stack<'a> {
         &self.shared.session
     }
 
-    /// Has the host run a command.
+    /// Executes a Redis command through the host's callback.
     pub(crate) fn command(&self, words: Vec<Bytes>) -> Option<Reply> {
         let mut host = self.shared.host.take()?;
         // SAFETY: `Vm::enter` holds the unique borrow while the pointer is set, and it is taken out for the call.
@@ -98,7 +98,7 @@ impl<'a> Stack<'a> {
         at >= 1 && at <= self.top()
     }
 
-    /// Makes all that is on the stack stay there, as arguments do.
+    /// Raises the floor to the top, so that all current values stay for the rest of the call.
     pub(crate) fn keep(&mut self) {
         self.floor = self.top();
     }
@@ -118,7 +118,7 @@ impl<'a> Stack<'a> {
         self.pop(self.top() - self.floor);
     }
 
-    /// Makes room for so many more values.
+    /// Reserves stack space for `count` more values.
     pub(crate) fn reserve(&mut self, count: i32) -> Done {
         let needed = self.top().saturating_add(count);
         if needed > self.room {
@@ -135,7 +135,7 @@ impl<'a> Stack<'a> {
         if !self.has(at) {
             return Kind::Absent;
         }
-        // SAFETY: the place is valid.
+        // SAFETY: the index is valid.
         match unsafe { ffi::lua_type(self.state, at) } {
             ffi::LUA_TNIL => Kind::Nil,
             ffi::LUA_TBOOLEAN => Kind::Boolean,
@@ -149,13 +149,13 @@ impl<'a> Stack<'a> {
     }
 
     pub(crate) fn is_true(&self, at: i32) -> bool {
-        // SAFETY: the place is valid.
+        // SAFETY: the index is valid.
         self.has(at) && unsafe { ffi::lua_toboolean(self.state, at) } != 0
     }
 
-    /// A number, or a string that reads as one.
+    /// The value as a number, if it is one or is a numeric string.
     pub(crate) fn number(&self, at: i32) -> Option<f64> {
-        // SAFETY: the place is valid, and neither call changes its value.
+        // SAFETY: the index is valid, and neither call changes its value.
         unsafe {
             (self.has(at) && ffi::lua_isnumber(self.state, at) != 0)
                 .then(|| ffi::lua_tonumber(self.state, at))
@@ -169,20 +169,20 @@ impl<'a> Stack<'a> {
             return None;
         }
         let mut length = 0;
-        // SAFETY: the place is valid. A string neither moves nor changes while it is on the stack.
+        // SAFETY: the index is valid. A string neither moves nor changes while it is on the stack.
         unsafe {
             let start = ffi::lua_tolstring(self.state, at, &raw mut length);
             (!start.is_null()).then(|| std::slice::from_raw_parts(start.cast(), length))
         }
     }
 
-    /// A string. A number is turned into one in its place.
+    /// The value as a string. A number is converted to a string in place.
     pub(crate) fn text(&self, at: i32) -> Option<&[u8]> {
         // SAFETY: whatever removes a value takes `&mut self`.
         unsafe { self.bytes(at) }
     }
 
-    /// The same of a place up to the floor, for the whole call.
+    /// Like `text`, but borrowed for the whole call. `None` for an index above the floor.
     pub(crate) fn kept_text(&self, at: i32) -> Option<&'a [u8]> {
         // SAFETY: nothing removes or replaces values up to the floor.
         (at <= self.floor).then(|| unsafe { self.bytes(at) }).flatten()
@@ -196,22 +196,22 @@ impl<'a> Stack<'a> {
     }
 
     pub(crate) fn push_nil(&mut self) -> Done {
-        // SAFETY: `push` makes room.
+        // SAFETY: `push` reserves stack space.
         self.push(|state| unsafe { ffi::lua_pushnil(state) })
     }
 
     pub(crate) fn push_null(&mut self) -> Done {
-        // SAFETY: `push` makes room.
+        // SAFETY: `push` reserves stack space.
         self.push(|state| unsafe { ffi::lua_pushlightuserdata(state, std::ptr::null_mut()) })
     }
 
     pub(crate) fn push_bool(&mut self, value: bool) -> Done {
-        // SAFETY: `push` makes room.
+        // SAFETY: `push` reserves stack space.
         self.push(|state| unsafe { ffi::lua_pushboolean(state, value.into()) })
     }
 
     pub(crate) fn push_number(&mut self, value: f64) -> Done {
-        // SAFETY: `push` makes room.
+        // SAFETY: `push` reserves stack space.
         self.push(|state| unsafe { ffi::lua_pushnumber(state, value) })
     }
 
@@ -221,31 +221,31 @@ impl<'a> Stack<'a> {
             self.collect();
         }
         self.budget().afford(text.len())?;
-        // Lua allocates nothing for a string that it has already.
+        // Lua allocates nothing for a string that is already interned, so the allocator may not see its size.
         self.budget().saw_block(text.len());
-        // SAFETY: `push` makes room, and Lua copies the bytes.
+        // SAFETY: `push` reserves stack space, and Lua copies the bytes.
         self.push(|state| unsafe {
             ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len());
         })
     }
 
-    /// Pushes an empty table, and tells its place.
+    /// Pushes an empty table, and returns its stack index.
     pub(crate) fn push_table(&mut self) -> Done<i32> {
         self.budget().spend(1)?;
-        // SAFETY: `push` makes room.
+        // SAFETY: `push` reserves stack space.
         self.push(|state| unsafe { ffi::lua_createtable(state, 0, 0) })?;
         Ok(self.top())
     }
 
     pub(crate) fn push_copy(&mut self, at: i32) -> Done {
         assert!(self.has(at));
-        // SAFETY: `push` makes room, and the place is valid.
+        // SAFETY: `push` reserves stack space, and the index is valid.
         self.push(|state| unsafe { ffi::lua_pushvalue(state, at) })
     }
 
-    /// Pushes a function whose upvalues are copies of these places.
+    /// Pushes a function whose upvalues are copies of the values at these indexes.
     pub(crate) fn push_closure(&mut self, function: Native, upvalues: &[i32]) -> Done {
-        // SAFETY: `push` makes room.
+        // SAFETY: `push` reserves stack space.
         self.push(|state| unsafe { ffi::lua_pushlightuserdata(state, function as *mut c_void) })?;
         upvalues.iter().try_for_each(|&at| self.push_copy(at))?;
         // SAFETY: the upvalues are on top, and the first is what `native` expects.
@@ -253,23 +253,23 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
-    /// Pushes an upvalue of the running closure, counted from 1, and tells its place.
+    /// Pushes an upvalue of the running closure, counted from 1, and returns its stack index.
     pub(crate) fn push_upvalue(&mut self, number: u8) -> Done<i32> {
-        // SAFETY: `push` makes room. Only closures ask, and Lua gives nil for an upvalue that they lack.
+        // SAFETY: `push` reserves stack space. Only closures ask, and Lua gives nil for an upvalue that they lack.
         self.push(|state| unsafe {
             ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1 + i32::from(number)))
         })?;
         Ok(self.top())
     }
 
-    /// Pushes what the registry has in a slot, and tells its place.
+    /// Pushes the value of a registry slot, and returns its stack index.
     pub(crate) fn push_slot(&mut self, slot: Slot) -> Done<i32> {
-        // SAFETY: `push` makes room, and the registry is a table.
+        // SAFETY: `push` reserves stack space, and the registry is a table.
         self.push(|state| unsafe { ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, slot as i32) })?;
         Ok(self.top())
     }
 
-    /// Moves the top into a slot.
+    /// Pops a value into a registry slot.
     pub(crate) fn set_slot(&mut self, slot: Slot) {
         self.assert_removable(1);
         // SAFETY: there is a value, and the registry is a table.
@@ -283,11 +283,11 @@ impl<'a> Stack<'a> {
     /// What `#` gives for a table.
     pub(crate) fn length(&self, table: i32) -> i32 {
         self.assert_table(table);
-        // SAFETY: the place is valid.
+        // SAFETY: the index is valid.
         unsafe { ffi::lua_objlen(self.state, table) as i32 }
     }
 
-    /// Replaces the key on top by its value. Like all accesses here it knows no metamethods.
+    /// Replaces the key on top with its value in `table`. Like all accesses here, this ignores metamethods.
     pub(crate) fn get(&mut self, table: i32) -> Kind {
         self.assert_table(table);
         self.assert_removable(1);
@@ -299,12 +299,12 @@ impl<'a> Stack<'a> {
     /// Pushes an element.
     pub(crate) fn get_at(&mut self, table: i32, index: i32) -> Done<Kind> {
         self.assert_table(table);
-        // SAFETY: `push` makes room, and there is a table.
+        // SAFETY: `push` reserves stack space, and there is a table.
         self.push(|state| unsafe { ffi::lua_rawgeti_(state, table, index) })?;
         Ok(self.kind(self.top()))
     }
 
-    /// Moves the value on top, and the key below it, into a table.
+    /// Pops a value and the key below it, and stores them in `table`.
     pub(crate) fn set(&mut self, table: i32) -> Done {
         self.assert_table(table);
         self.assert_removable(2);
@@ -322,7 +322,7 @@ impl<'a> Stack<'a> {
         self.budget().spend(1)
     }
 
-    /// Moves the top into a table.
+    /// Pops a value, and stores it at `index` of `table`.
     pub(crate) fn set_at(&mut self, table: i32, index: i32) -> Done {
         self.assert_table(table);
         self.assert_removable(1);
@@ -331,7 +331,7 @@ impl<'a> Stack<'a> {
         self.budget().spend(1)
     }
 
-    /// Calls `visit` with the places of each key and its value. It must leave the key as it is.
+    /// Calls `visit` with the stack indexes of each key and its value. `visit` must not modify the key.
     pub(crate) fn for_each(
         &mut self,
         table: i32,

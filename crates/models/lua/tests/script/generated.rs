@@ -1,4 +1,4 @@
-//! Generated input for the functions that are written anew here, beside a real Redis.
+//! Differential tests of the library functions written in Rust: generated input, compared with a real Redis.
 //!
 //! `QUORATE_SCRIPT_CASES` sets how many cases each test runs.
 

@@ -1,4 +1,4 @@
-//! No script outlasts its time, takes more than its memory, or ends the process.
+//! Tests that no script can exceed its time or memory limit, or crash the process.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -1,4 +1,4 @@
-//! Scripts from outside: beside a real Redis, and against the limits.
+//! Tests of the interpreter's public interface: comparisons with a real Redis, the sandbox, and the limits.
 
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 

@@ -1,4 +1,5 @@
-//! A real Redis on a socket of its own. It runs each script, and also the commands of our run of it.
+//! A real Redis on a private socket, as the reference. It runs each script, and also executes the commands that our run
+//! of the script calls.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! Scripts that share their memory.
+//! Tests of the memory pool that concurrent scripts share.
 
 use quorate_lua::{CutOff, MemoryPool};
 use quorate_proto::{Reply, ReplyWriter};

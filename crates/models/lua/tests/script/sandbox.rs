@@ -1,4 +1,4 @@
-//! A script reaches nothing outside, leaves nothing behind, and answers alike from one seed.
+//! Tests that a script cannot escape the sandbox or affect later scripts, and is deterministic for a given seed.
 
 use quorate_lua::{Flags, digest};
 

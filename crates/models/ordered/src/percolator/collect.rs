@@ -1,4 +1,6 @@
-//! Removes histories, in steps. The oldest rows of a key go first, so no step uncovers a value that was replaced.
+//! MVCC garbage collection, and the deletion of whole ranges, in bounded steps.
+//!
+//! The oldest rows of a key are removed first, so stopping between two steps never uncovers an overwritten value.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -13,7 +15,8 @@ use crate::rows::layout::Family;
 use crate::rows::record::{Ending, Marks, Version};
 use crate::{Shard, page};
 
-/// Of what has ended before the safe point, only a key's newest version stays, unless it is a delete.
+/// Collects one step of a range. Of the versions committed before the safe point, only each key's newest is kept, and
+/// not even that if it is a delete. The caller must have resolved all locks older than `resolved_ts`, on all shards.
 pub(crate) fn collect(txn: &mut Txn<'_>, shard: Shard<'_>, range: &KeyRange, resolved_ts: u64) -> Outcome {
     let before_ts = resolved_ts.min(safe_point(txn, shard)?);
     step(txn, shard, range, before_ts, |txn, mut history, is_changed| {
@@ -24,7 +27,7 @@ pub(crate) fn collect(txn: &mut Txn<'_>, shard: Shard<'_>, range: &KeyRange, res
     })
 }
 
-/// A read, so that keys with nothing to collect cost no entries of the log.
+/// Finds the first key that has garbage. This is a read, so that clean ranges cost no log entries.
 pub(crate) fn find_old(view: &dyn View, shard: Shard<'_>, range: &KeyRange, before_ts: u64) -> Outcome {
     let first = Scan::new(range.clone(), 1);
     page::scan(view, shard, Family::Head, &first, Budget::STEP, |key, row| {
@@ -48,6 +51,7 @@ fn has_old(view: &dyn View, history: History<'_>, before_ts: u64) -> Result<bool
     }))
 }
 
+/// Removes one step of a range entirely, with all versions and locks, regardless of running transactions.
 pub(crate) fn destroy(txn: &mut Txn<'_>, shard: Shard<'_>, range: &KeyRange) -> Outcome {
     step(txn, shard, range, u64::MAX, |txn, mut history, _| {
         if let Some(version) = history.head.version.take() {
@@ -57,7 +61,8 @@ pub(crate) fn destroy(txn: &mut Txn<'_>, shard: Shard<'_>, range: &KeyRange) -> 
     })
 }
 
-/// Trims the first keys of a range. `finish` gets each that is done, and whether its head has yet to be written.
+/// Removes old versions and marks from the first keys of a range. `finish` is called for each completed key, with a
+/// flag for whether its head has unsaved changes.
 fn step(
     txn: &mut Txn<'_>,
     shard: Shard<'_>,
@@ -82,7 +87,7 @@ fn step(
     Ok(OrderedAnswer::Step { rest })
 }
 
-/// Removes versions, other than the newest, that no reader from `before_ts` on needs. Returns how many.
+/// Removes the versions, other than the newest, that no read at or after `before_ts` needs. Returns how many.
 fn trim_versions(
     txn: &mut Txn<'_>,
     history: &mut History<'_>,
@@ -118,7 +123,7 @@ fn trim_versions(
     Ok(gone.len())
 }
 
-/// Removes marks up to the first that has not ended before `before_ts`. Returns how many.
+/// Removes the oldest marks, up to the first whose transaction ended at or after `before_ts`. Returns how many.
 fn trim_marks(
     txn: &mut Txn<'_>,
     history: &mut History<'_>,

@@ -1,4 +1,4 @@
-//! The second phase of a commit.
+//! The second phase of two-phase commit: turns a transaction's locks into versions.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -9,7 +9,8 @@ use super::safe_point;
 use crate::Shard;
 use crate::failure::Outcome;
 
-/// The age of a lock does not matter: what nobody has rolled back can be committed.
+/// Commits `keys`, skipping those that are already committed. An expired lock can still be committed, as long as nobody
+/// has rolled it back.
 pub(crate) fn commit(
     txn: &mut Txn<'_>,
     shard: Shard<'_>,
@@ -30,7 +31,7 @@ pub(crate) fn commit(
         match history.ending_of(txn, start_ts)? {
             Some(ending) if ending.commit_ts().is_some() => continue,
             Some(_) => {}
-            // It may have committed, and its version be collected.
+            // Below the safe point, the transaction may have committed and its version been garbage collected.
             None => safe_point::check(txn, shard, start_ts)?,
         }
         return Err(OrderedError::LockNotFound {

@@ -1,4 +1,4 @@
-//! Reads of a snapshot.
+//! Snapshot reads: gets and scans at a timestamp.
 
 use bytes::Bytes;
 use quorate_proto::ordered::{Found, ReadAt, Scan};
@@ -11,7 +11,7 @@ use crate::failure::Outcome;
 use crate::rows::layout::Family;
 use crate::{Shard, page};
 
-/// Small, because the pages of a snapshot can be joined.
+/// The budget of one page. It can be small, because all pages of a scan see the same snapshot.
 const PAGE: Budget = Budget::new(4096, 4 << 20);
 
 pub(crate) fn get(view: &dyn View, shard: Shard<'_>, at: &ReadAt, keys: &[Bytes]) -> Outcome {
@@ -35,6 +35,8 @@ pub(crate) fn scan(view: &dyn View, shard: Shard<'_>, at: &ReadAt, scan: &Scan) 
     })
 }
 
+/// Reads one key at `at.ts`. A lock that may still commit at or before that timestamp is returned instead of a value,
+/// unless the reader has already resolved its transaction (`at.committed`, `at.ignored`).
 fn find(view: &dyn View, history: &History<'_>, at: &ReadAt, wanted: Wanted) -> Result<Found, EngineError> {
     if let Some(lock) = &history.head.lock
         && lock.changes_value()
@@ -43,7 +45,8 @@ fn find(view: &dyn View, history: &History<'_>, at: &ReadAt, wanted: Wanted) -> 
         if at.committed.contains(&lock.start_ts) {
             return history.found(view, lock.start_ts, lock.value.clone(), wanted);
         }
-        // A lock on the primary key shows that its transaction has not committed. A lock on any other key does not.
+        // A read of the newest version may ignore a lock on the primary key, which proves that the transaction has not
+        // committed yet. A lock on a secondary key proves nothing.
         let is_undecided = at.ts == u64::MAX && lock.primary == history.key;
         if !is_undecided && !at.ignored.contains(&lock.start_ts) {
             return Ok(Found::Locked(Box::new(lock.info(history.key))));

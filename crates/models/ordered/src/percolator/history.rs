@@ -1,4 +1,5 @@
-//! The rows of one transactional key, and the steps that keep them consistent.
+//! All rows of one transactional key, and the operations that keep them consistent. The parent module describes the
+//! layout.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +13,15 @@ use crate::failure::Outcome;
 use crate::rows::layout::Family;
 use crate::rows::record::{Ending, Head, Lock, Marks, Record, SHORT_VALUE_BYTES_MAX, Value, Version};
 
-/// A key with its head, which leads to its other rows. Methods that consume it write the head.
+/// A key with its decoded head, through which its other rows are reached. Methods that consume `self` write the head
+/// back.
 ///
-/// - A transaction that has ended at a key never locks it again. So a long value has one owner.
-/// - A version is the first from its transaction's start on, or the transaction has a mark too.
-/// - Versions are committed in the order of their timestamps.
+/// Invariants:
+///
+/// - A transaction that has ended at a key never locks it again. So a long value has exactly one owner.
+/// - A transaction's version is the first one committed at or after its start timestamp, or else the transaction also
+///   has a mark. So its outcome is found without scanning versions.
+/// - Versions are committed in timestamp order.
 /// - A key with any row has a head.
 pub(super) struct History<'k> {
     pub(super) space: Space,
@@ -35,7 +40,7 @@ impl<'k> History<'k> {
         Head::decode(row).map(|head| Self { space, key, head })
     }
 
-    /// Each key once, in ascending order.
+    /// Loads each distinct key, in ascending order.
     pub(super) fn load_all(
         view: &dyn View,
         space: Space,
@@ -44,7 +49,7 @@ impl<'k> History<'k> {
         let (mut all, mut bytes) = (Vec::new(), 0);
         for key in keys.into_iter().collect::<BTreeSet<_>>() {
             let history = Self::load(view, space, key)?;
-            // Short keys may have locks that name long ones.
+            // Count the primary key too: a short key's lock may name a long one.
             bytes += key.len() + history.head.lock.as_ref().map_or(0, |lock| lock.primary.len());
             Limit::BatchBytes.check(bytes)?;
             all.push(history);
@@ -77,7 +82,7 @@ impl<'k> History<'k> {
         }
     }
 
-    /// Its records in a family from `ts` on, the oldest first.
+    /// The key's records in `family` with a timestamp of at least `ts`, oldest first.
     pub(super) fn since<'v, T: Record>(
         &self,
         view: &'v dyn View,
@@ -88,7 +93,7 @@ impl<'k> History<'k> {
         view.scan_reverse(&start, &end).map(|pair| T::decode(pair?.1))
     }
 
-    /// How a transaction has ended here, if it has. Reads at most two rows.
+    /// The outcome of a transaction at this key, if it has committed or rolled back here. Reads at most two rows.
     pub(super) fn ending_of(&self, view: &dyn View, start_ts: u64) -> Result<Option<Ending>, EngineError> {
         if self.head.marks.is_some_and(|marks| start_ts <= marks.newest.ts)
             && let Some(row) = view.get(&Family::Mark.row_at(self.space, self.key, start_ts))?
@@ -110,7 +115,7 @@ impl<'k> History<'k> {
         }
     }
 
-    /// What a reader gets for the value that a transaction has written.
+    /// Resolves a stored value to what a reader gets, loading a long value from its own row.
     pub(super) fn found(
         &self,
         view: &dyn View,
@@ -131,7 +136,8 @@ impl<'k> History<'k> {
         }
     }
 
-    /// Whether a transaction may lock the key: it has the lock, or nobody has and nothing ended here from `since_ts` on.
+    /// Checks for write-write conflicts. A transaction may lock the key if it already holds the lock, or if the key is
+    /// unlocked and no transaction has ended here at or after `since_ts`.
     pub(super) fn check_lockable(&self, view: &dyn View, start_ts: u64, since_ts: u64) -> Outcome<()> {
         match &self.head.lock {
             Some(lock) if lock.start_ts == start_ts => return Ok(()),
@@ -144,7 +150,7 @@ impl<'k> History<'k> {
         ];
         let in_the_way = match endings.into_iter().flatten().max_by_key(|ending| ending.ts) {
             Some(newest) if newest.ts >= since_ts => Some(newest),
-            // A call that arrives after its transaction has ended.
+            // Also refuse a delayed call whose own transaction has already ended.
             _ => self.ending_of(view, start_ts)?,
         };
         match in_the_way {
@@ -168,7 +174,8 @@ impl<'k> History<'k> {
         Ok(())
     }
 
-    /// Whether its lock can be committed with this timestamp.
+    /// Checks that the key's lock can be committed at `commit_ts`, which must be after both its start and the newest
+    /// version.
     pub(super) fn check_commit(&self, commit_ts: u64) -> Result<(), OrderedError> {
         let start_ts = self.head.lock.as_ref().map(|lock| lock.start_ts);
         let last_ts = self.head.version.as_ref().map(|version| version.commit_ts);
@@ -178,7 +185,7 @@ impl<'k> History<'k> {
         super::check_timestamp(commit_ts)
     }
 
-    /// Puts a value aside, for a lock.
+    /// Stores a value for a lock: inline if it is short, and otherwise in its own row.
     pub(super) fn put_value(&self, txn: &mut Txn<'_>, start_ts: u64, value: &Bytes) -> Value {
         if value.len() <= SHORT_VALUE_BYTES_MAX {
             return Value::Short(value.clone());
@@ -205,7 +212,7 @@ impl<'k> History<'k> {
                     (lock.start_ts, LockKind::Pessimistic),
                     "a lock is replaced"
                 );
-                // A late call must not undo a heartbeat, or a later call.
+                // A delayed call must not undo a heartbeat or a later call.
                 lock.ttl_ms = lock.ttl_ms.max(old.ttl_ms);
                 lock.for_update_ts = lock.for_update_ts.max(old.for_update_ts);
             }
@@ -215,14 +222,15 @@ impl<'k> History<'k> {
         self.save(txn);
     }
 
-    /// Turns its lock into a version, or into a mark if the value stays.
+    /// Turns the key's lock into a version, or into a mark if the lock does not change the value.
     pub(super) fn commit(mut self, txn: &mut Txn<'_>, commit_ts: u64) {
         assert_eq!(self.check_commit(commit_ts), Ok(()), "a commit at {commit_ts}");
         let Some(lock) = self.take_lock(txn) else {
             unreachable!("only a lock is committed");
         };
         let start_ts = lock.start_ts;
-        // Only a pessimistic transaction can follow a commit that came after its start.
+        // Another transaction may have committed here since this one started, if this one is pessimistic. Then
+        // `ending_of` would not find the new version, so a mark is needed too.
         let is_overtaken = self
             .head
             .version
@@ -254,7 +262,7 @@ impl<'k> History<'k> {
         self.save(txn);
     }
 
-    /// Ends a transaction that has not ended here. The mark stops a prewrite that is still on its way.
+    /// Rolls back a transaction that has not ended here yet. The mark refuses a prewrite that is still in flight.
     pub(super) fn roll_back(mut self, txn: &mut Txn<'_>, start_ts: u64) {
         self.mark(
             txn,
@@ -269,7 +277,7 @@ impl<'k> History<'k> {
         }
     }
 
-    /// Removes any lock without a trace.
+    /// Removes the key's lock, if any, without leaving a mark.
     pub(super) fn unlock(mut self, txn: &mut Txn<'_>) {
         if let Some(lock) = self.take_lock(txn) {
             self.remove_value(txn, lock.start_ts, &lock.value);

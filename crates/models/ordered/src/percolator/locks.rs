@@ -1,4 +1,4 @@
-//! Finds the locks in a range, without reading the keys that have none.
+//! Finds the locks in a range through the lock index, without reading unlocked keys.
 
 use bytes::Bytes;
 use quorate_model_common::layout::malformed;
@@ -25,7 +25,8 @@ pub(crate) fn scan(view: &dyn View, shard: Shard<'_>, range: &KeyRange, max_ts: 
     Ok(OrderedAnswer::Locks { locks, rest })
 }
 
-/// One step through a range: the keys that wanted transactions have locked, and what is left of the range.
+/// One step through a range. Returns the locked keys whose transaction's start timestamp satisfies `is_wanted`, and the
+/// remaining range.
 pub(super) fn find(
     view: &dyn View,
     shard: Shard<'_>,

@@ -1,4 +1,5 @@
-//! Locks that are taken before the prewrite, so that it cannot conflict. They stop writers only.
+//! Pessimistic locks, as for `SELECT ... FOR UPDATE`. They are taken before the prewrite, so that it cannot conflict.
+//! They carry no value, and block only writers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The first phase of a commit.
+//! The first phase of two-phase commit: checks for conflicts, then locks each key and stores its new value in the lock.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::rows::record::{Lock, Value};
 
 pub(crate) fn prewrite(txn: &mut Txn<'_>, shard: Shard<'_>, call: &Prewrite) -> Outcome {
     check_timestamp(call.start_ts)?;
-    // What it would conflict with may be gone.
+    // Below the safe point, conflicting versions may have been garbage collected.
     safe_point::check(txn, shard, call.start_ts)?;
     let mut mutations = BTreeMap::new();
     for mutation in &call.mutations {
@@ -51,7 +51,7 @@ pub(crate) fn prewrite(txn: &mut Txn<'_>, shard: Shard<'_>, call: &Prewrite) -> 
 
 fn judge(view: &dyn View, history: &History<'_>, call: &Prewrite, mutation: &Mutation) -> Outcome<()> {
     let since_ts = match mutation.guard {
-        // A pessimistic lock that is gone is not missed if nothing has happened to the key since the start.
+        // A lost pessimistic lock does not matter if nothing has happened to the key since the transaction started.
         Guard::SinceStart | Guard::Locked => call.start_ts,
         Guard::SinceForUpdate => call.for_update_ts.saturating_add(1).max(call.start_ts),
     };

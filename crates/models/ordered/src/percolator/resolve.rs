@@ -1,4 +1,5 @@
-//! Finishes the locks of transactions that their primary keys have decided.
+//! Lock resolution: commits or rolls back the remaining locks of transactions whose outcome is known from their primary
+//! keys.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use super::locks;
 use crate::Shard;
 use crate::failure::Outcome;
 
-/// By their start, the commits of transactions, or `None` for a rollback.
+/// Maps a transaction's start timestamp to its commit timestamp, or to `None` if it was rolled back.
 type Outcomes = BTreeMap<u64, Option<u64>>;
 
 pub(crate) fn in_range(
@@ -51,7 +52,7 @@ fn resolve(txn: &mut Txn<'_>, shard: Shard<'_>, keys: &[Bytes], outcomes: &Outco
     for (history, start_ts, outcome) in decided {
         match outcome {
             Some(commit_ts) if history.is_prewritten_by(start_ts) => history.commit(txn, commit_ts),
-            // The transaction has committed without this key.
+            // A pessimistic lock that was never prewritten: the transaction committed without this key.
             Some(_) => history.unlock(txn),
             None => history.roll_back(txn, start_ts),
         }

@@ -1,4 +1,4 @@
-//! A transaction gives up.
+//! Aborts a transaction at the given keys: removes its locks, and leaves marks that refuse its delayed prewrites.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -18,7 +18,7 @@ pub(crate) fn rollback(txn: &mut Txn<'_>, shard: Shard<'_>, start_ts: u64, keys:
             match history.ending_of(txn, start_ts)?.map(Ending::commit_ts) {
                 Some(Some(commit_ts)) => return Err(OrderedError::Committed { commit_ts }.into()),
                 Some(None) => continue,
-                // It may have committed, and its version be collected.
+                // Below the safe point, the transaction may have committed and its version been garbage collected.
                 None => safe_point::check(txn, shard, start_ts)?,
             }
         }

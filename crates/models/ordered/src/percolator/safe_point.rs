@@ -1,4 +1,5 @@
-//! The oldest timestamp that a shard serves.
+//! A shard's safe point: the oldest timestamp that it serves. Versions that are only visible before it may be garbage
+//! collected.
 
 use quorate_model_common::Txn;
 use quorate_proto::ordered::{KeyRange, OrderedAnswer, OrderedError};
@@ -13,17 +14,17 @@ use crate::rows::record::Record;
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn safe_point(view: &dyn View, shard: Shard<'_>) -> Result<u64, EngineError> {
     let row = view.get(&Family::SafePoint.row(shard.space, shard.start))?;
     row.map_or(Ok(0), u64::decode)
 }
 
-/// Gives the shard that begins at `border`, in the same space, what it inherits in a split: the safe point.
+/// Copies the parent's safe point to the child of a split, which begins at `border` in the same space.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or a row is damaged.
 pub fn split(txn: &mut Txn<'_>, parent: Shard<'_>, border: &[u8]) -> Result<(), EngineError> {
     let inherited = safe_point(txn, parent)?;
     if inherited > 0 {

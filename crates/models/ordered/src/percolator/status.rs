@@ -1,4 +1,5 @@
-//! Whether a transaction is alive. Its primary key alone says so.
+//! Determines a transaction's status from its primary key, which alone decides it, and rolls the transaction back if
+//! its lock has expired. Also handles the heartbeats that keep the lock alive.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -56,7 +57,7 @@ fn without_lock(
             .commit_ts()
             .map_or(TxnStatus::RolledBack, TxnStatus::Committed));
     }
-    // It needs no mark: its prewrite would be refused for its age.
+    // Below the safe point no rollback mark is needed, since a prewrite would be refused as too old.
     let is_forgotten = call.start_ts < safe_point(txn, shard)?;
     if !is_forgotten && !call.rolls_back_missing {
         return Err(OrderedError::TxnNotFound.into());

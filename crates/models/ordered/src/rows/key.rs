@@ -1,9 +1,10 @@
-//! Keys in a form that keeps their order whatever follows them. TiKV's clients know it from the borders of regions.
+//! The memcomparable encoding of keys: encoded keys sort like the originals, even with a timestamp appended. TiKV's
+//! clients use the same encoding for region boundaries.
 
 const GROUP: usize = 8;
 
-/// A key in groups of eight bytes. The last is filled up with at least one zero, and each is followed by 255 less the number of
-/// such zeros.
+/// Encodes a key in groups of eight bytes. The last group is padded with at least one zero byte, and each group is
+/// followed by 255 minus the length of its padding.
 ///
 /// ```
 /// assert_eq!(quorate_model_ordered::encode_key(b"pear"), b"pear\0\0\0\0\xfb");
@@ -15,7 +16,7 @@ pub fn encode_key(key: &[u8]) -> Vec<u8> {
     encoded
 }
 
-/// The key whose encoding these bytes begin with, if they begin with one.
+/// Decodes the key at the start of `encoded`; `None` if the bytes do not begin with a valid encoding.
 #[must_use]
 pub fn decode_key(mut encoded: &[u8]) -> Option<Vec<u8>> {
     let mut key = Vec::new();

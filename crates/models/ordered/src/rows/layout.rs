@@ -1,5 +1,5 @@
-//! The keys of rows: `kind | space | family | key`. In a family with several rows for a key, the key is encoded, and an
-//! inverted timestamp follows, so that the newest comes first.
+//! The engine keys of this model: `kind | space | family | key`. In families with several rows per key, the key is
+//! encoded (see `key`) and followed by an inverted timestamp, so that the newest row sorts first.
 
 use bytes::Buf;
 use quorate_model_common::Space;
@@ -17,7 +17,7 @@ pub const KIND: u8 = b'o';
 const PREFIX_BYTES: usize = HEADER_BYTES + 1;
 const TS_BYTES: usize = 8;
 
-/// Rows of one meaning.
+/// A group of rows with the same meaning, like a column family.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Family {
     RawDefault = 0,
@@ -25,25 +25,25 @@ pub(crate) enum Family {
     RawLock = 2,
     /// A key's [`Head`](super::record::Head).
     Head = 3,
-    /// The start of the transaction that has a lock in the key's head: finds locks without reading all heads.
+    /// An index of locked keys, for finding locks without reading all heads. The value is the lock's start timestamp.
     Lock = 4,
-    /// By its commit, a [`Version`](super::record::Version) that is no longer the newest.
+    /// A [`Version`](super::record::Version) that is no longer the newest, keyed by commit timestamp.
     Version = 5,
-    /// By its start, the [`Ending`](super::record::Ending) of a transaction that has left no version, or not the first
-    /// since its start.
+    /// An [`Ending`](super::record::Ending), keyed by start timestamp. Written for a transaction that left no version,
+    /// or whose version is not the first after its start.
     Mark = 6,
-    /// By its transaction's start, a value that is too long for a lock or a version.
+    /// A value that is too long to be inline, keyed by its transaction's start timestamp.
     Value = 7,
-    /// By its first key, the safe point of a shard.
+    /// A shard's safe point, keyed by the shard's first key.
     SafePoint = 8,
 }
 
-/// `[start, end)` of the engine's keys that are this shard's, in ascending order.
+/// The ranges `[start, end)` of engine keys that belong to a shard, in ascending order.
 pub fn ranges(shard: Shard<'_>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
     Family::ALL.into_iter().map(move |family| family.range(shard))
 }
 
-/// Whether this is what follows kind and space in the key of a row.
+/// Whether `body`, the part of an engine key after the kind and the space, is well-formed for this model.
 #[must_use]
 pub fn is_row_body(body: &[u8]) -> bool {
     let Some((family, rest)) = body.split_first() else {
@@ -74,7 +74,7 @@ impl Family {
         matches!(self, Self::Version | Self::Mark | Self::Value)
     }
 
-    /// The row of a key, or what its rows begin with.
+    /// The engine key for `key`. In a family with timestamps, the common prefix of its rows.
     pub(crate) fn row(self, space: Space, key: &[u8]) -> Vec<u8> {
         if !self.has_timestamps() {
             return [&prefix(space, self as u8), key].concat();
@@ -85,7 +85,7 @@ impl Family {
         row
     }
 
-    /// One of the rows of a key.
+    /// The engine key for `key` at a timestamp.
     pub(crate) fn row_at(self, space: Space, key: &[u8], ts: u64) -> Vec<u8> {
         debug_assert!(self.has_timestamps());
         let mut row = self.row(space, key);
@@ -123,7 +123,7 @@ impl Family {
         }
     }
 
-    /// A shard's keys with their rows' values, in a family with one row for each.
+    /// Iterates over a shard's keys and row values, in a family with one row per key.
     pub(crate) fn pairs<'v>(
         self,
         view: &'v dyn View,

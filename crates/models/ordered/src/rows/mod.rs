@@ -1,4 +1,4 @@
-//! The bytes of rows. `docs/internals/formats-engine.md` draws them.
+//! The encoding of rows (the engine's key-value pairs). `docs/internals/formats-engine.md` has diagrams.
 
 pub(crate) mod key;
 pub(crate) mod layout;

@@ -8,18 +8,19 @@ use quorate_storage::engine::EngineError;
 /// Longer values get a row of their own, so that they are written once.
 pub(crate) const SHORT_VALUE_BYTES_MAX: usize = 255;
 
-/// All that most calls need to know of a key, however long its history is.
+/// A key's lock, newest version and the bounds of its history. Most calls need no other row.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Head {
     pub(crate) lock: Option<Lock>,
     /// The newest version.
     pub(crate) version: Option<Version>,
-    /// The commit of the oldest version, if there are several. Scans end there, before the engine's traces of removed rows.
+    /// The commit timestamp of the oldest version, if there are several. Scans of versions stop there, so that they do
+    /// not wade through the engine's tombstones of collected rows.
     pub(crate) oldest_commit_ts: Option<u64>,
     pub(crate) marks: Option<Marks>,
 }
 
-/// See [`LockInfo`].
+/// A transaction's lock on a key, with the value that it will commit. See [`LockInfo`] for the fields.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Lock {
     pub(crate) kind: LockKind,
@@ -43,19 +44,19 @@ pub(crate) struct Version {
 pub(crate) enum Value {
     None,
     Short(Bytes),
-    /// In a row of its own.
+    /// Stored in its own row, in the `Value` family.
     Long,
 }
 
-/// How a transaction has ended at a key.
+/// The outcome of a transaction at a key: committed or rolled back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Ending {
     pub(crate) start_ts: u64,
-    /// Its commit, or its start if it was rolled back.
+    /// The commit timestamp, or `start_ts` if the transaction was rolled back.
     pub(crate) ts: u64,
 }
 
-/// The bounds of a key's marks.
+/// The bounds of a key's marks, which let most calls skip looking for one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Marks {
     pub(crate) oldest_start_ts: u64,
@@ -76,21 +77,22 @@ impl Lock {
             key: key.clone(),
             primary: self.primary.clone(),
             start_ts: self.start_ts,
-            // Clients take 0 for a transaction that has ended.
+            // Clients interpret a TTL of 0 as a transaction that has ended.
             ttl_ms: self.ttl_ms.max(1),
             for_update_ts: self.for_update_ts,
             kind: self.kind,
         }
     }
 
-    /// Whether its commit makes a version.
+    /// Whether committing this lock creates a version.
     pub(crate) fn changes_value(&self) -> bool {
         matches!(self.kind, LockKind::Put | LockKind::Delete)
     }
 }
 
 impl Version {
-    /// Whether readers from `ts` on find the same without it, once the older versions are gone.
+    /// Whether this is a delete that was committed before `ts`. Once the older versions are gone, it can be dropped
+    /// without changing any read from `ts` on.
     pub(crate) fn is_delete_before(&self, ts: u64) -> bool {
         self.value == Value::None && self.commit_ts < ts
     }
@@ -104,13 +106,13 @@ impl Version {
 }
 
 impl Ending {
-    /// `None` if it was rolled back.
+    /// The commit timestamp; `None` if the transaction was rolled back.
     pub(crate) fn commit_ts(self) -> Option<u64> {
         (self.ts > self.start_ts).then_some(self.ts)
     }
 }
 
-/// The value of a row, or a part of one.
+/// A row value, or a part of one, with its binary encoding.
 pub(crate) trait Record: Sized {
     fn put(&self, out: &mut Vec<u8>);
 

@@ -1,3 +1,5 @@
+//! Tests of the rules that keep a connection's requests in order.
+
 use bytes::Bytes;
 use quorate_proto::{Op, Query, Run, RunIn, UnknownReason};
 use quorate_storage::ShardId;
@@ -247,7 +249,7 @@ fn a_write_that_never_ran_is_refused_if_a_later_one_did() {
     assert_eq!(go_on(&mut ordering_queues, THERE), (vec![3, 4], vec![1]));
 }
 
-/// Otherwise another shard was asked, which refused to answer for the slot, again and again.
+/// Regression test: the question went to another shard, which kept refusing to answer for the slot.
 #[test]
 fn what_became_of_a_write_is_asked_at_its_own_shard() {
     let run = Run {

@@ -32,7 +32,7 @@ pub(super) fn decode(stack: &mut Stack<'_>) -> Returned {
 enum Token {
     /// One of `{}[]:,`.
     Mark(u8),
-    /// Its bytes are in the decoder.
+    /// A string, whose bytes are in `Decoder::string`.
     String,
     Number(f64),
     Boolean(bool),
@@ -45,7 +45,7 @@ struct Decoder<'a> {
     settings: Settings,
     text: &'a [u8],
     at: usize,
-    /// Where the last token begins, or where it went wrong.
+    /// The offset of the last token, or of the error in it.
     start: usize,
     string: Buffer<'a>,
 }
@@ -95,7 +95,7 @@ impl Decoder<'_> {
         Ok(Some(self.token()?).filter(|token| *token != Token::Mark(close)))
     }
 
-    /// The same of a further member.
+    /// Consumes a comma and returns the token that begins the next member; `None` at the end of the collection.
     fn further(&mut self, close: u8, expected: &str) -> Done<Option<Token>> {
         match self.first(close)? {
             None => Ok(None),

@@ -78,7 +78,8 @@ impl Encoder<'_> {
         self.out.put(b"\"")
     }
 
-    /// The highest index of a table that is an array. An empty one is not.
+    /// The table's highest index if it should be encoded as an array, or `None` for an object. An empty table is an
+    /// object.
     fn array_length(&self, stack: &mut Stack<'_>, table: i32) -> Done<Option<i32>> {
         let (count, highest) = count_keys(stack, table)?;
         if highest == 0.0 || highest > i32::MAX.into() {

@@ -20,7 +20,7 @@ enum Setting {
     DecodeInvalid,
 }
 
-/// A number for each [`Setting`]. That of a switch is its place in [`SWITCH`].
+/// The value of each [`Setting`]. An on/off setting is stored as its index in [`SWITCH`].
 #[derive(Clone, Copy)]
 pub(super) struct Settings([i32; 9]);
 
@@ -41,7 +41,8 @@ impl Settings {
         (self.get(setting) as usize).min(DEPTH_MAX)
     }
 
-    /// Those of the running function. A module from `cjson.new` has its own, in a table that is its upvalue.
+    /// The settings for the running function. A module from `cjson.new` has its own, in a table that is the function's
+    /// upvalue.
     fn of(stack: &mut Stack<'_>) -> Done<Self> {
         let own = stack.push_upvalue(1)?;
         let mut settings = stack.session().json.get();
