@@ -53,8 +53,8 @@ pub use overview::{Overview, SETTLE_US};
 pub use placement::{DEFAULT_GROUP, GROUP_STORES_MAX, GROUPS_MAX};
 pub use recovery::Survivors;
 pub use schedule::{
-    BEGIN_US, Cluster, ClusterView, Condition, END_US, Kept, MemberView, Operator, Operators, REST_US,
-    RETURN_US, Reason, Running, ShardView, StoreView, Task, operators, replicas_for, seen,
+    BEGIN_US, Cluster, ClusterView, Condition, END_US, MemberView, Operator, Operators, REST_US, RETURN_US,
+    Reason, Running, ShardView, StoreInfo, StoreView, Task, operators, replicas_for, seen,
 };
 pub use shard_map::{Known, Refused, ShardMap};
 pub use state::Controller;

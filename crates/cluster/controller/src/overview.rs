@@ -15,7 +15,7 @@ use quorate_store::rsm::{CONTROLLER, Leadership, Limits};
 
 use crate::liveness::Liveness;
 use crate::recovery::Survivors;
-use crate::schedule::{self, COLD, Circumstances, Cluster, Operators, Task};
+use crate::schedule::{self, COLD, Cluster, Operators, SchedulerInputs, Task};
 use crate::shard_map::{Known, ShardMap};
 
 /// Microseconds for which a store must have been draining before it can be removed. By then, any replica that was being
@@ -44,7 +44,7 @@ pub struct Overview {
     round_us: Option<u64>,
     /// The inputs of the last run of the schedulers, if it found nothing to do and no report has changed since. While
     /// they stay the same, further runs are skipped.
-    content_in: Option<Circumstances>,
+    idle_inputs: Option<SchedulerInputs>,
     /// Whether all shards had a negligible load in that run. If so, changes of load below that threshold can be
     /// ignored.
     were_all_cold: bool,
@@ -63,7 +63,7 @@ impl Overview {
             since_us: leadership.now_us,
             draining: BTreeMap::new(),
             round_us: None,
-            content_in: None,
+            idle_inputs: None,
             were_all_cold: false,
         }
     }
@@ -90,7 +90,7 @@ impl Overview {
                 .get(shard.shard)
                 .is_some_and(|known| is_placed_alike(known, shard, self.were_all_cold))
             {
-                self.content_in = None;
+                self.idle_inputs = None;
             }
             refused += u64::from(self.map.hear(leadership.now_us, shard.clone()).is_err());
         }
@@ -151,14 +151,14 @@ impl Overview {
             self.map.gaps()
         );
         self.round_us = Some(now_us);
-        let circumstances = Some(Circumstances::of(now_us, cluster, &self.liveness));
-        if self.content_in == circumstances {
+        let inputs = Some(SchedulerInputs::of(now_us, cluster, &self.liveness));
+        if self.idle_inputs == inputs {
             return;
         }
         let view = schedule::seen(now_us, cluster, &self.map, &self.liveness);
         self.were_all_cold = view.shards.values().all(|of| of.load < COLD);
         self.operators.round(now_us, view, limits, counters);
-        self.content_in = circumstances.filter(|_| self.operators.is_idle(now_us));
+        self.idle_inputs = inputs.filter(|_| self.operators.is_idle(now_us));
     }
 
     /// The orders for the shards that a store leads.
@@ -188,7 +188,7 @@ impl Overview {
             ShardLookup::From { slot, limit } => {
                 let found = self
                     .map
-                    .at_and_behind(&Address::from_slot(slot))
+                    .at_and_after(&Address::from_slot(slot))
                     .take_while(|known| known.last.span.has_hash_slots())
                     .take(usize::from(limit));
                 found.map(|known| row(now_us, known)).collect()

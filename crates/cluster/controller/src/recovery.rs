@@ -113,7 +113,7 @@ impl Controller {
         for shard in shards.into_iter().filter(|shard| *shard != CONTROLLER) {
             found.extend(self.loss(leadership, overview, &gone, shard));
         }
-        cut_overlaps(overview, &mut found);
+        trim_overlaps(overview, &mut found);
         Ok(found)
     }
 
@@ -150,7 +150,7 @@ impl Controller {
             }
             let place = place?;
             return Some(LossRow {
-                recovery: self.begin_anew(overview, gone, shard, known, &place.span),
+                recovery: self.recreate_empty(overview, gone, shard, known, &place.span),
                 shard,
                 span: place.span.clone(),
                 survivors: Vec::new(),
@@ -191,15 +191,15 @@ impl Controller {
             let epochs = all.clone().flat_map(|of| [of.epoch, of.known]);
             let ids = all.clone().map(|of| of.last_replica.max(of.replica));
             let terms = all.map(|of| of.term);
-            let beyond = Beyond::of(known, epochs, ids, terms);
+            let fence = Fence::of(known, epochs, ids, terms);
             Recovery {
                 shard,
                 replica: survivor.replica,
                 store: *store,
                 span: survivor.span.clone(),
-                epoch: beyond.epoch,
-                term: beyond.term,
-                last_replica: beyond.last_replica,
+                epoch: fence.epoch,
+                term: fence.term,
+                last_replica: fence.last_replica,
                 left: Some(Left {
                     commit,
                     last: (survivor.last, survivor.last_term()),
@@ -225,7 +225,7 @@ impl Controller {
     }
 
     /// Plans to recreate a shard without survivors, empty, on the store of its group that has the fewest replicas.
-    fn begin_anew(
+    fn recreate_empty(
         &self,
         overview: &Overview,
         gone: &BTreeSet<StoreId>,
@@ -246,7 +246,7 @@ impl Controller {
         if let Some(chosen) = chosen {
             return chosen.left.is_none().then(|| chosen.clone());
         }
-        let beyond = Beyond::of(
+        let fence = Fence::of(
             known,
             [Epoch {
                 conf_ver: 1,
@@ -258,12 +258,12 @@ impl Controller {
         );
         Some(Recovery {
             shard,
-            replica: beyond.last_replica,
+            replica: fence.last_replica,
             store: *least?,
             span: span.clone(),
-            epoch: beyond.epoch,
-            term: beyond.term,
-            last_replica: beyond.last_replica,
+            epoch: fence.epoch,
+            term: fence.term,
+            last_replica: fence.last_replica,
             left: None,
         })
     }
@@ -271,7 +271,7 @@ impl Controller {
 
 /// Trims recovered spans so that they do not overlap newer shards. A survivor that has not applied a split still claims
 /// the child's part. A shard that overlaps in any other way is not recovered.
-fn cut_overlaps(overview: &Overview, losses: &mut [LossRow]) {
+fn trim_overlaps(overview: &Overview, losses: &mut [LossRow]) {
     let lost: BTreeSet<ShardId> = losses.iter().map(|loss| loss.shard).collect();
     let led = overview
         .map
@@ -297,13 +297,13 @@ fn cut_overlaps(overview: &Overview, losses: &mut [LossRow]) {
 }
 
 /// An epoch, a term and a replica id that are higher than any that the lost replicas can have reached.
-struct Beyond {
+struct Fence {
     epoch: Epoch,
     term: Term,
     last_replica: ReplicaId,
 }
 
-impl Beyond {
+impl Fence {
     fn of(
         known: Option<&Known>,
         epochs: impl Iterator<Item = Epoch>,

@@ -38,7 +38,7 @@ pub struct ShardMap {
 pub enum Refused {
     /// The report is older than what is known of the shard.
     #[error(
-        "stale heartbeat of shard {shard}: epoch {}.{} in term {} is told, epoch {}.{} in term {} is known",
+        "stale heartbeat of shard {shard}: reported epoch {}.{} in term {}, but epoch {}.{} in term {} is known",
         told.0.version, told.0.conf_ver, told.1, known.0.version, known.0.conf_ver, known.1
     )]
     Stale {
@@ -51,7 +51,7 @@ pub enum Refused {
     },
     /// Another shard, with the same or a newer version, has a part of the reported span.
     #[error(
-        "stale heartbeat of shard {shard}: epoch {}.{} is told, and shard {other} has {address} since epoch {}.{}",
+        "stale heartbeat of shard {shard}: reported epoch {}.{}, but shard {other} has held {address} since epoch {}.{}",
         told.version, told.conf_ver, known.version, known.conf_ver
     )]
     Overlap {
@@ -68,7 +68,7 @@ pub enum Refused {
     },
     /// A new member has a replica id that was used before, which a correct shard never does (M3).
     #[error(
-        "heartbeat of shard {shard} with replica {replica} on store {store}, an id that is used: new ones are above {last}"
+        "heartbeat of shard {shard} reuses replica id {replica} on store {store}; new ids must be above {last}"
     )]
     ReplicaIdUsed {
         /// The shard.
@@ -81,7 +81,7 @@ pub enum Refused {
         last: ReplicaId,
     },
     /// The report is inconsistent in itself.
-    #[error("heartbeat of shard {shard} that no shard can send: {what}")]
+    #[error("malformed heartbeat of shard {shard}: {what}")]
     Malformed {
         /// The shard.
         shard: ShardId,
@@ -226,7 +226,7 @@ impl ShardMap {
     }
 
     /// The shards that have this address or later ones, in order. Gaps are skipped.
-    pub fn at_and_behind<'a>(&'a self, address: &Address) -> impl Iterator<Item = &'a Known> + use<'a> {
+    pub fn at_and_after<'a>(&'a self, address: &Address) -> impl Iterator<Item = &'a Known> + use<'a> {
         let first = self.at(address).map_or(address, |known| known.last.span.start());
         let behind = self.by_start.range(first..);
         behind.filter_map(|(_, shard)| self.shards.get(shard))
@@ -313,13 +313,13 @@ fn check(told: &ShardHeartbeat) -> Result<(), Refused> {
         })
     };
     if !told.span.is_valid() {
-        return refuse("its slots");
+        return refuse("invalid span");
     }
     if (told.shard == CONTROLLER) != told.span.is_empty() {
-        return refuse("slots are what all shards but 0 have");
+        return refuse("the span must be empty for shard 0, and only for it");
     }
     if told.leader_store().is_none() {
-        return refuse("its leader is no member");
+        return refuse("the leader is not a member");
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine}
 
 use crate::history::History;
 use crate::overview::Overview;
-use crate::schedule::{Cluster, Kept};
+use crate::schedule::{Cluster, StoreInfo};
 use crate::stores::detached;
 use crate::timestamps::Timestamps;
 use crate::{placement, rows, safe_point};
@@ -99,18 +99,18 @@ impl Controller {
     }
 
     /// All stores that were not removed, including initial stores that have not registered yet.
-    pub(crate) fn kept(&self, first: &FirstState) -> BTreeMap<StoreId, Kept> {
+    pub(crate) fn store_infos(&self, first: &FirstState) -> BTreeMap<StoreId, StoreInfo> {
         let ids: BTreeSet<StoreId> = first.stores.iter().chain(self.stores.keys()).copied().collect();
-        let kept = |store: StoreId| {
+        let info = |store: StoreId| {
             let service = self.service(store);
-            let kept = Kept {
+            let info = StoreInfo {
                 is_draining: service == Service::Draining,
                 zone: self.zone(store).cloned().unwrap_or_default(),
                 controls: self.roles(store).controller,
             };
-            (service != Service::Removed).then_some((store, kept))
+            (service != Service::Removed).then_some((store, info))
         };
-        ids.into_iter().filter_map(kept).collect()
+        ids.into_iter().filter_map(info).collect()
     }
 
     /// Initializes the cluster. Succeeds only once.
@@ -271,7 +271,7 @@ impl StateMachine for Controller {
             }
             ControlCommand::SetUsers { change, table } => Ok(self.set_users(*change, table, rows)),
         };
-        self.update_roster(rows);
+        self.update_user_stores(rows);
         answer.unwrap_or_else(Answer::Error)
     }
 
@@ -338,7 +338,7 @@ impl StateMachine for Controller {
             let cluster = Cluster {
                 config: self.history.newest(),
                 replicas: usize::from(first.replicas),
-                stores: self.kept(first),
+                stores: self.store_infos(first),
                 replace_after_us: policy.replace_after_us,
             };
             overview.schedule(leadership.now_us, &cluster, &policy.limits, counters);

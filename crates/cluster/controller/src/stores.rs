@@ -239,7 +239,7 @@ impl Controller {
         has_settled.then_some(()).ok_or(CommandError::NotHeardYet)
     }
 
-    /// The id of a removed store is refused for ever (P7).
+    /// The id of a removed store is refused forever (P7).
     pub(crate) fn check_removed(&self, store: StoreId) -> Result<(), CommandError> {
         if self.service(store) == Service::Removed {
             return Err(CommandError::StoreRemoved);

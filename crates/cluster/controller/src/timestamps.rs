@@ -38,7 +38,7 @@ pub(crate) struct Window {
 
 /// How much of a window the leader has given out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Given {
+struct Cursor {
     window: Window,
     /// When the first timestamp of the window was handed out.
     since_us: u64,
@@ -50,14 +50,14 @@ struct Given {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Timestamps {
     window: Option<Window>,
-    given: Option<Given>,
+    cursor: Option<Cursor>,
 }
 
 impl Timestamps {
     pub(crate) fn loaded(window: Window) -> Self {
         Self {
             window: Some(window),
-            given: None,
+            cursor: None,
         }
     }
 
@@ -82,20 +82,23 @@ impl Timestamps {
         let Some(window) = self.window.filter(is_own) else {
             return more;
         };
-        let begun = Given {
+        let begun = Cursor {
             window,
             since_us: leadership.now_us,
             next: window.start,
         };
-        let given = self.given.filter(|given| given.window == window).unwrap_or(begun);
-        let elapsed_ms = leadership.now_us.saturating_sub(given.since_us) / 1000;
+        let cursor = self
+            .cursor
+            .filter(|cursor| cursor.window == window)
+            .unwrap_or(begun);
+        let elapsed_ms = leadership.now_us.saturating_sub(cursor.since_us) / 1000;
         let by_clock = window.start + (elapsed_ms.min(WINDOW_MS) << TIMESTAMP_COUNT_BITS);
-        let first = given.next.max(by_clock);
+        let first = cursor.next.max(by_clock);
         let next = first + u64::from(count);
         if next > window.end {
             return more;
         }
-        self.given = Some(Given { next, ..given });
+        self.cursor = Some(Cursor { next, ..cursor });
         Response::Answer(Answer::Int(first as i64))
     }
 

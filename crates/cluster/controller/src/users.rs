@@ -17,7 +17,7 @@ impl Controller {
         if change > self.users.edition.change {
             self.users = Users {
                 edition: Edition { change, roster: 0 },
-                stores: self.roster(),
+                stores: self.current_stores(),
                 table: Bytes::copy_from_slice(table),
             };
             rows.push(rows::users_row(&self.users));
@@ -29,18 +29,18 @@ impl Controller {
 
     /// Creates a new edition of the users if a store has joined or was removed, since the stores' leases depend on who
     /// counts towards a majority.
-    pub(crate) fn update_roster(&mut self, rows: &mut RowChanges) {
-        if self.users.edition.change > 0 && self.users.stores != self.roster() {
-            self.users.stores = self.roster();
+    pub(crate) fn update_user_stores(&mut self, rows: &mut RowChanges) {
+        if self.users.edition.change > 0 && self.users.stores != self.current_stores() {
+            self.users.stores = self.current_stores();
             self.users.edition.roster += 1;
             rows.push(rows::users_row(&self.users));
         }
     }
 
-    fn roster(&self) -> BTreeSet<StoreId> {
+    fn current_stores(&self) -> BTreeSet<StoreId> {
         self.first
             .iter()
-            .flat_map(|first| self.kept(first).into_keys())
+            .flat_map(|first| self.store_infos(first).into_keys())
             .collect()
     }
 }

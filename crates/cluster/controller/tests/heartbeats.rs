@@ -71,7 +71,7 @@ fn hb_12_a_stale_epoch_is_refused_with_both_epochs() {
     let mut map = heard(&[word(1, (0, 8192), (3, 4))]);
     for (epoch, told) in [((2, 4), "2.4"), ((2, 9), "2.9"), ((3, 3), "3.3")] {
         let text = format!(
-            "stale heartbeat of shard 1: epoch {told} in term 5 is told, epoch 3.4 in term 5 is known"
+            "stale heartbeat of shard 1: reported epoch {told} in term 5, but epoch 3.4 in term 5 is known"
         );
         assert_refused(&mut map, word(1, (0, 8192), epoch), &text);
     }
@@ -80,14 +80,14 @@ fn hb_12_a_stale_epoch_is_refused_with_both_epochs() {
         term: Term(4),
         ..word(1, (0, 8192), (3, 4))
     };
-    let text = "stale heartbeat of shard 1: epoch 3.4 in term 4 is told, epoch 3.4 in term 5 is known";
+    let text = "stale heartbeat of shard 1: reported epoch 3.4 in term 4, but epoch 3.4 in term 5 is known";
     assert_refused(&mut map, deposed, text);
     // A newer epoch counts for more than a newer term: what a leader of an earlier term has applied is committed.
     let later = ShardHeartbeat {
         term: Term(6),
         ..word(1, (0, 8192), (2, 4))
     };
-    let text = "stale heartbeat of shard 1: epoch 2.4 in term 6 is told, epoch 3.4 in term 5 is known";
+    let text = "stale heartbeat of shard 1: reported epoch 2.4 in term 6, but epoch 3.4 in term 5 is known";
     assert_refused(&mut map, later, text);
 }
 
@@ -109,7 +109,7 @@ fn x_05_a_replica_id_that_was_used_is_refused() {
     assert_eq!(map.hear(2, with(2, &[(11, 1), (12, 2)])), Ok(true), "13 goes");
     for (replica, store) in [(13, 3), (13, 4), (10, 4), (12, 4)] {
         let text = format!(
-            "heartbeat of shard 1 with replica {replica} on store {store}, an id that is used: new ones are above 13"
+            "heartbeat of shard 1 reuses replica id {replica} on store {store}; new ids must be above 13"
         );
         assert_refused(&mut map, with(3, &[(11, 1), (replica, store)]), &text);
     }
@@ -218,7 +218,8 @@ fn hb_16_split_halves_come_in_either_order_and_the_gap_is_visible() {
         });
     }
     let mut map = heard(&[right]);
-    let text = "stale heartbeat of shard 1: epoch 1.1 is told, and shard 7 has slot 8192 since epoch 2.1";
+    let text =
+        "stale heartbeat of shard 1: reported epoch 1.1, but shard 7 has held slot 8192 since epoch 2.1";
     assert_refused(&mut map, word(1, (0, SLOTS), (1, 1)), text);
 }
 
@@ -419,7 +420,7 @@ fn b_11_ranges_are_found_replaced_and_picked_like_slot_by_slot() {
                     "seed {seed}: before {slot}"
                 );
                 let behind: Vec<_> = all.iter().copied().filter(|(.., end)| *end > slot).collect();
-                let found: Vec<_> = map.at_and_behind(&address).map(shape).collect();
+                let found: Vec<_> = map.at_and_after(&address).map(shape).collect();
                 assert_eq!(found, behind, "seed {seed}: from {slot}");
             }
             let unheard: u16 = map.gaps().iter().map(Span::slot_count).sum();

@@ -337,12 +337,12 @@ impl UserCopy {
         let batch = host.write(vec![(Bytes::from_static(ROW), Some(row))])?;
         host.durability
             .after_batch(batch, CONTROLLER, Next::TellOfUsers(users.edition));
-        self.look_whether_behind();
+        self.clear_behind_if_current();
         self.ask_all(host, now_us);
         Ok(())
     }
 
-    fn look_whether_behind(&mut self) {
+    fn clear_behind_if_current(&mut self) {
         if self.peers.values().all(|peer| peer.has <= self.users.edition) {
             self.behind_us = None;
         }
@@ -442,7 +442,7 @@ impl UserCopy {
             self.adopt(host, now_us, users, false)?;
         }
         if !self.are_none() && now_us >= self.next_ask_us {
-            self.look_whether_behind();
+            self.clear_behind_if_current();
             self.ask_all(host, now_us);
         }
         self.answer_changes(host, now_us);

@@ -47,8 +47,8 @@ use crate::txn::{Order, Txn};
 pub const FUTURE_MS_MAX: u64 = 300_000;
 
 /// The largest answer that is stored inline in its session's row, and the most answers stored there.
-const HERE_BYTES_MAX: usize = 48;
-const HERE_MAX: usize = 64;
+const INLINE_BYTES_MAX: usize = 48;
+const INLINE_MAX: usize = 64;
 
 /// The most bytes of session rows that one call of [`forget_through`] removes.
 const FORGOTTEN_BYTES_MAX: usize = 32 << 10;
@@ -174,7 +174,7 @@ pub fn record(
             answer: answer.clone(),
         };
         let value = answer.encode();
-        let kept = if value.len() <= HERE_BYTES_MAX && row.held.len() < HERE_MAX {
+        let kept = if value.len() <= INLINE_BYTES_MAX && row.held.len() < INLINE_MAX {
             Kept::Here(answer)
         } else {
             let key = answer_key(space, session.client, session.seq, session.position);

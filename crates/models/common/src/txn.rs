@@ -26,7 +26,7 @@ use crate::budget::BYTES_PER_ROW;
 use crate::meter::Meter;
 
 /// An ascending scan tries to skip ahead after passing this many consecutive deletes; see `Ordered::deleted_ranges`.
-const LEAPS_EVERY: usize = 16;
+const SKIP_EVERY: usize = 16;
 
 /// A transaction that reads from a view and sees its own changes. It collects the commands that a shard applies
 /// together, and becomes one engine batch.
@@ -189,12 +189,12 @@ impl<'a> Txn<'a> {
                     return Some(Ok((key, value.clone())));
                 }
                 deletes += 1;
-                if deletes % LEAPS_EVERY == 0
+                if deletes % SKIP_EVERY == 0
                     && order == Order::Ascending
                     && let Bound::Excluded(end) = &left.1
                 {
                     let first = first.get_or_insert_with(|| key.clone()).clone();
-                    let reach = self.ordered.borrow_mut().note_void(first, key.clone());
+                    let reach = self.ordered.borrow_mut().note_deleted_range(first, key.clone());
                     if reach > key {
                         let rest: Pairs<'_> = if reach < *end {
                             self.view.scan(&reach, end)

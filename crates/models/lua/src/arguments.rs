@@ -109,7 +109,9 @@ impl<'a> Stack<'a> {
             Raise::CutOff | Raise::Top => return Ok(()),
             Raise::Bare(text) => text.into(),
             Raise::Placed(text) => [self.place(), text.into()].concat(),
-            Raise::Argument(number, text) => [self.place(), self.blame(number, &text).into()].concat(),
+            Raise::Argument(number, text) => {
+                [self.place(), self.argument_error(number, &text).into()].concat()
+            }
         };
         self.clear();
         self.push_text(&text)
@@ -124,7 +126,7 @@ impl<'a> Stack<'a> {
         }
     }
 
-    fn blame(&self, number: i32, text: &str) -> String {
+    fn argument_error(&self, number: i32, text: &str) -> String {
         let (name, is_method) = self
             .frame(0)
             .map_or((None, false), |frame| (frame.name, frame.is_method));

@@ -138,7 +138,7 @@ impl Budget {
 
     /// Whether garbage should be collected now. Lua 5.1 does not collect when an allocation fails, so it must happen
     /// before the limit is reached.
-    pub(crate) fn is_pressed(&self) -> bool {
+    pub(crate) fn needs_collection(&self) -> bool {
         self.used() > self.collect_at.get()
     }
 
@@ -156,12 +156,12 @@ impl Drop for Budget {
 }
 
 /// A guard that counts memory outside of Lua against the limit until it is dropped.
-pub(crate) struct Held<'a> {
+pub(crate) struct MemoryCharge<'a> {
     budget: &'a Budget,
     bytes: usize,
 }
 
-impl<'a> Held<'a> {
+impl<'a> MemoryCharge<'a> {
     pub(crate) fn new(budget: &'a Budget) -> Self {
         Self { budget, bytes: 0 }
     }
@@ -174,7 +174,7 @@ impl<'a> Held<'a> {
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for MemoryCharge<'_> {
     fn drop(&mut self) {
         self.budget.resized(self.bytes, 0);
     }
@@ -183,23 +183,23 @@ impl Drop for Held<'_> {
 /// A growable byte string whose capacity and copying are charged to the budget.
 pub(crate) struct Buffer<'a> {
     bytes: Vec<u8>,
-    held: Held<'a>,
+    held: MemoryCharge<'a>,
 }
 
 impl<'a> Buffer<'a> {
     pub(crate) fn new(budget: &'a Budget) -> Self {
         Self {
             bytes: Vec::new(),
-            held: Held::new(budget),
+            held: MemoryCharge::new(budget),
         }
     }
 
     pub(crate) fn reserve(&mut self, more: usize) -> Done {
         let needed = self.bytes.len().saturating_add(more);
         if needed > self.held.bytes {
-            let room = needed.max(self.held.bytes + self.held.bytes / 2).max(128);
-            self.held.add(room - self.held.bytes)?;
-            self.bytes.reserve_exact(room - self.bytes.len());
+            let capacity = needed.max(self.held.bytes + self.held.bytes / 2).max(128);
+            self.held.add(capacity - self.held.bytes)?;
+            self.bytes.reserve_exact(capacity - self.bytes.len());
         }
         self.held.budget.spend_bytes(more)
     }

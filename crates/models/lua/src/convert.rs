@@ -3,7 +3,7 @@
 use quorate_proto::{Reply, ReplyWriter, Resp, Token};
 
 use crate::CutOff;
-use crate::budget::Held;
+use crate::budget::MemoryCharge;
 use crate::raise::{Done, Raise};
 use crate::text::{general, one_line, trimmed, truncated};
 use crate::vm::{Kind, Stack};
@@ -14,7 +14,7 @@ pub(crate) const DEPTH_MAX: usize = 1000;
 
 /// Pushes a command's reply. It is encoded as RESP and parsed again, so that a script sees the same shapes as a client.
 pub(crate) fn push_reply(stack: &mut Stack<'_>, reply: &Reply, version: Resp) -> Done {
-    let mut held = Held::new(stack.budget());
+    let mut held = MemoryCharge::new(stack.budget());
     held.add(2 * reply.as_bytes().len())?;
     let mut wire = Vec::with_capacity(reply.as_bytes().len() + 32);
     reply.write(version, &mut wire);
@@ -99,7 +99,7 @@ pub(crate) fn to_reply(stack: &mut Stack<'_>) -> Done<Reply> {
     Ok(writer.finish())
 }
 
-fn make_room(stack: &Stack<'_>, out: &ReplyWriter, bytes: usize) -> Done {
+fn check_size(stack: &Stack<'_>, out: &ReplyWriter, bytes: usize) -> Done {
     if out.len() + bytes > REPLY_BYTES_MAX {
         return Err(stack.budget().cut(CutOff::ReplyTooLong));
     }
@@ -111,7 +111,7 @@ fn write(stack: &mut Stack<'_>, at: i32, depth: usize, out: &mut ReplyWriter) ->
         _ if depth >= DEPTH_MAX => out.error(b"ERR reached lua stack limit"),
         Kind::String => {
             let text = stack.text(at).unwrap_or_default();
-            make_room(stack, out, text.len())?;
+            check_size(stack, out, text.len())?;
             out.bulk(text);
         }
         Kind::Number => out.int(truncated(stack.number(at).unwrap_or_default())),
@@ -129,7 +129,7 @@ fn write(stack: &mut Stack<'_>, at: i32, depth: usize, out: &mut ReplyWriter) ->
         }
         _ => out.nil(),
     }
-    make_room(stack, out, 0)
+    check_size(stack, out, 0)
 }
 
 /// If the table represents a scalar reply (`err`, `ok`, `double`, `big_number` or `verbatim_string`), writes it and

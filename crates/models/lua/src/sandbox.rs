@@ -39,7 +39,7 @@ pub(crate) fn build(stack: &mut Stack<'_>) -> Done {
         stack.set_field(pinned, text, |stack| stack.push_bool(true))?;
     }
     stack.set_slot(Slot::Pinned);
-    stack.push_closure(word_error, &[])?;
+    stack.push_closure(format_error, &[])?;
     stack.set_slot(Slot::Handler);
 
     let globals = stack.push_environment()?;
@@ -53,8 +53,8 @@ pub(crate) fn build(stack: &mut Stack<'_>) -> Done {
         }
         let library = stack.top();
         open(stack, library)?;
-        let guard = push_guard(stack, library)?;
-        stack.set_field(globals, name, |stack| stack.push_copy(guard))?;
+        let proxy = push_proxy(stack, library)?;
+        stack.set_field(globals, name, |stack| stack.push_copy(proxy))?;
     }
 
     // String methods index the real library directly, so `getmetatable("")` must return a read-only substitute.
@@ -62,7 +62,7 @@ pub(crate) fn build(stack: &mut Stack<'_>) -> Done {
     stack.set_field(shown, "__index", |stack| {
         stack.get_field(globals, "string").map(drop)
     })?;
-    let shown = push_guard(stack, shown)?;
+    let shown = push_proxy(stack, shown)?;
     stack.push_text(b"")?;
     stack.push_metatable(stack.top())?;
     stack.set_field(stack.top(), "__metatable", |stack| stack.push_copy(shown))?;
@@ -72,26 +72,26 @@ pub(crate) fn build(stack: &mut Stack<'_>) -> Done {
     stack.set_metatable(globals);
     stack.push_copy(globals)?;
     stack.set_slot(Slot::Globals);
-    let guard = push_guard(stack, globals)?;
-    stack.set_field(globals, "_G", |stack| stack.push_copy(guard))?;
+    let proxy = push_proxy(stack, globals)?;
+    stack.set_field(globals, "_G", |stack| stack.push_copy(proxy))?;
     stack.set_environment();
     Ok(())
 }
 
 /// Pushes a read-only proxy for a table, and returns its stack index.
-fn push_guard(stack: &mut Stack<'_>, table: i32) -> Done<i32> {
-    let guard = stack.push_table()?;
+fn push_proxy(stack: &mut Stack<'_>, table: i32) -> Done<i32> {
+    let proxy = stack.push_table()?;
     let metatable = stack.push_table()?;
     stack.set_field(metatable, "__index", |stack| stack.push_copy(table))?;
     stack.set_functions(metatable, &[("__newindex", |_| Err(Raise::placed(READ_ONLY)))])?;
     stack.set_field(metatable, "__metatable", |stack| stack.push_bool(false))?;
-    stack.set_metatable(guard);
+    stack.set_metatable(proxy);
     let all = stack.push_slot(Slot::Contents)?;
-    stack.push_copy(guard)?;
+    stack.push_copy(proxy)?;
     stack.push_copy(table)?;
     stack.set(all)?;
     stack.pop(1);
-    Ok(guard)
+    Ok(proxy)
 }
 
 /// The stack index of the table that holds a table's contents. For a read-only proxy, the real table is pushed, and
@@ -130,7 +130,7 @@ fn no_such_global(stack: &mut Stack<'_>) -> Returned {
 
 /// The error handler of a script. Turns the error into a two-element list: its message, and the source position where
 /// it was raised.
-fn word_error(stack: &mut Stack<'_>) -> Returned {
+fn format_error(stack: &mut Stack<'_>) -> Returned {
     let text = if stack.kind(1) != Kind::Table {
         library::push_as_text(stack, 1)?;
         [b"ERR ", until_nul(stack.top_text())].concat()

@@ -18,14 +18,14 @@ pub(crate) fn values(bytes_max: u32, found: impl Iterator<Item = Result<Found, E
     for found in found {
         let found = found?;
         bytes += found.bytes();
-        check_room(bytes, bytes_max)?;
+        check_size(bytes, bytes_max)?;
         values.push(found);
     }
     Ok(OrderedAnswer::Values(values))
 }
 
 /// Refuses an answer that exceeds the caller's limit or the global one.
-pub(crate) fn check_room(bytes: usize, bytes_max: u32) -> Result<(), OrderedError> {
+pub(crate) fn check_size(bytes: usize, bytes_max: u32) -> Result<(), OrderedError> {
     if bytes > bytes_max as usize {
         return Err(OrderedError::TooLarge(Limit::Answer));
     }

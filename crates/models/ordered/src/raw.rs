@@ -62,7 +62,7 @@ pub(crate) fn compare_and_swap(
 ) -> Outcome {
     let row = Family::from(column).row(shard.space, key);
     let previous = txn.get(&row)?;
-    page::check_room(previous.as_ref().map_or(0, Bytes::len), bytes_max)?;
+    page::check_size(previous.as_ref().map_or(0, Bytes::len), bytes_max)?;
     let succeeded = previous.as_ref() == expected;
     if succeeded {
         txn.change(row.into(), value);

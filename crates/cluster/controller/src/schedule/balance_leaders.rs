@@ -5,7 +5,7 @@ use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
 use super::balance_shards::DEAD_BAND;
-use super::hot_shards::is_bearable;
+use super::hot_shards::improves_load;
 use super::view::{ClusterView, Condition, Load, ShardView};
 use super::{Operator, Reason, Task};
 
@@ -26,7 +26,7 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     // A new leader of the controller has to learn the whole cluster again, so that shard is not moved for balance.
     let is_uneven = load.leaders(to) + DEAD_BAND <= load.leaders(of.leader)
         && shard != CONTROLLER
-        && is_bearable(load, of, to);
+        && improves_load(load, of, to);
     (is_leaving || is_uneven).then_some(Operator {
         shard,
         epoch: of.epoch,

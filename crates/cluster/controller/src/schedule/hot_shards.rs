@@ -19,7 +19,7 @@ const DEAD_BAND: u64 = 8;
 
 /// Whether `to`, with the shard added, would have clearly less load than the current leader's store has now. Also true
 /// if the shard's load is negligible.
-pub(super) fn is_bearable(load: &Load, of: &ShardView, to: StoreId) -> bool {
+pub(super) fn improves_load(load: &Load, of: &ShardView, to: StoreId) -> bool {
     let before = load.served(of.leader);
     let after = load.served(to).saturating_add(of.load);
     of.load < COLD || after <= before - before / DEAD_BAND
@@ -32,7 +32,7 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     }
     let targets = balance_leaders::targets(view, of);
     let to: StoreId = targets.min_by_key(|store| (load.served(*store), *store))?;
-    is_bearable(load, of, to).then_some(Operator {
+    improves_load(load, of, to).then_some(Operator {
         shard,
         epoch: of.epoch,
         task: Task::Leader { to },

@@ -37,8 +37,8 @@ use quorate_store::rsm::Limits;
 
 pub(crate) use hot_shards::COLD;
 pub use operators::{BEGIN_US, END_US, Operators, REST_US, RETURN_US, Running};
-pub(crate) use seen::{Circumstances, is_warm};
-pub use seen::{Cluster, Kept, seen};
+pub use seen::{Cluster, StoreInfo, seen};
+pub(crate) use seen::{SchedulerInputs, is_warm};
 use view::Load;
 pub use view::{ClusterView, Condition, MemberView, ShardView, StoreView, replicas_for};
 
@@ -229,10 +229,10 @@ impl<'a> Round<'a> {
                 }
                 self.changes += 1;
                 for store in add {
-                    self.load.comes(*store);
+                    self.load.add_replica(*store);
                     *self.incoming.entry(*store).or_default() += 1;
                 }
-                remove.iter().for_each(|store| self.load.goes(*store));
+                remove.iter().for_each(|store| self.load.remove_replica(*store));
                 self.count_fewest();
             }
             Task::Leader { to } => {

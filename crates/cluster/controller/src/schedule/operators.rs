@@ -38,7 +38,7 @@ pub struct Operators {
     /// The last time at which half of the stores appeared to be down.
     cut_off_us: Option<u64>,
     running: BTreeMap<ShardId, Running>,
-    resting: BTreeMap<ShardId, Rest>,
+    backoffs: BTreeMap<ShardId, Backoff>,
 }
 
 /// An operator that is not done.
@@ -57,7 +57,7 @@ pub struct Running {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Rest {
+struct Backoff {
     until_us: u64,
     failures: u32,
     avoid: BTreeSet<StoreId>,
@@ -65,37 +65,37 @@ struct Rest {
 }
 
 /// How far an operator has got, or how it ended.
-enum Standing {
+enum Progress {
     Waits,
     UnderWay,
     Done,
-    Void,
+    Obsolete,
     Failed,
     TimedOut,
 }
 
 impl Running {
-    fn standing(&self, now_us: u64, of: Option<&ShardView>) -> Standing {
+    fn progress(&self, now_us: u64, of: Option<&ShardView>) -> Progress {
         let age_us = now_us.saturating_sub(self.since_us);
         let bound_us = if self.has_begun { END_US } else { BEGIN_US };
-        let late = |standing| {
+        let late = |progress| {
             if age_us >= bound_us {
-                Standing::TimedOut
+                Progress::TimedOut
             } else {
-                standing
+                progress
             }
         };
         // The shard is not in the map at the moment: another one may have claimed its slots.
         let Some(of) = of else {
-            return late(Standing::Waits);
+            return late(Progress::Waits);
         };
         let is_version = of.epoch.version == self.operator.epoch.version;
         let is_epoch = of.epoch == self.operator.epoch;
         let is_wish_taken = of.epoch.conf_ver == self.operator.epoch.conf_ver + 1;
         match &self.operator.task {
-            Task::Leader { to } if of.leader == *to => Standing::Done,
-            Task::Leader { .. } if !is_epoch || of.leader != self.led_by => Standing::Void,
-            Task::Leader { .. } => late(Standing::Waits),
+            Task::Leader { to } if of.leader == *to => Progress::Done,
+            Task::Leader { .. } if !is_epoch || of.leader != self.led_by => Progress::Obsolete,
+            Task::Leader { .. } => late(Progress::Waits),
             Task::Members { add, remove } => {
                 let members: BTreeSet<StoreId> = of.members.iter().map(|member| member.store).collect();
                 let goal = self.goal(add, remove);
@@ -103,18 +103,18 @@ impl Running {
                     .iter()
                     .all(|store| self.held_by.contains(store) || goal.contains(store));
                 match (of.is_changing, is_ours && is_version) {
-                    (true, true) => late(Standing::UnderWay),
-                    (true, false) => Standing::Void,
-                    (false, _) if members == goal => Standing::Done,
-                    (false, _) if is_epoch => late(Standing::Waits),
+                    (true, true) => late(Progress::UnderWay),
+                    (true, false) => Progress::Obsolete,
+                    (false, _) if members == goal => Progress::Done,
+                    (false, _) if is_epoch => late(Progress::Waits),
                     // The leader first logs the wanted members, which raises `conf_ver` by one without changing any
                     // member. A rollback would raise it again.
                     (false, true) if members == self.held_by && is_wish_taken && age_us < BEGIN_US => {
-                        Standing::UnderWay
+                        Progress::UnderWay
                     }
                     // A newer epoch with the old members means that the change was rolled back.
-                    (false, true) if members == self.held_by => Standing::Failed,
-                    (false, _) => Standing::Void,
+                    (false, true) if members == self.held_by => Progress::Failed,
+                    (false, _) => Progress::Obsolete,
                 }
             }
         }
@@ -135,7 +135,7 @@ impl Operators {
     /// Whether no operator is running, and no backoff or grace period is pending.
     pub(crate) fn is_idle(&self, now_us: u64) -> bool {
         self.running.is_empty()
-            && self.resting.is_empty()
+            && self.backoffs.is_empty()
             && self
                 .cut_off_us
                 .is_none_or(|since_us| since_us + RETURN_US <= now_us)
@@ -208,51 +208,51 @@ impl Operators {
             let Some(running) = self.running.get_mut(&shard) else {
                 continue;
             };
-            match running.standing(now_us, view.shards.get(&shard)) {
-                Standing::Waits => continue,
-                Standing::UnderWay => {
+            match running.progress(now_us, view.shards.get(&shard)) {
+                Progress::Waits => continue,
+                Progress::UnderWay => {
                     running.has_begun = true;
                     continue;
                 }
-                Standing::Done => {
+                Progress::Done => {
                     counters.operators_done += 1;
-                    self.resting.remove(&shard);
+                    self.backoffs.remove(&shard);
                 }
-                Standing::Void => counters.operators_void += 1,
-                Standing::Failed => {
+                Progress::Obsolete => counters.operators_void += 1,
+                Progress::Failed => {
                     counters.operators_failed += 1;
-                    self.let_rest(now_us, shard);
+                    self.back_off(now_us, shard);
                 }
-                Standing::TimedOut => {
+                Progress::TimedOut => {
                     counters.operators_timed_out += 1;
-                    self.let_rest(now_us, shard);
+                    self.back_off(now_us, shard);
                 }
             }
             self.running.remove(&shard);
         }
-        self.resting
-            .retain(|_, rest| now_us < rest.until_us.max(rest.avoid_until_us));
+        self.backoffs
+            .retain(|_, backoff| now_us < backoff.until_us.max(backoff.avoid_until_us));
     }
 
-    fn let_rest(&mut self, now_us: u64, shard: ShardId) {
+    fn back_off(&mut self, now_us: u64, shard: ShardId) {
         let Some(running) = self.running.get(&shard) else {
             return;
         };
-        let before = self.resting.get(&shard);
-        let failures = before.map_or(0, |rest| rest.failures) + 1;
-        let mut avoid = before.map_or_else(BTreeSet::new, |rest| rest.avoid.clone());
+        let before = self.backoffs.get(&shard);
+        let failures = before.map_or(0, |backoff| backoff.failures) + 1;
+        let mut avoid = before.map_or_else(BTreeSet::new, |backoff| backoff.avoid.clone());
         match &running.operator.task {
             Task::Members { add, .. } => avoid.extend(add),
             Task::Leader { to } => _ = avoid.insert(*to),
         }
-        let rest_us = (REST_US << (failures - 1).min(16)).min(END_US);
-        let rest = Rest {
-            until_us: now_us + rest_us,
+        let backoff_us = (REST_US << (failures - 1).min(16)).min(END_US);
+        let backoff = Backoff {
+            until_us: now_us + backoff_us,
             failures,
             avoid,
             avoid_until_us: now_us + END_US,
         };
-        self.resting.insert(shard, rest);
+        self.backoffs.insert(shard, backoff);
     }
 
     /// Marks in the view which shards are changing and which are to be left alone.
@@ -276,10 +276,10 @@ impl Operators {
                 }
             }
         }
-        for (shard, rest) in &self.resting {
+        for (shard, backoff) in &self.backoffs {
             if let Some(of) = view.shards.get_mut(shard) {
-                of.is_resting |= now_us < rest.until_us;
-                of.avoid.clone_from(&rest.avoid);
+                of.is_resting |= now_us < backoff.until_us;
+                of.avoid.clone_from(&backoff.avoid);
             }
         }
     }

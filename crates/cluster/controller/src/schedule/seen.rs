@@ -12,7 +12,7 @@ use crate::shard_map::ShardMap;
 
 /// The replicated state of a store that has not been removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Kept {
+pub struct StoreInfo {
     /// Whether the store is draining.
     pub is_draining: bool,
     /// The store's failure domain. If empty, the store is a zone of its own.
@@ -29,20 +29,20 @@ pub struct Cluster<'a> {
     /// Replicas that a shard is to have.
     pub replicas: usize,
     /// All stores that were not removed.
-    pub stores: BTreeMap<StoreId, Kept>,
+    pub stores: BTreeMap<StoreId, StoreInfo>,
     /// Microseconds of silence after which a store is replaced.
     pub replace_after_us: u64,
 }
 
 /// All inputs of [`seen`] other than the shards' reports. Compared to skip runs that would find nothing new.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Circumstances {
+pub(crate) struct SchedulerInputs {
     config: u64,
     stores: BTreeMap<StoreId, StoreView>,
     states: Vec<StoreState>,
 }
 
-impl Circumstances {
+impl SchedulerInputs {
     pub(crate) fn of(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> Self {
         Self {
             config: cluster.config.num,
@@ -57,23 +57,23 @@ impl Circumstances {
 }
 
 fn store_views(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> BTreeMap<StoreId, StoreView> {
-    let condition = |store: StoreId, kept: &Kept| {
+    let condition = |store: StoreId, info: &StoreInfo| {
         let is_fit = liveness
             .last(store)
             .is_some_and(|last| !last.is_full && !last.is_slow);
         match liveness.state(now_us, store) {
             _ if liveness.silent_us(now_us, store) >= cluster.replace_after_us => Condition::Down,
-            _ if kept.is_draining => Condition::Draining,
+            _ if info.is_draining => Condition::Draining,
             StoreState::Up if is_fit => Condition::Up,
             StoreState::Up | StoreState::Unheard | StoreState::Down => Condition::Away,
         }
     };
-    let view = |(store, kept): (&StoreId, &Kept)| {
+    let view = |(store, info): (&StoreId, &StoreInfo)| {
         let view = StoreView {
-            condition: condition(*store, kept),
+            condition: condition(*store, info),
             is_silent: liveness.state(now_us, *store) == StoreState::Down,
-            zone: kept.zone.clone(),
-            controls: kept.controls,
+            zone: info.zone.clone(),
+            controls: info.controls,
         };
         (*store, view)
     };
@@ -123,8 +123,8 @@ fn shard_view(last: &ShardHeartbeat, load: u64) -> Option<ShardView> {
 /// [`WARM_UP_US`] it schedules anyway. By then all live stores have sent heartbeats, and one shard without a majority
 /// must not block the repair of the others.
 #[must_use]
-pub(crate) fn is_warm(reigned_us: u64, map: &ShardMap) -> bool {
-    reigned_us >= WARM_UP_US || map.is_complete()
+pub(crate) fn is_warm(leading_us: u64, map: &ShardMap) -> bool {
+    leading_us >= WARM_UP_US || map.is_complete()
 }
 
 /// Microseconds after which a leader plans even if it does not know all shards.

@@ -181,7 +181,7 @@ impl Load {
             *load.leaders.entry(shard.leader).or_default() += 1;
             *load.served.entry(shard.leader).or_default() += shard.load;
             for member in &shard.members {
-                load.comes(member.store);
+                load.add_replica(member.store);
             }
         }
         load
@@ -217,11 +217,11 @@ impl Load {
         self.served.get(&store).copied().unwrap_or(0)
     }
 
-    pub(super) fn comes(&mut self, store: StoreId) {
+    pub(super) fn add_replica(&mut self, store: StoreId) {
         *self.replicas.entry(store).or_default() += 1;
     }
 
-    pub(super) fn goes(&mut self, store: StoreId) {
+    pub(super) fn remove_replica(&mut self, store: StoreId) {
         let count = self.replicas.entry(store).or_default();
         *count = count.saturating_sub(1);
     }

@@ -32,7 +32,7 @@ const LOCKS_PER_SCAN: u32 = 256;
 /// The most passes within one retention period. Limited because each pass reads all keys.
 const PASSES_PER_RETENTION: u64 = 8;
 /// The least time between two passes.
-const REST_TICKS: u64 = 40;
+const PAUSE_TICKS: u64 = 40;
 
 #[derive(Debug, Default)]
 pub(crate) struct Collector {
@@ -43,7 +43,7 @@ pub(crate) struct Collector {
     point: u64,
     /// The safe point of the last completed pass.
     collected: u64,
-    rested_ticks: u64,
+    paused_ticks: u64,
 }
 
 /// The next request of a pass. A range is the part of the key space that the current walk has yet to visit.
@@ -66,7 +66,7 @@ impl Collector {
     /// Starts a pass if one is due, or retries a failed step. `safe_point` is the controller's safe point, or `None` if
     /// this store should not collect.
     pub(crate) fn tick(&mut self, options: &StoreOptions, safe_point: Option<u64>) -> Option<ClientRequest> {
-        self.rested_ticks += 1;
+        self.paused_ticks += 1;
         let Some(safe_point) = safe_point else {
             self.step = None;
             return None;
@@ -74,10 +74,10 @@ impl Collector {
         if self.is_under_way {
             return None;
         }
-        let rested_ms = self.rested_ticks * options.tick_us / 1000;
+        let paused_ms = self.paused_ticks * options.tick_us / 1000;
         let is_due =
-            options.txn_retention_ms > 0 && rested_ms >= options.txn_retention_ms / PASSES_PER_RETENTION;
-        if self.rested_ticks >= REST_TICKS && (is_due || safe_point > self.collected) {
+            options.txn_retention_ms > 0 && paused_ms >= options.txn_retention_ms / PASSES_PER_RETENTION;
+        if self.paused_ticks >= PAUSE_TICKS && (is_due || safe_point > self.collected) {
             self.step.get_or_insert(Step::Timestamp);
         }
         self.request(options)
@@ -96,7 +96,7 @@ impl Collector {
         let ClientOutcome::Done(answer) = outcome else {
             return None;
         };
-        self.rested_ticks = 0;
+        self.paused_ticks = 0;
         self.step = match (self.step.take()?, answer) {
             (Step::Timestamp, Answer::Int(now_ts)) => Some(Step::Follow {
                 now_ts: now_ts as u64,
@@ -120,7 +120,7 @@ impl Collector {
             (Step::FindLocks(_), OrderedAnswer::Locks { locks, rest }) if locks.is_empty() => {
                 rest.map_or(Step::FindOld(all), Step::FindLocks)
             }
-            (Step::FindLocks(_), OrderedAnswer::Locks { locks, .. }) => take_on_first(locks),
+            (Step::FindLocks(_), OrderedAnswer::Locks { locks, .. }) => resolve_first_lock(locks),
             (Step::Status(locks), OrderedAnswer::Status(status)) => {
                 let commit_ts = match status {
                     TxnStatus::Committed(commit_ts) => Some(commit_ts),
@@ -226,7 +226,7 @@ impl Collector {
 }
 
 /// Returns the step that resolves the first lock, together with the other locks of the same transaction and kind.
-fn take_on_first(mut locks: Vec<LockInfo>) -> Step {
+fn resolve_first_lock(mut locks: Vec<LockInfo>) -> Step {
     let holder = |lock: &LockInfo| {
         (
             lock.start_ts,
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn versions_go_only_after_the_locks_of_all_shards_even_a_faulty_clients() {
         let (options, mut collector) = (StoreOptions::default(), Collector::default());
-        let mut rest = |point| (0..REST_TICKS).find_map(|_| collector.tick(&options, point));
+        let mut rest = |point| (0..PAUSE_TICKS).find_map(|_| collector.tick(&options, point));
         assert!(rest(None).is_none() && rest(Some(0)).is_none() && rest(Some(50)).is_some());
         let lock = LockInfo {
             key: "z".into(),
@@ -299,6 +299,6 @@ mod tests {
             assert!(format!("{asked:?}").contains(next), "{asked:?}");
         }
         assert!(collector.ended(&options, ClientOutcome::Done(walked)).is_none());
-        assert!((0..2 * REST_TICKS).all(|_| collector.tick(&options, Some(40)).is_none()));
+        assert!((0..2 * PAUSE_TICKS).all(|_| collector.tick(&options, Some(40)).is_none()));
     }
 }

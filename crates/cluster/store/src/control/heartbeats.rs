@@ -297,14 +297,14 @@ impl Control {
             }
         }
         for recovery in self.machine.recoveries(leadership, store) {
-            let apart = unsplittables::taken_from(&recovery.span, self.machine.own_shards(leadership));
+            let dedicated = unsplittables::taken_from(&recovery.span, self.machine.own_shards(leadership));
             let knows_of_them = host.peers.version(store) >= Some(Feature::RepairAfterChanges.since());
             let recovery = Box::new(recovery);
             if store == host.id() {
                 host.pending_actions
-                    .instruct(Instruction::Recover(recovery, apart));
-            } else if apart != UnsplittableSet::NONE && knows_of_them {
-                let databases = apart.0;
+                    .instruct(Instruction::Recover(recovery, dedicated));
+            } else if dedicated != UnsplittableSet::NONE && knows_of_them {
+                let databases = dedicated.0;
                 host.send((store, PeerMessage::RecoverWithout { recovery, databases }));
             } else {
                 host.send((store, PeerMessage::Recover(recovery)));

@@ -44,13 +44,13 @@ pub(super) struct SentHeartbeat {
 
 /// The latest report of each shard that this store leads. Cached, so that hibernating shards need not produce new ones.
 #[derive(Debug, Default)]
-pub(crate) struct Led {
+pub(crate) struct LedShards {
     reports: BTreeMap<ShardId, (ShardSummary, ShardHeartbeat)>,
     /// The shards whose report has changed since the controller's leader acknowledged it.
     changed: BTreeSet<ShardId>,
 }
 
-impl Led {
+impl LedShards {
     pub(super) fn len(&self) -> usize {
         self.reports.len()
     }
@@ -66,7 +66,7 @@ impl Led {
         members.any(|member| member.store == store && member.is_pending)
     }
 
-    fn is_as(&self, shard: ShardId, summary: &ShardSummary) -> bool {
+    fn is_latest(&self, shard: ShardId, summary: &ShardSummary) -> bool {
         self.reports
             .get(&shard)
             .is_some_and(|(known, _)| known == summary)
@@ -75,7 +75,7 @@ impl Led {
     pub(super) fn update(&mut self, news: impl IntoIterator<Item = ShardNews>) {
         for (shard, report) in news {
             if let Some(report) = report {
-                if !self.is_as(shard, &report.0) {
+                if !self.is_latest(shard, &report.0) {
                     self.changed.insert(shard);
                 }
                 self.reports.insert(shard, report);
@@ -101,7 +101,7 @@ impl Led {
 
     pub(super) fn acknowledge(&mut self, sent: &[(ShardId, ShardSummary)]) {
         for (shard, summary) in sent {
-            if self.is_as(*shard, summary) {
+            if self.is_latest(*shard, summary) {
                 self.changed.remove(shard);
             }
         }
@@ -120,8 +120,8 @@ impl ShardSummary {
             epoch: replica.descriptor().epoch,
             term: replica.raft.term(),
             pending: pending.collect(),
-            size: replica.size.bytes().map(eighths),
-            load: eighths(
+            size: replica.size.bytes().map(log_scale),
+            load: log_scale(
                 replica
                     .load
                     .per_second(replica.raft.term())
@@ -133,7 +133,7 @@ impl ShardSummary {
 }
 
 /// Maps a number to a logarithmic scale with eight steps per power of two.
-fn eighths(number: u64) -> u64 {
+fn log_scale(number: u64) -> u64 {
     let power = (number | 8).ilog2();
     u64::from(power) << 3 | (number >> (power - 3)) & 7
 }

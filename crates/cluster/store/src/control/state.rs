@@ -9,7 +9,7 @@ use quorate_storage::{ShardId, StoreId};
 use super::client::ControllerClient;
 use super::collector::Collector;
 use super::key_spaces::WantedKeySpaces;
-use super::sent::{Heartbeats, Led};
+use super::sent::{Heartbeats, LedShards};
 use crate::model::rsm::{CONTROLLER, Leadership, StateMachine, rows};
 use crate::records::descriptor::{Descriptor, damaged};
 use crate::workers::notes::Report;
@@ -21,7 +21,7 @@ pub(crate) struct Control {
     pub(crate) key_spaces: WantedKeySpaces,
     pub(crate) collector: Collector,
     pub(super) heartbeats: Heartbeats,
-    pub(super) led: Led,
+    pub(super) led: LedShards,
     /// The latest report of each other worker, with the tick in which it arrived.
     pub(super) reports: BTreeMap<usize, (u64, Report)>,
     /// The tick in which a peer last connected.
@@ -39,7 +39,7 @@ impl Control {
             key_spaces: WantedKeySpaces::default(),
             collector: Collector::default(),
             heartbeats: Heartbeats::default(),
-            led: Led::default(),
+            led: LedShards::default(),
             reports: BTreeMap::new(),
             peer_connected: 0,
             atomic,

@@ -18,10 +18,10 @@ const SLICE_BYTES: u64 = 128 << 10;
 /// A shard is counted again once this many bytes were written to it, or half of its size if that is more.
 const WRITTEN_MIN: u64 = 1 << 20;
 /// Ticks between two searches for a shard to count.
-const LOOK_TICKS: u64 = 4;
+const SEARCH_TICKS: u64 = 4;
 
 /// Identifies the data that a count refers to. A split or a flush changes it, which invalidates the count.
-fn object(replica: &Replica) -> (u64, Space) {
+fn data_version(replica: &Replica) -> (u64, Space) {
     (replica.descriptor().epoch.version, replica.descriptor().space)
 }
 
@@ -49,8 +49,8 @@ impl Survey {
     /// Counts the next slice.
     pub(crate) fn tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         let Some(mut count) = self.0.take() else {
-            if host.ticks().is_multiple_of(LOOK_TICKS) {
-                self.0 = next_count(shards, host.ticks() / LOOK_TICKS);
+            if host.ticks().is_multiple_of(SEARCH_TICKS) {
+                self.0 = next_count(shards, host.ticks() / SEARCH_TICKS);
             }
             return Ok(());
         };
@@ -58,7 +58,7 @@ impl Survey {
             return Ok(());
         };
         let replica = &shards[at];
-        if !replica.serves() || object(replica) != count.of {
+        if !replica.serves() || data_version(replica) != count.of {
             return Ok(());
         }
         let Some(part) = count.parts.last() else {
@@ -67,7 +67,7 @@ impl Survey {
         let (mut start, end) = part.clone();
         if let Some(after) = &count.after {
             start.clone_from(after);
-            start.push(0); // the least key behind it
+            start.push(0); // the smallest key after it
         }
         let slice = count.search.run(host, move |rows| {
             let mut bytes = 0;
@@ -95,21 +95,23 @@ impl Survey {
 }
 
 /// Starts a count of the most written shard among those whose size is unknown or outdated.
-fn next_count(shards: &Shards, look: u64) -> Option<Count> {
+fn next_count(shards: &Shards, step: u64) -> Option<Count> {
     let outdated = |replica: &&Replica| match replica.size.counted() {
-        Some((bytes, of)) if of == object(replica) => replica.size.written() > WRITTEN_MIN.max(bytes / 2),
+        Some((bytes, of)) if of == data_version(replica) => {
+            replica.size.written() > WRITTEN_MIN.max(bytes / 2)
+        }
         _ => true,
     };
     let led = shards
         .awake()
-        .chain(shards.patrol(look))
+        .chain(shards.patrol(step))
         .filter(|replica| replica.serves());
     let replica = led
         .filter(outdated)
         .max_by_key(|replica| replica.size.written())?;
     Some(Count {
         shard: replica.descriptor().shard,
-        of: object(replica),
+        of: data_version(replica),
         parts: replica.model.data_ranges(replica.descriptor()),
         after: None,
         bytes: 0,

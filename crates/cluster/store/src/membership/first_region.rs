@@ -4,20 +4,14 @@
 //! gets its replica from the leader, by snapshot. The instruction may be repeated at any later time, so it must be
 //! idempotent.
 
-use quorate_proto::{Epoch, Feature, FirstRegion, SessionTotals, UnsplittableSet};
-use quorate_raft::ConfState;
+use quorate_proto::{Feature, FirstRegion, SessionTotals};
 
 use super::split::take_birth;
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
+use crate::records::descriptor::{Applied, Descriptor, FIRST_EPOCH};
 use crate::shards::Shards;
 use crate::workers::notes::Birth;
-
-const EPOCH: Epoch = Epoch {
-    conf_ver: 1,
-    version: 1,
-};
 
 pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) -> Result<(), StoreError> {
     let Some(nth) = first.members.iter().position(|(_, store)| *store == host.id()) else {
@@ -29,33 +23,16 @@ pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) 
     // A replica that was created a second time would have forgotten its votes and entries.
     let has_begun =
         registry.knows(shard) || registry.was_here(shard, replica) || !registry.is_free(shard, &span);
-    let is_outdated = shards.reported(shard).is_some_and(|info| info.epoch != EPOCH);
+    let is_outdated = shards
+        .reported(shard)
+        .is_some_and(|info| info.epoch != FIRST_EPOCH);
     if has_begun || is_outdated || host.is_stopping() {
         return Ok(());
     }
     host.note_version(Feature::of_key_space(first.space).since())?;
     let space = host.spaces.take();
-    let descriptor = Descriptor {
-        shard,
-        replica,
-        span,
-        epoch: EPOCH,
-        conf_state: ConfState {
-            voters: first.members.iter().map(|(id, _)| *id).collect(),
-            ..ConfState::default()
-        },
-        membership: members_only(first.members.clone()),
-        space,
-        sessions: space,
-        is_shared: false,
-        is_new: true,
-        given_away: UnsplittableSet::NONE,
-    };
-    let applied = Applied {
-        index: FIRST.0,
-        term: FIRST.1,
-        stamp_ms: 0,
-    };
+    let descriptor = Descriptor::initial((shard, replica), span, first.members.clone(), space);
+    let applied = Applied::first(0);
     let records = [descriptor.record(), applied.record(shard)];
     let batch = host.write(records.map(|(key, value)| (key, Some(value))).into())?;
     registry.written(&descriptor);

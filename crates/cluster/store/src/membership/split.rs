@@ -24,10 +24,8 @@
 
 use quorate_model_common::Space;
 use quorate_proto::ordered::KEY_BYTES_MAX;
-use quorate_proto::{
-    Answer, Command, CommandError, Epoch, Op, Outcome, Split, Unsplittable, UnsplittableSet,
-};
-use quorate_raft::{ConfState, HardState, Payload, ReplicaId, Role};
+use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split, Unsplittable};
+use quorate_raft::{HardState, Payload, ReplicaId, Role};
 use quorate_request::Span;
 use quorate_storage::engine::WriteBatch;
 use quorate_storage::{ShardId, StoreId};
@@ -37,7 +35,7 @@ use crate::host::Host;
 use crate::host::durability::Next;
 use crate::model::{prepared, unsplittables};
 use crate::pending::jobs::{JobKind, Wake};
-use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
+use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::replica::Replica;
 use crate::replica::apply::{DecidedWrite, version_of};
 use crate::replica::backlog::{Beside, Running};
@@ -167,25 +165,21 @@ fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> 
     let own = split.replicas.iter().find(|(_, store)| *store == here);
     let own = own.map(|(replica, _)| *replica);
     let version = parent.epoch.version + 1;
-    let whole = Unsplittable::at(split.border.slot());
+    let unsplittable = Unsplittable::at(split.border.slot());
+    let span = unsplittable.map_or_else(|| parent.span.starting_at(&split.border), Unsplittable::span);
     Descriptor {
-        shard: split.child,
-        replica: own.unwrap_or_default(),
-        span: whole.map_or_else(|| parent.span.starting_at(&split.border), Unsplittable::span),
         epoch: Epoch {
             version,
             ..parent.epoch
         },
-        conf_state: ConfState {
-            voters: split.replicas.iter().map(|(replica, _)| *replica).collect(),
-            ..ConfState::default()
-        },
-        membership: members_only(split.replicas.clone()),
-        space: whole.map_or(parent.space, |_| table),
-        sessions: table,
-        is_shared: whole.is_none(),
-        is_new: true,
-        given_away: UnsplittableSet::NONE,
+        space: unsplittable.map_or(parent.space, |_| table),
+        is_shared: unsplittable.is_none(),
+        ..Descriptor::initial(
+            (split.child, own.unwrap_or_default()),
+            span,
+            split.replicas.clone(),
+            table,
+        )
     }
 }
 
@@ -197,14 +191,10 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
         given,
         rows,
     } = halves;
-    let (shard, whole) = (child.shard, child.span.as_unsplittable());
+    let (shard, unsplittable) = (child.shard, child.span.as_unsplittable());
     let own = child.store_of(child.replica).map(|_| child.replica);
     let replica = &mut shards[at];
-    let applied = Applied {
-        index: FIRST.0,
-        term: FIRST.1,
-        stamp_ms: replica.applied().stamp_ms, // T1
-    };
+    let applied = Applied::first(replica.applied().stamp_ms); // T1
     replica.split_off(&child, kept);
     let parent = replica.descriptor();
     let mut records = vec![parent.record(), replica.applied().record(parent.shard)];
@@ -214,7 +204,7 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
     let mut registry = registry.lock();
     // An unsplittable key space does not overlap the parent's span, so nothing has stopped a snapshot of the child from
     // arriving before the split.
-    let is_first = whole.is_none() || registry.is_free(replica.descriptor().shard, &child.span);
+    let is_first = unsplittable.is_none() || registry.is_free(replica.descriptor().shard, &child.span);
     let own = own.filter(|own| is_first && is_wanted_here(&registry, shard, *own));
     if own.is_some() {
         records.extend([child.record(), applied.record(shard)]);

@@ -26,7 +26,7 @@ use crate::shards::Shards;
 use crate::time::Times;
 
 /// A shard is measured once `split_bytes` divided by this has been written to it.
-const LOOK_PART: u64 = 4;
+const CHECK_DIVISOR: u64 = 4;
 /// Microseconds that an automatic split may take from the moment its border is known. After that it is abandoned, and
 /// the shard is measured again.
 const OWN_TIMEOUT_US: u64 = 30_000_000;
@@ -140,7 +140,10 @@ pub(crate) fn split_tick(
         return measure(host, shards, times, at);
     }
     let bound = host.options.split_bytes;
-    if bound > 0 && is_ready && descriptor.span.can_split() && replica.changing.written() >= bound / LOOK_PART
+    if bound > 0
+        && is_ready
+        && descriptor.span.can_split()
+        && replica.changing.written() >= bound / CHECK_DIVISOR
     {
         // Without a deadline, because it takes minutes to measure a large shard.
         plan_split(shards, at, None, NewWrite::own());

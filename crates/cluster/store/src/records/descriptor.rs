@@ -17,6 +17,11 @@ use quorate_storage::{ShardId, StoreId};
 
 /// The log position of every shard's first state.
 pub const FIRST: (Index, Term) = (Index(1), Term(1));
+/// The epoch of a shard that has never been split or changed its members.
+pub(crate) const FIRST_EPOCH: Epoch = Epoch {
+    conf_ver: 1,
+    version: 1,
+};
 
 const DESCRIPTOR_PREFIX: u8 = b'm';
 const APPLIED_PREFIX: u8 = b'a';
@@ -87,6 +92,32 @@ pub(crate) fn damaged(what: &'static str) -> EngineError {
 }
 
 impl Descriptor {
+    /// The descriptor of a newly created shard, in its first epoch. All members are voters, and the data and the session
+    /// table share `space`.
+    pub(crate) fn initial(
+        (shard, replica): (ShardId, ReplicaId),
+        span: Span,
+        members: Vec<(ReplicaId, StoreId)>,
+        space: Space,
+    ) -> Self {
+        Self {
+            shard,
+            replica,
+            span,
+            epoch: FIRST_EPOCH,
+            conf_state: ConfState {
+                voters: members.iter().map(|(id, _)| *id).collect(),
+                ..ConfState::default()
+            },
+            membership: members_only(members),
+            space,
+            sessions: space,
+            is_shared: false,
+            is_new: true,
+            given_away: UnsplittableSet::NONE,
+        }
+    }
+
     /// The spaces of its state in this store's engine.
     #[must_use]
     pub fn spaces(&self) -> Spaces {
@@ -110,12 +141,12 @@ impl Descriptor {
 
     /// The address of a request's unsplittable key space, if that has moved from this shard to a dedicated one.
     #[inline]
-    pub(crate) fn gave_away(&self, whole: impl FnOnce() -> Option<Unsplittable>) -> Option<Address> {
+    pub(crate) fn gave_away(&self, unsplittable: impl FnOnce() -> Option<Unsplittable>) -> Option<Address> {
         if self.given_away == UnsplittableSet::NONE {
             return None;
         }
-        whole()
-            .filter(|whole| self.given_away.contains(*whole))
+        unsplittable()
+            .filter(|unsplittable| self.given_away.contains(*unsplittable))
             .map(Unsplittable::address)
     }
 
@@ -258,6 +289,16 @@ pub(crate) fn removed(key: Pair) -> (Bytes, Option<Bytes>) {
 }
 
 impl Applied {
+    /// The position of a shard's initial state.
+    pub(crate) fn first(stamp_ms: u64) -> Self {
+        let (index, term) = FIRST;
+        Self {
+            index,
+            term,
+            stamp_ms,
+        }
+    }
+
     pub(crate) fn record(&self, shard: ShardId) -> Pair {
         let mut out = Vec::with_capacity(25);
         out.push(FORMAT);

@@ -67,10 +67,10 @@ impl fmt::Display for RebuildStatus {
                 let list = stores.join(", ");
                 write!(f, "its data is damaged; waiting for sound replicas on stores {list} to answer")
             }
-            RebuildStatus::StartingOver => f.write_str("its data is damaged; starting its log over"),
+            RebuildStatus::StartingOver => f.write_str("its data is damaged; resetting its log"),
             RebuildStatus::CatchingUp { lost_term } => write!(
                 f,
-                "its data was damaged; catching up, votes again after an entry of a term above {lost_term}"
+                "its data was damaged; catching up, and will vote again after applying an entry of a term above {lost_term}"
             ),
         }
     }

@@ -16,8 +16,8 @@
 //! itself. Its own reports about the members carry an older epoch, and are ignored.
 
 use quorate_model_common::{Txn, sessions};
-use quorate_proto::{Epoch, Membership, Recovery, SessionTotals, Survivor, UnsplittableSet};
-use quorate_raft::{ConfState, HardState, Index, ReplicaId, Term};
+use quorate_proto::{Epoch, Recovery, SessionTotals, Survivor, UnsplittableSet};
+use quorate_raft::{HardState, Index, ReplicaId, Term};
 use quorate_storage::engine::WriteBatch;
 
 use crate::error::StoreError;
@@ -26,7 +26,7 @@ use crate::host::durability::Next;
 use crate::io::HEARTBEAT_EVERY_TICKS;
 use crate::model::rsm::CONTROLLER;
 use crate::model::unsplittables::{self, GivenUp};
-use crate::records::descriptor::{Applied, Descriptor, FIRST, members_only};
+use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::records::forced::{Forced, runs, sole_member};
 use crate::replica::Replica;
 use crate::replica::consensus::{self, first_state, new_core, snapshot_meta};
@@ -134,24 +134,24 @@ pub(crate) fn survivors(host: &Host, shards: &Shards, times: Times) -> Vec<Survi
 /// Takes the next step of a recovery. The controller repeats the instruction until it is done. Either the local replica
 /// becomes the only member, or, if no replica survived, the shard restarts empty.
 ///
-/// `apart` holds the databases that the controller knows to have moved to dedicated shards.
+/// `dedicated` holds the databases that the controller knows to have moved to dedicated shards.
 pub(crate) fn recover(
     host: &mut Host,
     shards: &mut Shards,
     times: Times,
     recovery: &Recovery,
-    apart: UnsplittableSet,
+    dedicated: UnsplittableSet,
 ) -> Result<(), StoreError> {
     if recovery.store != host.id() || host.is_stopping() {
         return Ok(());
     }
     // A controller of an older release does not send them, so add the ones known locally.
-    let apart = shards
+    let dedicated = shards
         .unsplittables()
         .map(|(whole, _)| whole)
-        .fold(apart, UnsplittableSet::with);
+        .fold(dedicated, UnsplittableSet::with);
     let Some(left) = &recovery.left else {
-        return create_empty(host, shards, times, recovery, apart);
+        return create_empty(host, shards, times, recovery, dedicated);
     };
     let here = shards.find(recovery.shard);
     let Some(at) = here.filter(|at| can_go_on(host, shards, times, *at, recovery, left.last)) else {
@@ -170,7 +170,7 @@ pub(crate) fn recover(
     if replica.applied().index < replica.raft.commit() {
         return Ok(());
     }
-    force(host, shards, at, recovery, apart)
+    force(host, shards, at, recovery, dedicated)
 }
 
 /// Whether the recovery names this replica, the replica has not changed since its report, and it has no work in
@@ -225,13 +225,13 @@ fn force(
     shards: &mut Shards,
     at: usize,
     recovery: &Recovery,
-    apart: UnsplittableSet,
+    dedicated: UnsplittableSet,
 ) -> Result<(), StoreError> {
     let own = host.id();
     let replica = &mut shards[at];
-    let (basis, before) = ((replica.applied().index, apart), replica.descriptor().clone());
+    let (basis, before) = ((replica.applied().index, dedicated), replica.descriptor().clone());
     let found = replica.giving_up.run(host, move |rows| {
-        unsplittables::give_up(rows, &before, apart).map(|given_up| (basis, given_up))
+        unsplittables::give_up(rows, &before, dedicated).map(|given_up| (basis, given_up))
     })?;
     // The rows may have to be read by a job. The instruction is repeated after the next heartbeat.
     let Some((_, given_up)) = found.filter(|(read_for, _)| *read_for == basis) else {
@@ -298,7 +298,7 @@ fn create_empty(
     shards: &mut Shards,
     times: Times,
     recovery: &Recovery,
-    apart: UnsplittableSet,
+    dedicated: UnsplittableSet,
 ) -> Result<(), StoreError> {
     let shard = recovery.shard;
     let registry = host.registry().clone();
@@ -310,30 +310,12 @@ fn create_empty(
         return Ok(());
     }
     let space = host.spaces.take();
-    let mut descriptor = Descriptor {
-        shard,
-        replica: recovery.replica,
-        span: recovery.span.clone(),
-        epoch: recovery.epoch,
-        conf_state: ConfState {
-            voters: vec![recovery.replica],
-            ..ConfState::default()
-        },
-        membership: Membership {
-            last_replica: recovery.last_replica.max(recovery.replica),
-            ..members_only(vec![(recovery.replica, host.id())])
-        },
-        space,
-        sessions: space,
-        is_shared: false,
-        is_new: true,
-        given_away: UnsplittableSet::NONE,
-    };
-    let applied = Applied {
-        index: FIRST.0,
-        term: FIRST.1,
-        stamp_ms: times.wall_ms,
-    };
+    let members = vec![(recovery.replica, host.id())];
+    let mut descriptor =
+        Descriptor::initial((shard, recovery.replica), recovery.span.clone(), members, space);
+    descriptor.epoch = recovery.epoch;
+    descriptor.membership.last_replica = recovery.last_replica.max(recovery.replica);
+    let applied = Applied::first(times.wall_ms);
     let totals = SessionTotals {
         expired_through_ms: times.wall_ms,
         ..SessionTotals::default()
@@ -346,7 +328,7 @@ fn create_empty(
     sessions::put_totals(&mut txn, space, &totals);
     unsplittables::begin(&mut txn, &descriptor);
     // The new space has no rows to read.
-    let given_up = unsplittables::give_up(&Excerpt::default(), &descriptor, apart)?;
+    let given_up = unsplittables::give_up(&Excerpt::default(), &descriptor, dedicated)?;
     descriptor.given_away = given_up.given_away;
     for (key, value) in [descriptor.record(), applied.record(shard)] {
         txn.put(key, value);

@@ -40,17 +40,20 @@ impl Standing {
     /// # Errors
     /// The reason why the shard cannot continue with this replica.
     pub fn of(report: &ShardReport) -> Result<Self, &'static str> {
-        let state = report.state.as_ref().ok_or("the engine does not know it")?;
+        let state = report
+            .state
+            .as_ref()
+            .ok_or("it is missing from the state engine")?;
         let log = report.log.as_ref().ok_or("its log is lost")?;
         if log.quarantined || state.rebuilt_from.is_some() {
             return Err("its log was damaged");
         }
         let (descriptor, applied) = (&state.descriptor, state.applied);
         if applied.index == Index(0) {
-            return Err("it never had the shard's state");
+            return Err("it never received the shard's data");
         }
         if log.base.0 > applied.index {
-            return Err("its engine lost what it had made durable");
+            return Err("its state engine has lost durable data");
         }
         let is_unapplied_split = |entry: &Entry| {
             entry.index > applied.index
@@ -111,7 +114,7 @@ pub fn best(standings: &[Standing]) -> Option<usize> {
 
 /// The batch that makes a replica the only member, with an epoch, a term and replica ids above all that any of `others`
 /// knows. The caller makes it durable. Doing it again raises them further, and does no harm. `view` is the replica's
-/// engine, and `apart` is what [`own_shards`] finds in all directories.
+/// engine, and `dedicated` is what [`own_shards`] finds in all directories.
 ///
 /// # Errors
 /// As [`Standing::of`], or the engine cannot be read.
@@ -120,10 +123,13 @@ pub fn force(
     report: &ShardReport,
     own: StoreId,
     others: &[Standing],
-    apart: UnsplittableSet,
+    dedicated: UnsplittableSet,
 ) -> Result<WriteBatch, &'static str> {
     let standing = Standing::of(report)?;
-    let state = report.state.as_ref().ok_or("the engine does not know it")?;
+    let state = report
+        .state
+        .as_ref()
+        .ok_or("it is missing from the state engine")?;
     let descriptor = &state.descriptor;
     let all = || others.iter().chain([&standing]);
     let most = |of: &dyn Fn(&Standing) -> u64| all().map(of).max().unwrap_or_default() + RECOVERY_STRIDE;
@@ -148,7 +154,7 @@ pub fn force(
         through: standing.last.0,
     };
     let mut descriptor = sole_member(descriptor, own, &recovery);
-    let given_up = give_up(view, &descriptor, apart).map_err(|_| "its databases cannot be read")?;
+    let given_up = give_up(view, &descriptor, dedicated).map_err(|_| "its databases cannot be read")?;
     Ok(forcing_batch(&mut descriptor, forced, given_up))
 }
 

@@ -226,8 +226,9 @@ impl Requests {
         // If the key space has moved to a dedicated shard that is not known here yet, an immediate retry would bounce
         // again.
         let body = &routed.request.body;
-        let leader = leader
-            .filter(|_| model::unsplittables::of_body(body).is_none() || shards.place_apart(body).is_some());
+        let leader = leader.filter(|_| {
+            model::unsplittables::of_body(body).is_none() || shards.dedicated_place(body).is_some()
+        });
         self.ordering_queues.returned(routed, leader);
     }
 

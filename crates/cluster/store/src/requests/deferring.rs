@@ -75,9 +75,9 @@ impl Requests {
     /// Whether an earlier size-limited read of the same ordering queue is still in flight.
     fn follows_limited(&self, id: u64) -> bool {
         self.forwards.get(&id).is_some_and(|forward| {
-            let ordering_queue = forward.routed.ticket().ordering_queue;
+            let queue = forward.routed.ticket().ordering_queue;
             let mut earlier = self.forwards.range(..id).map(|(_, earlier)| &earlier.routed);
-            earlier.any(|routed| routed.room != Room::Any && routed.ticket().ordering_queue == ordering_queue)
+            earlier.any(|routed| routed.room != Room::Any && routed.ticket().ordering_queue == queue)
         })
     }
 
@@ -93,11 +93,9 @@ impl Requests {
         is_wanted: impl Fn(RequestId) -> bool,
     ) {
         let is_left = |routed: &Routed| routed.room == Room::Deferred && !is_wanted(routed.request.id);
-        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
-            if self.ordering_queues.renew(ordering_queue, now_us)
-                && self.ordering_queues.waiting(ordering_queue).any(is_left)
-            {
-                for routed in self.ordering_queues.extract(ordering_queue, is_left) {
+        for queue in self.ordering_queues.waiting_keys() {
+            if self.ordering_queues.renew(queue, now_us) && self.ordering_queues.waiting(queue).any(is_left) {
+                for routed in self.ordering_queues.extract(queue, is_left) {
                     self.end_waiting(host, &routed, Refusal::Behind);
                 }
             }

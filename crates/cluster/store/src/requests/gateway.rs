@@ -308,7 +308,7 @@ impl Requests {
             self.send_to_follower(host, shards, (place, to), *routed);
             return None;
         } else if routed.request.mode == RouteMode::Redirect
-            && shards.place_apart(&routed.request.body).is_none()
+            && shards.dedicated_place(&routed.request.body).is_none()
         {
             let outcome = match routed.unsure {
                 Some(reason) => ClientOutcome::Unknown(reason),
@@ -348,7 +348,7 @@ impl Requests {
             let refusal = if shards.leader_of(shard) == Some(to) {
                 Refusal::Behind
             } else {
-                self.why_late(host, shards, &routed)
+                self.timeout_refusal(host, shards, &routed)
             };
             self.end_waiting(host, &routed, refusal);
             self.ordering_queues.examined(routed.ticket().ordering_queue);
@@ -527,7 +527,7 @@ impl Requests {
 
     /// Fails all requests, because the node is stopping before it has drained.
     pub(crate) fn abandon(&mut self, host: &mut Host) {
-        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
+        for ordering_queue in self.ordering_queues.waiting_keys() {
             for routed in self.ordering_queues.extract(ordering_queue, |_| true) {
                 self.end_waiting(host, &routed, Refusal::ShuttingDown);
             }

@@ -56,7 +56,7 @@ impl Routed {
     }
 
     /// The sort key of waiting requests: questions first and in reverse, then the others in arrival order.
-    fn turn(&self) -> i128 {
+    fn sort_key(&self) -> i128 {
         let order = i128::from(self.order);
         if self.in_question.is_some() { -order } else { order }
     }
@@ -119,7 +119,7 @@ impl OrderingQueue {
     }
 
     /// Whether the next waiting request may go to `to`.
-    fn judge(&self, ticket: &Ticket, to: Option<StoreId>) -> Verdict {
+    fn check(&self, ticket: &Ticket, to: Option<StoreId>) -> Verdict {
         if ticket.order < self.decided && !ticket.settles {
             return Verdict::Overtaken;
         }
@@ -139,7 +139,7 @@ impl OrderingQueue {
 #[derive(Debug, Default)]
 pub(crate) struct OrderingQueues {
     /// Never iterated, so the hash order cannot break determinism.
-    ordering_queues: FxHashMap<OrderingQueueKey, OrderingQueue>,
+    queues: FxHashMap<OrderingQueueKey, OrderingQueue>,
     /// The ordering queues with waiting requests.
     with_waiting: BTreeSet<OrderingQueueKey>,
     /// Queues in which a request has completed or come back, so that waiting ones may be sendable.
@@ -150,13 +150,13 @@ impl OrderingQueues {
     /// Whether a new request may be sent to its leader at `to`.
     #[inline]
     pub(crate) fn arrive(&mut self, ticket: &Ticket, to: Option<StoreId>) -> Verdict {
-        let ordering_queue = self
-            .ordering_queues
+        let queue = self
+            .queues
             .entry(ticket.ordering_queue)
             .or_insert_with(OrderingQueue::new);
         // Rule 3.
-        if ordering_queue.waiting.is_empty() {
-            ordering_queue.judge(ticket, to)
+        if queue.waiting.is_empty() {
+            queue.check(ticket, to)
         } else {
             Verdict::Wait
         }
@@ -165,39 +165,36 @@ impl OrderingQueues {
     /// If a new write may be sent to `to` now, records it as in flight and returns true.
     #[inline]
     pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId) -> bool {
-        let ordering_queue = self
-            .ordering_queues
+        let queue = self
+            .queues
             .entry(ticket.ordering_queue)
             .or_insert_with(OrderingQueue::new);
-        let goes = ordering_queue.waiting.is_empty()
-            && matches!(ordering_queue.judge(ticket, Some(to)), Verdict::Go { .. });
-        if goes {
-            (ordering_queue.writes, ordering_queue.at, ordering_queue.newest) =
-                (ordering_queue.writes + 1, to, ticket.order);
+        let may_send =
+            queue.waiting.is_empty() && matches!(queue.check(ticket, Some(to)), Verdict::Go { .. });
+        if may_send {
+            (queue.writes, queue.at, queue.newest) = (queue.writes + 1, to, ticket.order);
         }
-        goes
+        may_send
     }
 
     #[inline]
     pub(crate) fn has(&self, key: OrderingQueueKey) -> bool {
-        self.ordering_queues.contains_key(&key)
+        self.queues.contains_key(&key)
     }
 
     pub(crate) fn free_buffers(&mut self) {
-        self.ordering_queues.shrink_to_fit();
+        self.queues.shrink_to_fit();
         self.ready.shrink_to_fit();
     }
 
     /// Whether no request of the ordering queue is under way.
     pub(crate) fn is_idle(&self, key: OrderingQueueKey) -> bool {
-        self.ordering_queues
-            .get(&key)
-            .is_none_or(|ordering_queue| !ordering_queue.is_busy())
+        self.queues.get(&key).is_none_or(|queue| !queue.is_busy())
     }
 
     /// The ordering queue's next waiting request.
     pub(crate) fn first(&self, key: OrderingQueueKey) -> Option<&Routed> {
-        self.ordering_queues.get(&key)?.waiting.front()
+        self.queues.get(&key)?.waiting.front()
     }
 
     /// Whether this read must be repeated because an earlier request is waiting for a retry (rule 5).
@@ -211,14 +208,11 @@ impl OrderingQueues {
 
     /// The waiting requests of an ordering queue.
     pub(crate) fn waiting(&self, key: OrderingQueueKey) -> impl Iterator<Item = &Routed> {
-        self.ordering_queues
-            .get(&key)
-            .into_iter()
-            .flat_map(|ordering_queue| &ordering_queue.waiting)
+        self.queues.get(&key).into_iter().flat_map(|queue| &queue.waiting)
     }
 
     pub(crate) fn hint(&self, key: OrderingQueueKey) -> Option<StoreId> {
-        self.ordering_queues.get(&key)?.hint
+        self.queues.get(&key)?.hint
     }
 
     /// Takes out the next waiting request, unless it must still wait. `to` is the store of its leader.
@@ -227,98 +221,97 @@ impl OrderingQueues {
         key: OrderingQueueKey,
         to: Option<StoreId>,
     ) -> Option<(Routed, Verdict)> {
-        let ordering_queue = self.ordering_queues.get_mut(&key)?;
-        let first = ordering_queue
+        let queue = self.queues.get_mut(&key)?;
+        let first = queue
             .waiting
             .front()
             .filter(|first| first.room != Room::Deferred)?;
-        let verdict = ordering_queue.judge(&first.ticket(), to);
+        let verdict = queue.check(&first.ticket(), to);
         if verdict == Verdict::Wait {
             return None;
         }
-        let first = ordering_queue.waiting.pop_front()?;
+        let first = queue.waiting.pop_front()?;
         Some((first, verdict))
     }
 
     /// Records that a request was sent to `to`.
     pub(crate) fn sent(&mut self, ticket: &Ticket, to: StoreId) {
-        let ordering_queue = self
-            .ordering_queues
+        let queue = self
+            .queues
             .entry(ticket.ordering_queue)
             .or_insert_with(OrderingQueue::new);
         debug_assert!(
-            !ordering_queue.is_busy()
-                || ordering_queue.at == to && (ticket.settles || ordering_queue.newest <= ticket.order),
+            !queue.is_busy() || queue.at == to && (ticket.settles || queue.newest <= ticket.order),
             "request {} leaves its ordering queue's order",
             ticket.id.0
         );
         *(if ticket.write {
-            &mut ordering_queue.writes
+            &mut queue.writes
         } else {
-            &mut ordering_queue.reads
+            &mut queue.reads
         }) += 1;
-        ordering_queue.at = to;
+        queue.at = to;
         if ticket.settles {
-            ordering_queue.questions += 1;
+            queue.questions += 1;
         } else {
-            ordering_queue.newest = ticket.order;
+            queue.newest = ticket.order;
         }
     }
 
     /// Records that a request is no longer in flight. `effect` is whether it has, or may have, taken effect.
     pub(crate) fn ended(&mut self, ticket: &Ticket, effect: bool) {
-        let Entry::Occupied(mut found) = self.ordering_queues.entry(ticket.ordering_queue) else {
+        let Entry::Occupied(mut found) = self.queues.entry(ticket.ordering_queue) else {
             debug_assert!(false, "request {} ends without an ordering queue", ticket.id.0);
             return;
         };
-        let ordering_queue = found.get_mut();
+        let queue = found.get_mut();
         *(if ticket.write {
-            &mut ordering_queue.writes
+            &mut queue.writes
         } else {
-            &mut ordering_queue.reads
+            &mut queue.reads
         }) -= 1;
-        ordering_queue.questions -= u32::from(ticket.settles);
+        queue.questions -= u32::from(ticket.settles);
         if effect {
-            ordering_queue.decided = ordering_queue.decided.max(ticket.order);
+            queue.decided = queue.decided.max(ticket.order);
         }
-        if !ordering_queue.waiting.is_empty() {
+        if !queue.waiting.is_empty() {
             self.ready.push(ticket.ordering_queue);
-        } else if !ordering_queue.is_busy() {
+        } else if !queue.is_busy() {
             found.remove();
         }
     }
 
     /// Records that a waiting request was given up although it may have taken effect.
     pub(crate) fn decided(&mut self, ticket: &Ticket) {
-        if let Some(ordering_queue) = self.ordering_queues.get_mut(&ticket.ordering_queue) {
-            ordering_queue.decided = ordering_queue.decided.max(ticket.order);
+        if let Some(queue) = self.queues.get_mut(&ticket.ordering_queue) {
+            queue.decided = queue.decided.max(ticket.order);
         }
     }
 
     /// Adds a waiting request.
     pub(crate) fn wait(&mut self, routed: Routed) {
         let key = routed.ticket().ordering_queue;
-        let ordering_queue = self.ordering_queues.entry(key).or_insert_with(OrderingQueue::new);
-        let at = ordering_queue
+        let queue = self.queues.entry(key).or_insert_with(OrderingQueue::new);
+        let at = queue
             .waiting
-            .partition_point(|other| other.turn() < routed.turn());
-        ordering_queue.waiting.insert(at, routed);
+            .partition_point(|other| other.sort_key() < routed.sort_key());
+        queue.waiting.insert(at, routed);
         self.with_waiting.insert(key);
     }
 
     /// Requeues a request for a retry. `hint` is the leader, if the answer named one.
     pub(crate) fn returned(&mut self, routed: Routed, hint: Option<StoreId>) {
-        let has_company = self
-            .ordering_queues
+        let has_other_writes = self
+            .queues
             .get(&routed.ticket().ordering_queue)
-            .is_some_and(|ordering_queue| {
-                ordering_queue.writes > 1
-                    || ordering_queue
+            .is_some_and(|queue| {
+                queue.writes > 1
+                    || queue
                         .waiting
                         .front()
-                        .is_some_and(|first| first.turn() < routed.turn())
+                        .is_some_and(|first| first.sort_key() < routed.sort_key())
             });
-        self.take_back(routed, hint, has_company);
+        self.take_back(routed, hint, has_other_writes);
     }
 
     /// Requeues a request that had no effect. Unlike [`OrderingQueues::returned`], this allows an immediate retry.
@@ -333,9 +326,8 @@ impl OrderingQueues {
         let ticket = routed.ticket();
         routed.room = Room::Deferred;
         self.wait_again(routed);
-        if let Some(ordering_queue) = self.ordering_queues.get_mut(&ticket.ordering_queue) {
-            ordering_queue.deferred_from =
-                Some(ticket.order.min(ordering_queue.deferred_from.unwrap_or(u64::MAX)));
+        if let Some(queue) = self.queues.get_mut(&ticket.ordering_queue) {
+            queue.deferred_from = Some(ticket.order.min(queue.deferred_from.unwrap_or(u64::MAX)));
         }
     }
 
@@ -345,11 +337,8 @@ impl OrderingQueues {
             id, stream, target, ..
         } = read;
         let key = OrderingQueueKey { stream, target };
-        if let Some(ordering_queue) = self.ordering_queues.get_mut(&key)
-            && let Some(routed) = ordering_queue
-                .waiting
-                .iter_mut()
-                .find(|routed| routed.request.id == id)
+        if let Some(queue) = self.queues.get_mut(&key)
+            && let Some(routed) = queue.waiting.iter_mut().find(|routed| routed.request.id == id)
         {
             routed.room = Room::Resumed(bytes_max);
             self.release(key);
@@ -359,24 +348,20 @@ impl OrderingQueues {
     /// Restarts the timeouts of deferred reads and of the requests after them, which are only waiting for their own
     /// client. Returns whether a read is still deferred.
     pub(crate) fn renew(&mut self, key: OrderingQueueKey, now_us: u64) -> bool {
-        let Some(ordering_queue) = self.ordering_queues.get_mut(&key) else {
+        let Some(queue) = self.queues.get_mut(&key) else {
             return false;
         };
-        let Some(from) = ordering_queue.deferred_from.take() else {
+        let Some(from) = queue.deferred_from.take() else {
             return false;
         };
-        for routed in ordering_queue
-            .waiting
-            .iter_mut()
-            .filter(|routed| routed.order >= from)
-        {
+        for routed in queue.waiting.iter_mut().filter(|routed| routed.order >= from) {
             routed.since_us = now_us;
             routed.deadline_us = now_us.saturating_add(u64::from(routed.request.timeout_ms) * 1000);
             if routed.room == Room::Deferred {
-                ordering_queue.deferred_from.get_or_insert(routed.order);
+                queue.deferred_from.get_or_insert(routed.order);
             }
         }
-        ordering_queue.deferred_from.is_some()
+        queue.deferred_from.is_some()
     }
 
     /// Requeues a write as a question, because an earlier attempt may have been applied and a retry would be refused.
@@ -384,9 +369,9 @@ impl OrderingQueues {
         self.take_back(routed, None, true);
     }
 
-    fn take_back(&mut self, mut routed: Routed, hint: Option<StoreId>, asks: bool) {
+    fn take_back(&mut self, mut routed: Routed, hint: Option<StoreId>, as_question: bool) {
         let ticket = routed.ticket();
-        if asks {
+        if as_question {
             routed.settle();
         }
         // If the request may have taken effect, earlier ones must not run after it. A question only delays them until
@@ -394,9 +379,9 @@ impl OrderingQueues {
         let effect = routed.unsure.is_some() && routed.in_question.is_none();
         self.wait(routed);
         self.ended(&ticket, effect);
-        if let Some(ordering_queue) = self.ordering_queues.get_mut(&ticket.ordering_queue) {
-            ordering_queue.hint = hint;
-            ordering_queue.held = hint.is_none();
+        if let Some(queue) = self.queues.get_mut(&ticket.ordering_queue) {
+            queue.hint = hint;
+            queue.held = hint.is_none();
         }
     }
 
@@ -412,25 +397,25 @@ impl OrderingQueues {
 
     /// Cleans up after an attempt to send a queue's waiting requests, and drops the queue if it is empty.
     pub(crate) fn examined(&mut self, key: OrderingQueueKey) {
-        let Some(ordering_queue) = self.ordering_queues.get_mut(&key) else {
+        let Some(queue) = self.queues.get_mut(&key) else {
             return;
         };
-        if !ordering_queue.is_busy() {
+        if !queue.is_busy() {
             // The hint is only used for one attempt.
-            ordering_queue.hint = None;
+            queue.hint = None;
         }
-        if ordering_queue.waiting.is_empty() {
+        if queue.waiting.is_empty() {
             self.with_waiting.remove(&key);
-            if !ordering_queue.is_busy() {
-                self.ordering_queues.remove(&key);
+            if !queue.is_busy() {
+                self.queues.remove(&key);
             }
         }
     }
 
     /// Allows another attempt, after a tick or a change of leader.
     pub(crate) fn release(&mut self, key: OrderingQueueKey) {
-        if let Some(ordering_queue) = self.ordering_queues.get_mut(&key) {
-            ordering_queue.held = false;
+        if let Some(queue) = self.queues.get_mut(&key) {
+            queue.held = false;
             self.ready.push(key);
         }
     }
@@ -447,19 +432,18 @@ impl OrderingQueues {
     }
 
     /// The ordering queues with waiting requests.
-    pub(crate) fn waiting_ordering_queues(&self) -> Vec<OrderingQueueKey> {
+    pub(crate) fn waiting_keys(&self) -> Vec<OrderingQueueKey> {
         self.with_waiting.iter().copied().collect()
     }
 
     /// Takes out the waiting requests for which `which` holds.
     pub(crate) fn extract(&mut self, key: OrderingQueueKey, which: impl Fn(&Routed) -> bool) -> Vec<Routed> {
-        let Some(ordering_queue) = self.ordering_queues.get_mut(&key) else {
+        let Some(queue) = self.queues.get_mut(&key) else {
             return Vec::new();
         };
-        let (taken, kept): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut ordering_queue.waiting)
-            .into_iter()
-            .partition(which);
-        ordering_queue.waiting = kept;
+        let (taken, kept): (VecDeque<_>, VecDeque<_>) =
+            std::mem::take(&mut queue.waiting).into_iter().partition(which);
+        queue.waiting = kept;
         self.examined(key);
         taken.into()
     }

@@ -10,7 +10,7 @@ use quorate_storage::ShardId;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 /// The most sessions that are in use for one shard at a time.
-const IN_TURN_MAX: usize = 256;
+const SESSIONS_MAX: usize = 256;
 
 /// A gateway's sessions.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl OwnSessions {
         Self {
             seed,
             opened: 0,
-            sessions: Sessions::new(IN_TURN_MAX),
+            sessions: Sessions::new(SESSIONS_MAX),
             behind: BTreeSet::new(),
         }
     }
@@ -132,9 +132,9 @@ mod tests {
     #[test]
     fn with_very_many_writes_under_way_a_gateway_opens_no_further_sessions() {
         let mut own = OwnSessions::new([1, 2, 3]);
-        for _ in 0..20 * IN_TURN_MAX {
+        for _ in 0..20 * SESSIONS_MAX {
             own.assign(SHARD, 1000, 0, 60);
         }
-        assert_eq!(own.sessions.len(), IN_TURN_MAX);
+        assert_eq!(own.sessions.len(), SESSIONS_MAX);
     }
 }

@@ -38,13 +38,13 @@ impl Requests {
         self.retry_elsewhere(host, |forward| {
             forward.shard == shard && forward.deposed.is_some() && !forward.routed.ticket().write
         });
-        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
+        for queue in self.ordering_queues.waiting_keys() {
             let waits = self
                 .ordering_queues
-                .first(ordering_queue)
+                .first(queue)
                 .is_some_and(|first| shards.shard_of(&first.request) == Some(shard));
             if waits {
-                self.ordering_queues.release(ordering_queue);
+                self.ordering_queues.release(queue);
             }
         }
     }
@@ -60,9 +60,9 @@ impl Requests {
     /// The key spaces for which requests wait, perhaps because they do not exist yet.
     pub(crate) fn awaited_key_spaces(&self) -> impl Iterator<Item = OnDemand> {
         self.ordering_queues
-            .waiting_ordering_queues()
+            .waiting_keys()
             .into_iter()
-            .filter_map(|ordering_queue| match ordering_queue.target {
+            .filter_map(|queue| match queue.target {
                 Target::Key { space, .. } => Some(space.into()),
                 Target::Slot(COORDINATOR_SLOT) => Some(Unsplittable::Coordinator.into()),
                 Target::Slot(_) | Target::Shard(_) => None,
@@ -70,7 +70,7 @@ impl Requests {
     }
 
     /// Why a request was not sent, or a read not answered, in time.
-    pub(super) fn why_late(&self, host: &Host, shards: &Shards, routed: &Routed) -> Refusal {
+    pub(super) fn timeout_refusal(&self, host: &Host, shards: &Shards, routed: &Routed) -> Refusal {
         match shards.shard_of(&routed.request) {
             None => Refusal::NoShard,
             Some(shard) if shards.is_in_store(shard) && shards.outage_of(shard).is_none() => Refusal::Behind,
@@ -81,8 +81,8 @@ impl Requests {
     /// Answers requests that have reached their deadline or waited too long for a leader, and tries the others again.
     pub(crate) fn tick(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         self.end_late_forwards(host, shards, times);
-        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
-            let outage = self.outage_of_ordering_queue(host, shards, times, ordering_queue);
+        for queue in self.ordering_queues.waiting_keys() {
+            let outage = self.outage_of_queue(host, shards, times, queue);
             let is_late = |routed: &Routed| {
                 host.deadlines.is_late(routed.deadline_us, times.mono_us)
                     || host.is_stopping() && routed.request.id.is_own()
@@ -90,7 +90,7 @@ impl Requests {
             };
             let late: BTreeSet<u64> = self
                 .ordering_queues
-                .waiting(ordering_queue)
+                .waiting(queue)
                 .filter(|routed| is_late(routed))
                 .map(|routed| routed.order)
                 .collect();
@@ -99,14 +99,14 @@ impl Requests {
             }
             for routed in self
                 .ordering_queues
-                .extract(ordering_queue, |routed| late.contains(&routed.order))
+                .extract(queue, |routed| late.contains(&routed.order))
             {
-                let refusal = self.why_late(host, shards, &routed);
+                let refusal = self.timeout_refusal(host, shards, &routed);
                 self.end_waiting(host, &routed, refusal);
             }
         }
-        for ordering_queue in self.ordering_queues.waiting_ordering_queues() {
-            self.ordering_queues.release(ordering_queue);
+        for queue in self.ordering_queues.waiting_keys() {
+            self.ordering_queues.release(queue);
         }
     }
 
@@ -131,7 +131,7 @@ impl Requests {
                 continue;
             };
             let outcome = if !forward.routed.ticket().write {
-                ClientOutcome::NotApplied(self.why_late(host, shards, &forward.routed))
+                ClientOutcome::NotApplied(self.timeout_refusal(host, shards, &forward.routed))
             } else if host.deadlines.is_late(forward.routed.deadline_us, times.mono_us) {
                 ClientOutcome::Unknown(UnknownReason::Timeout)
             } else {
@@ -157,17 +157,17 @@ impl Requests {
 
     /// The outage that an ordering queue is waiting on, if any. For a shard without a local replica, an idle queue
     /// implies one: at the last tick, a member either could not name a leader or was unreachable.
-    fn outage_of_ordering_queue(
+    fn outage_of_queue(
         &self,
         host: &Host,
         shards: &Shards,
         times: Times,
-        ordering_queue: OrderingQueueKey,
+        queue: OrderingQueueKey,
     ) -> Option<Outage> {
-        match shards.place_for(&self.ordering_queues.first(ordering_queue)?.request)? {
+        match shards.place_for(&self.ordering_queues.first(queue)?.request)? {
             Place::Here(at) => shards[at].outage(),
             Place::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),
-            Place::Elsewhere(shard) => self.ordering_queues.is_idle(ordering_queue).then(|| {
+            Place::Elsewhere(shard) => self.ordering_queues.is_idle(queue).then(|| {
                 let has_majority = shards
                     .reach_elsewhere(host, shard)
                     .is_some_and(|(reachable, of)| 2 * reachable > of);

@@ -49,7 +49,7 @@ impl Shards {
         if let Ok(nth) = self.awake.binary_search(&at) {
             self.awake.remove(nth);
             self.replicas[at].fall_asleep();
-            self.sleepers_bytes += self.replicas[at].take_bytes_since_durable();
+            self.hibernating_bytes += self.replicas[at].take_bytes_since_durable();
             self.note_unreported(self.replicas[at].descriptor().shard);
         }
     }
@@ -63,12 +63,12 @@ impl Shards {
 
     /// Bytes that all replicas have applied since the engine was last asked to become durable.
     pub(crate) fn bytes_since_durable(&self) -> u64 {
-        self.sleepers_bytes + self.awake().map(Replica::bytes_since_durable).sum::<u64>()
+        self.hibernating_bytes + self.awake().map(Replica::bytes_since_durable).sum::<u64>()
     }
 
     /// Records that the engine was asked to make everything up to `batch`, its newest, durable.
     pub(crate) fn durability_requested(&mut self, batch: BatchSeq) {
-        self.sleepers_bytes = 0;
+        self.hibernating_bytes = 0;
         self.iter_mut()
             .for_each(|replica| replica.durability_requested(batch));
     }

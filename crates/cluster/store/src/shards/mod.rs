@@ -38,7 +38,7 @@ pub(crate) struct Shards {
     awake: Vec<usize>,
     /// Bytes that replicas applied before they began to hibernate, and that the engine has not been asked to make
     /// durable.
-    sleepers_bytes: u64,
+    hibernating_bytes: u64,
     unreported: BTreeSet<ShardId>,
     router: Router,
     /// Tombstones of removed replicas (M4).
@@ -179,14 +179,14 @@ impl Shards {
         match request.target {
             Target::Key { .. } => self.place_by_key(request),
             Target::Slot(DATABASES_SLOT) => self
-                .place_apart(&request.body)
+                .dedicated_place(&request.body)
                 .or_else(|| self.router.place_of(request.target)),
             target => self.router.place_of(target),
         }
     }
 
     /// Where a request is served if its database has a dedicated shard. A `MOVED` reply cannot name such a shard.
-    pub(crate) fn place_apart(&self, body: &ForwardBody) -> Option<Place> {
+    pub(crate) fn dedicated_place(&self, body: &ForwardBody) -> Option<Place> {
         if !self.router.has_dedicated_databases() {
             return None;
         }
@@ -205,7 +205,8 @@ impl Shards {
 
     /// The unsplittable key spaces whose dedicated shard is known, in order.
     pub(crate) fn unsplittables(&self) -> impl Iterator<Item = (Unsplittable, Place)> + '_ {
-        Unsplittable::all().filter_map(|whole| Some((whole, self.runs_in(whole).next()?.1)))
+        Unsplittable::all()
+            .filter_map(|unsplittable| Some((unsplittable, self.runs_in(unsplittable).next()?.1)))
     }
 
     /// The spans of slots whose place is known, in order.

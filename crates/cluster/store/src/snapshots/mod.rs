@@ -17,12 +17,12 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `source` | chooses the sender: an up-to-date follower, or the leader itself |
-//! | `send`, `cutting` | sends the chunks, with flow control and retransmission |
+//! | `send`, `chunking` | sends the chunks, with flow control and retransmission |
 //! | `receive`, `excerpt` | stages the chunks, and installs the snapshot (P5) |
 //! | `log_hold` | retains the log entries that the receiver needs afterwards |
 //! | `state` | the transfers in progress |
 
-mod cutting;
+mod chunking;
 pub(crate) mod excerpt;
 mod log_hold;
 mod receive;

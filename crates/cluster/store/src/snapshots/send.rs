@@ -12,7 +12,7 @@ use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::EngineError;
 use quorate_storage::{ShardId, StoreId};
 
-use super::cutting::{Cut, cut};
+use super::chunking::{Chunk, read_chunks};
 use super::receive::STALL_TICKS;
 use super::source::{REPORT_TICKS, follows, report};
 use super::state::{Requester, Sending, Snapshots};
@@ -32,40 +32,40 @@ const RESEND_TICKS: u64 = 20;
 /// Timeouts are extended by one tick for each this many bytes of a chunk, since a large value takes longer to transfer.
 const SLOW_LINK_BYTES_PER_TICK: u64 = 16 << 10;
 /// Ticks without a chunk after which the receiver gets a keepalive.
-const ALIVE_TICKS: u64 = 40;
+const KEEPALIVE_TICKS: u64 = 40;
 /// The sequence number of a keepalive, which is an empty chunk. No receiver ever expects this number.
-const ALIVE: u32 = u32::MAX;
+const KEEPALIVE_SEQ: u32 = u32::MAX;
 
 /// Returns the chunk that begins after the key `after`, or `None` while a background job is reading it and some that
 /// follow.
-fn next_cut(
+fn next_chunk(
     host: &mut Host,
     sending: &mut Sending,
     after: Option<Bytes>,
     wake: Wake,
-) -> Result<Option<Cut>, EngineError> {
+) -> Result<Option<Chunk>, EngineError> {
     sending
         .ahead
-        .extend(sending.cutting.take()?.into_iter().flatten());
+        .extend(sending.reading.take()?.into_iter().flatten());
     // The read-ahead is useless if earlier chunks are being retransmitted.
-    if sending.ahead.front().is_some_and(|cut| cut.after == after) {
+    if sending.ahead.front().is_some_and(|chunk| chunk.after == after) {
         return Ok(sending.ahead.pop_front());
     }
     sending.ahead.clear();
-    if sending.cutting.is_under_way() {
+    if sending.reading.is_under_way() {
         return Ok(None);
     }
     let (spaces, span) = (sending.spaces, sending.header.span.clone());
     let (rows, bytes) = (host.allowance.rows(), host.options.snapshot_chunk_bytes);
     let view = Budgeted::new(&*sending.view, rows);
-    let cuts = cut(&view, (spaces, &span), after.clone(), (1, bytes));
+    let chunks = read_chunks(&view, (spaces, &span), after.clone(), (1, bytes));
     host.allowance.spend(rows - view.left());
-    if !cuts.as_ref().is_err_and(EngineError::is_postponed) {
-        return Ok(cuts?.pop());
+    if !chunks.as_ref().is_err_and(EngineError::is_postponed) {
+        return Ok(chunks?.pop());
     }
     let view = sending.view.clone();
-    let work = move || cut(&*view, (spaces, &span), after, (WINDOW, bytes));
-    sending.cutting = Search::of(host.begin_job(JobKind::Background, wake, work));
+    let work = move || read_chunks(&*view, (spaces, &span), after, (WINDOW, bytes));
+    sending.reading = Search::of(host.begin_job(JobKind::Background, wake, work));
     Ok(None)
 }
 
@@ -112,7 +112,7 @@ impl Snapshots {
             header,
             chunks: Chunks::new(None, host.ticks()),
             ahead: Default::default(),
-            cutting: Search::default(),
+            reading: Search::default(),
             heard_at: host.ticks(),
             travel_ticks: 0,
         };
@@ -136,7 +136,7 @@ impl Snapshots {
             && let Some((seq, after)) = sending.chunks.next()
         {
             let (after, wake) = (after.clone(), Wake::Snapshot(shard, peer));
-            let Some(Cut { pairs, crc, more, .. }) = next_cut(host, sending, after, wake)? else {
+            let Some(Chunk { pairs, crc, more, .. }) = next_chunk(host, sending, after, wake)? else {
                 break;
             };
             let chunk = SnapshotChunk {
@@ -246,10 +246,10 @@ impl Snapshots {
 
     /// Sends keepalives. After a large chunk, the rate limit may delay the next one for longer than a receiver would
     /// wait.
-    fn keep_receivers_waiting(&mut self, host: &mut Host) {
+    fn send_keepalives(&mut self, host: &mut Host) {
         for ((shard, peer), sending) in &mut self.sending {
             let is_new = sending.chunks.next().is_some_and(|(seq, _)| seq == 0);
-            if host.ticks() < sending.heard_at + ALIVE_TICKS || is_new || sending.chunks.is_done() {
+            if host.ticks() < sending.heard_at + KEEPALIVE_TICKS || is_new || sending.chunks.is_done() {
                 continue;
             }
             sending.heard_at = host.ticks();
@@ -258,7 +258,7 @@ impl Snapshots {
                 from: sending.from,
                 to: *peer,
                 id: sending.id,
-                seq: ALIVE,
+                seq: KEEPALIVE_SEQ,
                 header: sending.header.clone(),
                 crc: 0,
                 pairs: Bytes::new(),
@@ -320,7 +320,7 @@ impl Snapshots {
             let patience = RESEND_TICKS + sending.travel_ticks;
             sending.chunks.may_be_lost(patience, ticks)
         })?;
-        self.keep_receivers_waiting(host);
+        self.send_keepalives(host);
         // Continues snapshots that the rate limit has delayed.
         let waiting: Vec<_> = self.sending.keys().copied().collect();
         for (shard, peer) in waiting {

@@ -10,7 +10,7 @@ use quorate_raft::{Index, ReplicaId};
 use quorate_storage::engine::Snapshot;
 use quorate_storage::{ShardId, StoreId};
 
-use super::cutting::Cut;
+use super::chunking::Chunk;
 use super::excerpt::Excerpt;
 use crate::pending::search::Search;
 
@@ -89,9 +89,9 @@ pub(super) struct Sending {
     pub(super) header: SnapshotHeader,
     /// The send window. A chunk is identified by the key after which it begins, without the space prefix.
     pub(super) chunks: Chunks<Option<Bytes>>,
-    /// Chunks that were read ahead and not yet sent. `cutting` is the job that reads further ones.
-    pub(super) ahead: VecDeque<Cut>,
-    pub(super) cutting: Search<Vec<Cut>>,
+    /// Chunks that were read ahead and not yet sent. `reading` is the job that reads further ones.
+    pub(super) ahead: VecDeque<Chunk>,
+    pub(super) reading: Search<Vec<Chunk>>,
     /// The tick in which the last chunk or keepalive was sent.
     pub(super) heard_at: u64,
     /// Extra ticks allowed for the largest chunk in flight to arrive.

@@ -5,8 +5,8 @@
 //! gets a snapshot, and never just the log, which does not contain the initial state.
 
 use quorate_model_common::{Space, Txn};
-use quorate_proto::{Answer, ControlCommand, Epoch, FirstState, UnsplittableSet};
-use quorate_raft::{ConfState, HardState, ReplicaId};
+use quorate_proto::{Answer, ControlCommand, FirstState};
+use quorate_raft::{HardState, ReplicaId};
 use quorate_request::{SLOTS, Span};
 use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::log::{LogBatch, LogOp, Recovered};
@@ -14,7 +14,7 @@ use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::model::rsm::{CONTROLLER, StateMachine, apply};
 use crate::records::atomic;
-use crate::records::descriptor::{Applied, Descriptor, FIRST, formatted_record, members_only};
+use crate::records::descriptor::{Applied, Descriptor, FIRST, formatted_record};
 use crate::records::marks::mark_record;
 use crate::repair::losses::mark_in_new_engine;
 use crate::start::first_placement::first_placement;
@@ -68,24 +68,10 @@ impl Bootstrap {
             .zip(self.members())
             .filter_map(|(shard, members)| {
                 let replica = members.iter().find(|(_, on)| *on == store)?.0;
+                let (span, space) = (first_span(ShardId(shard), self.shards), Space(shard as u32 + 1));
                 Some(Descriptor {
-                    shard: ShardId(shard),
-                    replica,
-                    span: first_span(ShardId(shard), self.shards),
-                    epoch: Epoch {
-                        conf_ver: 1,
-                        version: 1,
-                    },
-                    conf_state: ConfState {
-                        voters: members.iter().map(|(id, _)| *id).collect(),
-                        ..ConfState::default()
-                    },
-                    membership: members_only(members),
-                    space: Space(shard as u32 + 1),
-                    sessions: Space(shard as u32 + 1),
-                    is_shared: false,
                     is_new: false,
-                    given_away: UnsplittableSet::NONE,
+                    ..Descriptor::initial((ShardId(shard), replica), span, members, space)
                 })
             })
             .collect()
@@ -133,11 +119,7 @@ impl Bootstrap {
             txn.put(key, value);
         }
         for descriptor in self.descriptors(store) {
-            let applied = Applied {
-                index: FIRST.0,
-                term: FIRST.1,
-                stamp_ms: 0,
-            };
+            let applied = Applied::first(0);
             for (key, value) in [descriptor.record(), applied.record(descriptor.shard)] {
                 txn.put(key, value);
             }

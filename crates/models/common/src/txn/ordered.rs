@@ -12,7 +12,7 @@ pub(super) struct Ordered {
     known: usize,
     /// Disjoint ranges, as start and end, in which scans have found only rows that the transaction has deleted. Later
     /// scans skip them, so that repeatedly popping from the front of a collection is not quadratic.
-    voids: BTreeMap<Bytes, Bytes>,
+    deleted_ranges: BTreeMap<Bytes, Bytes>,
 }
 
 impl Ordered {
@@ -27,27 +27,27 @@ impl Ordered {
     }
 
     pub(super) fn note_put(&mut self, key: &Bytes) {
-        if let Some((_, end)) = self.voids.range_mut::<Bytes, _>(..=key).next_back()
+        if let Some((_, end)) = self.deleted_ranges.range_mut::<Bytes, _>(..=key).next_back()
             && *key < *end
         {
             let (behind, end) = ([&key[..], &[0]].concat(), std::mem::replace(end, key.clone()));
             if behind < end {
-                self.voids.insert(behind.into(), end);
+                self.deleted_ranges.insert(behind.into(), end);
             }
         }
     }
 
     /// Records that `[start, end)` has no rows, merging it with adjacent ranges. Returns the end of the merged range.
-    pub(super) fn note_void(&mut self, mut start: Bytes, mut end: Bytes) -> Bytes {
-        while let Some((from, to)) = self.voids.range::<Bytes, _>(..=&end).next_back()
+    pub(super) fn note_deleted_range(&mut self, mut start: Bytes, mut end: Bytes) -> Bytes {
+        while let Some((from, to)) = self.deleted_ranges.range::<Bytes, _>(..=&end).next_back()
             && *to >= start
         {
             let from = from.clone();
             end = end.max(to.clone());
-            self.voids.remove(&from);
+            self.deleted_ranges.remove(&from);
             start = start.min(from);
         }
-        self.voids.insert(start, end.clone());
+        self.deleted_ranges.insert(start, end.clone());
         end
     }
 }

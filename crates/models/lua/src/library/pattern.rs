@@ -69,7 +69,7 @@ impl<'a> Matcher<'a> {
                 [b'%', b'b', open, close, after @ ..] => (self.balanced(at, *open, *close)?, after),
                 [b'%', b'b', ..] => return Err(Raise::placed("unbalanced pattern")),
                 [b'%', b'f', after @ ..] => self.frontier(at, after)?,
-                [b'%', digit @ b'0'..=b'9', after @ ..] => (self.again(at, *digit)?, after),
+                [b'%', digit @ b'0'..=b'9', after @ ..] => (self.back_reference(at, *digit)?, after),
                 _ => {
                     let (class, after) = self.split_class(pattern)?;
                     match after {
@@ -176,7 +176,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Matches a back reference, `%1` to `%9`.
-    fn again(&self, at: usize, digit: u8) -> Found {
+    fn back_reference(&self, at: usize, digit: u8) -> Found {
         match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
             None | Some(Capture::Open(_)) => Err(Raise::placed("invalid capture index")),
             Some(Capture::Position(_)) => Ok(None),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_proto::{RedisVersion, Resp, Token};
 
-use crate::budget::Held;
+use crate::budget::MemoryCharge;
 use crate::convert::{push_reply, push_tagged};
 use crate::raise::{Done, Raise, Returned};
 use crate::text::{general, trimmed, truncated, until_nul};
@@ -99,7 +99,7 @@ fn command(stack: &mut Stack<'_>, first: Option<&'static str>) -> Done<bool> {
         )
         .map(|()| false);
     }
-    let mut held = Held::new(budget);
+    let mut held = MemoryCharge::new(budget);
     let mut words = Vec::with_capacity(count as usize);
     words.extend(first.map(Bytes::from));
     for at in 1..=count {

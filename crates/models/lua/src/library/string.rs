@@ -51,7 +51,7 @@ fn without_anchor(pattern: &[u8]) -> (&[u8], bool) {
         .map_or((pattern, false), |rest| (rest, true))
 }
 
-fn search(stack: &mut Stack<'_>, tells_place: bool) -> Returned {
+fn search(stack: &mut Stack<'_>, returns_position: bool) -> Returned {
     let text = stack.text_argument(1)?;
     let pattern = pattern_argument(stack, 2)?;
     let from = match stack.integer_or(3, 1)? {
@@ -60,7 +60,7 @@ fn search(stack: &mut Stack<'_>, tells_place: bool) -> Returned {
     };
     let from = from.clamp(0, text.len() as i64) as usize;
     let is_plain =
-        tells_place && (stack.is_true(4) || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte)));
+        returns_position && (stack.is_true(4) || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte)));
     let (pattern, is_anchored) = without_anchor(pattern);
     let mut matcher = Matcher::new(stack.budget(), text, pattern);
     let found = if is_plain {
@@ -71,7 +71,7 @@ fn search(stack: &mut Stack<'_>, tells_place: bool) -> Returned {
     let Some(span) = found else {
         return stack.push_nil().map(|()| 1);
     };
-    if !tells_place {
+    if !returns_position {
         return push_captures(stack, text, &matcher, span);
     }
     stack.push_number((span.0 + 1) as f64)?;

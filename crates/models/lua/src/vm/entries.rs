@@ -114,7 +114,7 @@ unsafe extern "C-unwind" fn hook(state: *mut lua_State, _: *mut ffi::lua_Debug) 
             (SHORT_PERIOD, STEPS_PER_POLL)
         };
         let is_over = in_rust(shared, || {
-            Stack::new(state, shared).collect_if_pressed();
+            Stack::new(state, shared).collect_if_needed();
             shared.budget.spend(steps)
         })
         .is_err();
@@ -135,7 +135,7 @@ pub(super) unsafe extern "C-unwind" fn native(state: *mut lua_State) -> c_int {
         let function = std::mem::transmute::<*mut c_void, Native>(function);
         let results = in_rust(shared, || {
             let mut stack = Stack::new(state, shared);
-            stack.collect_if_pressed();
+            stack.collect_if_needed();
             shared.budget.spend(1)?;
             let count = function(&mut stack).or_else(|raise| stack.push_error(raise).and(Err(Raise::Top)))?;
             assert!((0..=stack.top()).contains(&count));

@@ -157,8 +157,8 @@ impl Stack<'_> {
         self.budget().collected();
     }
 
-    pub(super) fn collect_if_pressed(&mut self) {
-        if self.budget().is_pressed() && self.budget().cut_off().is_none() {
+    pub(super) fn collect_if_needed(&mut self) {
+        if self.budget().needs_collection() && self.budget().cut_off().is_none() {
             self.collect();
         }
     }

@@ -54,7 +54,7 @@ pub(crate) struct Stack<'a> {
     pub(super) shared: &'a Shared,
     floor: i32,
     /// The highest index for which stack space is reserved.
-    room: i32,
+    capacity: i32,
 }
 
 impl<'a> Stack<'a> {
@@ -68,7 +68,7 @@ impl<'a> Stack<'a> {
             state,
             shared,
             floor,
-            room: floor + ffi::LUA_MINSTACK,
+            capacity: floor + ffi::LUA_MINSTACK,
         }
     }
 
@@ -121,12 +121,12 @@ impl<'a> Stack<'a> {
     /// Reserves stack space for `count` more values.
     pub(crate) fn reserve(&mut self, count: i32) -> Done {
         let needed = self.top().saturating_add(count);
-        if needed > self.room {
+        if needed > self.capacity {
             // SAFETY: the thread is alive, and growing raises nothing.
             if unsafe { ffi::lua_checkstack(self.state, count) } == 0 {
                 return Err(Raise::placed("stack overflow"));
             }
-            self.room = needed;
+            self.capacity = needed;
         }
         Ok(())
     }
@@ -217,7 +217,7 @@ impl<'a> Stack<'a> {
 
     pub(crate) fn push_text(&mut self, text: &[u8]) -> Done {
         self.budget().spend_bytes(text.len())?;
-        if self.budget().is_pressed() {
+        if self.budget().needs_collection() {
             self.collect();
         }
         self.budget().afford(text.len())?;

@@ -25,7 +25,7 @@ pub(crate) fn prewrite(txn: &mut Txn<'_>, shard: Shard<'_>, call: &Prewrite) -> 
     all_pass(
         histories
             .iter()
-            .map(|history| judge(txn, history, call, mutations[history.key])),
+            .map(|history| check_mutation(txn, history, call, mutations[history.key])),
     )?;
     for history in histories {
         let (kind, value) = match &mutations[history.key].change {
@@ -49,7 +49,12 @@ pub(crate) fn prewrite(txn: &mut Txn<'_>, shard: Shard<'_>, call: &Prewrite) -> 
     Ok(OrderedAnswer::Done)
 }
 
-fn judge(view: &dyn View, history: &History<'_>, call: &Prewrite, mutation: &Mutation) -> Outcome<()> {
+fn check_mutation(
+    view: &dyn View,
+    history: &History<'_>,
+    call: &Prewrite,
+    mutation: &Mutation,
+) -> Outcome<()> {
     let since_ts = match mutation.guard {
         // A lost pessimistic lock does not matter if nothing has happened to the key since the transaction started.
         Guard::SinceStart | Guard::Locked => call.start_ts,

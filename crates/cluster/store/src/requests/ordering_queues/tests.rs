@@ -52,201 +52,194 @@ fn read(order: u64) -> Routed {
 }
 
 /// A request arrives, and is sent if it may.
-fn come(ordering_queues: &mut OrderingQueues, routed: Routed, to: Option<StoreId>) -> Verdict {
+fn come(queues: &mut OrderingQueues, routed: Routed, to: Option<StoreId>) -> Verdict {
     let ticket = routed.ticket();
-    let verdict = ordering_queues.arrive(&ticket, to);
+    let verdict = queues.arrive(&ticket, to);
     match verdict {
-        Verdict::Go { .. } => ordering_queues.sent(&ticket, to.unwrap()),
-        _ => ordering_queues.wait(routed),
+        Verdict::Go { .. } => queues.sent(&ticket, to.unwrap()),
+        _ => queues.wait(routed),
     }
     verdict
 }
 
 /// Sends waiting requests as far as they may go. Returns the orders of those that were sent, and of those that never
 /// will be.
-fn go_on(ordering_queues: &mut OrderingQueues, to: Option<StoreId>) -> (Vec<u64>, Vec<u64>) {
+fn go_on(queues: &mut OrderingQueues, to: Option<StoreId>) -> (Vec<u64>, Vec<u64>) {
     let (mut gone, mut overtaken) = (vec![], vec![]);
-    for key in ordering_queues.take_ready() {
-        while let Some((routed, verdict)) = ordering_queues.take_first(key, to) {
+    for key in queues.take_ready() {
+        while let Some((routed, verdict)) = queues.take_first(key, to) {
             match verdict {
                 Verdict::Go { .. } => {
-                    ordering_queues.sent(&routed.ticket(), to.unwrap());
+                    queues.sent(&routed.ticket(), to.unwrap());
                     gone.push(routed.order);
                 }
                 Verdict::Overtaken => overtaken.push(routed.order),
                 Verdict::Wait => unreachable!(),
             }
         }
-        ordering_queues.examined(key);
+        queues.examined(key);
     }
     (gone, overtaken)
 }
 
 #[test]
 fn writes_and_reads_behind_them_are_sent_at_once_and_an_empty_ordering_queue_is_removed() {
-    let mut ordering_queues = OrderingQueues::default();
-    assert_eq!(come(&mut ordering_queues, write(1), HERE), GO_ALONE);
-    assert_eq!(come(&mut ordering_queues, write(2), HERE), GO_BEHIND);
-    assert_eq!(come(&mut ordering_queues, read(3), HERE), GO_BEHIND);
-    assert_eq!(come(&mut ordering_queues, read(4), HERE), GO_BEHIND);
+    let mut queues = OrderingQueues::default();
+    assert_eq!(come(&mut queues, write(1), HERE), GO_ALONE);
+    assert_eq!(come(&mut queues, write(2), HERE), GO_BEHIND);
+    assert_eq!(come(&mut queues, read(3), HERE), GO_BEHIND);
+    assert_eq!(come(&mut queues, read(4), HERE), GO_BEHIND);
     for routed in [write(1), write(2), read(3), read(4)] {
-        ordering_queues.ended(&routed.ticket(), true);
+        queues.ended(&routed.ticket(), true);
     }
-    assert!(
-        ordering_queues.ordering_queues.is_empty()
-            && ordering_queues.with_waiting.is_empty()
-            && !ordering_queues.has_ready()
-    );
+    assert!(queues.queues.is_empty() && queues.with_waiting.is_empty() && !queues.has_ready());
 }
 
 #[test]
 fn a_write_waits_for_the_reads_before_it() {
-    let mut ordering_queues = OrderingQueues::default();
-    assert_eq!(come(&mut ordering_queues, read(1), HERE), GO_ALONE);
-    assert_eq!(come(&mut ordering_queues, write(2), HERE), Verdict::Wait);
+    let mut queues = OrderingQueues::default();
+    assert_eq!(come(&mut queues, read(1), HERE), GO_ALONE);
+    assert_eq!(come(&mut queues, write(2), HERE), Verdict::Wait);
     assert_eq!(
-        come(&mut ordering_queues, read(3), HERE),
+        come(&mut queues, read(3), HERE),
         Verdict::Wait,
         "behind the write"
     );
-    ordering_queues.ended(&read(1).ticket(), true);
-    assert_eq!(go_on(&mut ordering_queues, HERE), (vec![2, 3], vec![]));
+    queues.ended(&read(1).ticket(), true);
+    assert_eq!(go_on(&mut queues, HERE), (vec![2, 3], vec![]));
 }
 
 #[test]
 fn a_request_for_another_store_waits_until_the_first_one_has_answered_all() {
-    let mut ordering_queues = OrderingQueues::default();
-    come(&mut ordering_queues, write(1), HERE);
-    come(&mut ordering_queues, write(2), HERE);
-    assert_eq!(come(&mut ordering_queues, write(3), THERE), Verdict::Wait);
-    ordering_queues.ended(&write(1).ticket(), true);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![], vec![]));
-    ordering_queues.ended(&write(2).ticket(), false);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![3], vec![]));
+    let mut queues = OrderingQueues::default();
+    come(&mut queues, write(1), HERE);
+    come(&mut queues, write(2), HERE);
+    assert_eq!(come(&mut queues, write(3), THERE), Verdict::Wait);
+    queues.ended(&write(1).ticket(), true);
+    assert_eq!(go_on(&mut queues, THERE), (vec![], vec![]));
+    queues.ended(&write(2).ticket(), false);
+    assert_eq!(go_on(&mut queues, THERE), (vec![3], vec![]));
 }
 
 #[test]
 fn returned_requests_are_sent_again_in_order_when_all_are_back() {
-    let mut ordering_queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::default();
     for order in 1..=3 {
-        come(&mut ordering_queues, write(order), HERE);
+        come(&mut queues, write(order), HERE);
     }
-    ordering_queues.returned(write(2), THERE);
-    assert_eq!(come(&mut ordering_queues, write(4), HERE), Verdict::Wait);
+    queues.returned(write(2), THERE);
+    assert_eq!(come(&mut queues, write(4), HERE), Verdict::Wait);
     assert_eq!(
-        go_on(&mut ordering_queues, THERE),
+        go_on(&mut queues, THERE),
         (vec![], vec![]),
         "1 and 3 are under way"
     );
-    ordering_queues.returned(write(1), THERE);
-    ordering_queues.returned(write(3), THERE);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![1, 2, 3, 4], vec![]));
+    queues.returned(write(1), THERE);
+    queues.returned(write(3), THERE);
+    assert_eq!(go_on(&mut queues, THERE), (vec![1, 2, 3, 4], vec![]));
 }
 
 #[test]
 fn the_last_request_is_sent_again_while_earlier_ones_are_under_way() {
-    let mut ordering_queues = OrderingQueues::default();
-    come(&mut ordering_queues, write(1), HERE);
-    come(&mut ordering_queues, write(2), HERE);
-    ordering_queues.returned(write(2), HERE);
-    assert_eq!(go_on(&mut ordering_queues, HERE), (vec![2], vec![]));
+    let mut queues = OrderingQueues::default();
+    come(&mut queues, write(1), HERE);
+    come(&mut queues, write(2), HERE);
+    queues.returned(write(2), HERE);
+    assert_eq!(go_on(&mut queues, HERE), (vec![2], vec![]));
 }
 
 #[test]
 fn a_returned_request_is_refused_if_a_later_one_has_taken_effect() {
-    let mut ordering_queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::default();
     for order in 1..=3 {
-        come(&mut ordering_queues, write(order), HERE);
+        come(&mut queues, write(order), HERE);
     }
-    ordering_queues.returned(write(1), THERE);
-    ordering_queues.returned(write(3), THERE);
-    ordering_queues.ended(&write(2).ticket(), true);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![3], vec![1]));
+    queues.returned(write(1), THERE);
+    queues.returned(write(3), THERE);
+    queues.ended(&write(2).ticket(), true);
+    assert_eq!(go_on(&mut queues, THERE), (vec![3], vec![1]));
 }
 
 #[test]
 fn a_request_waits_until_another_attempt_is_worth_it() {
-    let mut ordering_queues = OrderingQueues::default();
-    come(&mut ordering_queues, write(1), HERE);
-    ordering_queues.returned(write(1), None);
-    assert_eq!(go_on(&mut ordering_queues, HERE), (vec![], vec![]));
-    assert_eq!(come(&mut ordering_queues, write(2), HERE), Verdict::Wait);
-    let [key] = ordering_queues.waiting_ordering_queues()[..] else {
+    let mut queues = OrderingQueues::default();
+    come(&mut queues, write(1), HERE);
+    queues.returned(write(1), None);
+    assert_eq!(go_on(&mut queues, HERE), (vec![], vec![]));
+    assert_eq!(come(&mut queues, write(2), HERE), Verdict::Wait);
+    let [key] = queues.waiting_keys()[..] else {
         panic!()
     };
-    ordering_queues.release(key);
-    assert_eq!(go_on(&mut ordering_queues, HERE), (vec![1, 2], vec![]));
+    queues.release(key);
+    assert_eq!(go_on(&mut queues, HERE), (vec![1, 2], vec![]));
 }
 
 #[test]
 fn late_requests_are_taken_out_of_the_middle() {
-    let mut ordering_queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::default();
     for order in 1..=3 {
-        come(&mut ordering_queues, write(order), None);
+        come(&mut queues, write(order), None);
     }
-    let [key] = ordering_queues.waiting_ordering_queues()[..] else {
+    let [key] = queues.waiting_keys()[..] else {
         panic!()
     };
-    let late = ordering_queues.extract(key, |routed| routed.order == 2);
+    let late = queues.extract(key, |routed| routed.order == 2);
     assert_eq!(late.len(), 1);
-    ordering_queues.release(key);
-    assert_eq!(go_on(&mut ordering_queues, HERE), (vec![1, 3], vec![]));
+    queues.release(key);
+    assert_eq!(go_on(&mut queues, HERE), (vec![1, 3], vec![]));
 }
 
 /// Two appends of one connection came back when their leader changed. The message with the first had been lost, the
 /// second had been applied. If the first were sent again, it would run after the second.
 #[test]
 fn of_writes_that_cannot_be_asked_about_only_the_last_is_sent_again() {
-    let mut ordering_queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::default();
     for order in 1..=2 {
-        come(&mut ordering_queues, write(order), HERE);
+        come(&mut queues, write(order), HERE);
     }
-    ordering_queues.returned(unsure(1), THERE);
-    ordering_queues.returned(unsure(2), THERE);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![2], vec![1]));
+    queues.returned(unsure(1), THERE);
+    queues.returned(unsure(2), THERE);
+    assert_eq!(go_on(&mut queues, THERE), (vec![2], vec![1]));
 }
 
 /// Three writes under this node's sessions have lost their leader, and a fourth has come since.
 fn ordering_queue_with_questions() -> (OrderingQueues, [Routed; 3]) {
-    let mut ordering_queues = OrderingQueues::default();
+    let mut queues = OrderingQueues::default();
     let mut writes = [1, 2, 3].map(|order| {
         let mut routed = unsure(order);
         routed.own_session = Some(ShardId(1));
         routed.request.body = ForwardBody::Write(Op::Delete { key: "k".into() });
-        come(&mut ordering_queues, routed.clone(), HERE);
+        come(&mut queues, routed.clone(), HERE);
         routed
     });
     for routed in &mut writes {
-        ordering_queues.returned(routed.clone(), THERE);
+        queues.returned(routed.clone(), THERE);
         assert!(routed.settle());
     }
-    come(&mut ordering_queues, write(4), THERE);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![3, 2, 1], vec![]));
-    (ordering_queues, writes)
+    come(&mut queues, write(4), THERE);
+    assert_eq!(go_on(&mut queues, THERE), (vec![3, 2, 1], vec![]));
+    (queues, writes)
 }
 
 #[test]
 fn writes_that_never_ran_are_sent_anew_when_all_questions_are_answered() {
-    let (mut ordering_queues, [first, second, third]) = ordering_queue_with_questions();
-    ordering_queues.never_ran(third);
-    ordering_queues.never_ran(second);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![], vec![]));
-    let anew = &ordering_queues
-        .first(first.ticket().ordering_queue)
-        .unwrap()
-        .request;
+    let (mut queues, [first, second, third]) = ordering_queue_with_questions();
+    queues.never_ran(third);
+    queues.never_ran(second);
+    assert_eq!(go_on(&mut queues, THERE), (vec![], vec![]));
+    let anew = &queues.first(first.ticket().ordering_queue).unwrap().request;
     assert!(matches!(anew.body, ForwardBody::Write(Op::Delete { .. })));
-    ordering_queues.ended(&first.ticket(), true);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![2, 3, 4], vec![]));
+    queues.ended(&first.ticket(), true);
+    assert_eq!(go_on(&mut queues, THERE), (vec![2, 3, 4], vec![]));
 }
 
 #[test]
 fn a_write_that_never_ran_is_refused_if_a_later_one_did() {
-    let (mut ordering_queues, [first, second, third]) = ordering_queue_with_questions();
-    ordering_queues.never_ran(first);
-    ordering_queues.never_ran(third);
-    ordering_queues.ended(&second.ticket(), true);
-    assert_eq!(go_on(&mut ordering_queues, THERE), (vec![3, 4], vec![1]));
+    let (mut queues, [first, second, third]) = ordering_queue_with_questions();
+    queues.never_ran(first);
+    queues.never_ran(third);
+    queues.ended(&second.ticket(), true);
+    assert_eq!(go_on(&mut queues, THERE), (vec![3, 4], vec![1]));
 }
 
 /// Regression test: the question went to another shard, which kept refusing to answer for the slot.

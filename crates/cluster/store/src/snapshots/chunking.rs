@@ -9,7 +9,7 @@ use quorate_storage::engine::{EngineError, View};
 use crate::model;
 
 /// The content of a chunk.
-pub(super) struct Cut {
+pub(super) struct Chunk {
     /// The chunk begins after this key; `None` for the first chunk.
     pub(super) after: Option<Bytes>,
     pub(super) pairs: Bytes,
@@ -19,13 +19,13 @@ pub(super) struct Cut {
 }
 
 /// Reads up to `count` chunks of about `bytes` each, or fewer if large values make them oversized.
-pub(super) fn cut(
+pub(super) fn read_chunks(
     view: &dyn View,
     (spaces, span): (Spaces, &Span),
     mut after: Option<Bytes>,
     (count, bytes): (usize, usize),
-) -> Result<Vec<Cut>, EngineError> {
-    let (mut cuts, mut total) = (Vec::new(), 0);
+) -> Result<Vec<Chunk>, EngineError> {
+    let (mut chunks, mut total) = (Vec::new(), 0);
     loop {
         let Exported { pairs, more } = model::export(view, spaces, span, after.as_deref(), bytes)?;
         let mut encoded = Vec::new();
@@ -33,14 +33,14 @@ pub(super) fn cut(
             encode_pair(&mut encoded, key, value);
         }
         total += encoded.len().max(bytes);
-        cuts.push(Cut {
+        chunks.push(Chunk {
             after: std::mem::replace(&mut after, more.clone()),
             crc: crc32c::crc32c(&encoded),
             pairs: encoded.into(),
             more,
         });
         if after.is_none() || total >= count.saturating_mul(bytes) {
-            return Ok(cuts);
+            return Ok(chunks);
         }
     }
 }
