@@ -95,7 +95,7 @@ fn rounds(machine: &Controller, what: &str, later_us: u64, silent: u64) {
                 Some(0)
             );
         }
-        // Whoever is heard first has the round made; what it is ordered itself comes on top.
+        // The first heartbeat triggers the round, so its time also includes that store's own orders.
         let began = Instant::now();
         machine.orders(now, StoreId(STORES), &policy, &mut counters);
         took += began.elapsed();
@@ -116,7 +116,7 @@ fn leads(store: u64) -> impl Iterator<Item = u64> {
     (0..=u64::from(SHARDS)).filter(move |shard| shard % STORES + 1 == store)
 }
 
-/// The word of a store about shards that it leads. Shards are heard in term `term`.
+/// A store's heartbeat for the shards that it leads, in term `term`.
 fn beat(store: u64, seq: u64, term: u64, shards: impl Iterator<Item = u64>) -> Heartbeat {
     let word = |shard: u64| {
         let member = |nth: u64| ShardMember {
@@ -209,7 +209,7 @@ fn main() {
                 (1..=STORES).map(move |store| beat(store, 2 + round, 6 + round, leads(store).take(per_beat)))
             })
             .collect();
-        // Each kind begins in a leadership of its own, so that numbers and terms begin anew.
+        // Each benchmark starts with a fresh leader, so that sequence numbers and terms start over.
         let mut machine = bench.machine.clone();
         let leadership = Leadership {
             term: Term(3),

@@ -81,7 +81,7 @@ fn ids_follow_one_another_and_are_never_given_twice() {
     let mut hosted = begun();
     for (count, first) in [(1, 16), (3, 17), (IDS_MAX, 20), (1, 20 + i64::from(IDS_MAX))] {
         assert_eq!(hosted.apply(&ids(count)), Answer::Int(first));
-        // Another replica goes on from the rows.
+        // Another replica continues from the stored rows.
         hosted.machine = hosted.loaded().unwrap();
     }
     for count in [0, IDS_MAX + 1, u32::MAX] {
@@ -192,7 +192,7 @@ fn a_store_registers_at_each_start_and_its_addresses_may_change() {
     assert_eq!(stores(&hosted.machine), []);
     for record in [record(2, 7, "a:1"), record(1, 8, "b:1"), record(2, 7, "c:1")] {
         let answer = hosted.apply(&ControlCommand::Register(record));
-        // It is told where the others are.
+        // The new store learns the addresses of the others.
         let Answer::Bulk(told) = answer else {
             panic!("{answer:?}");
         };
@@ -235,8 +235,8 @@ fn x_04_an_id_belongs_to_the_incarnation_that_it_was_first_seen_with() {
     assert_eq!(nobody, Answer::Error(CommandError::NotBootstrapped));
 }
 
-/// What the leader hears is judged by its own clock and forgotten with its term; whoever has not registered, or comes under
-/// the id of another, is not heard (P7).
+/// Liveness goes by the leader's own clock, and is forgotten with its term. Heartbeats from an unregistered store, or
+/// from another incarnation, are ignored (P7).
 #[test]
 fn a_store_is_heard_by_its_incarnation_and_by_each_leader_anew() {
     let mut hosted = begun();
@@ -286,8 +286,8 @@ fn a_store_is_heard_by_its_incarnation_and_by_each_leader_anew() {
     assert_eq!(states(machine, next), [StoreState::Unheard, StoreState::Up]);
 }
 
-/// B-09: a split gets ids only if whoever asks knows the shard in its newest version, as far as the controller's leader has
-/// heard; both parts of the epoch count. Whether it was heard is the leader's to say: every replica applies alike.
+/// B-09: a split gets ids only if the request has the newest epoch that the controller's leader knows, in both parts.
+/// Only the leader checks this, before proposing; all replicas apply the command alike.
 #[test]
 fn b_09_ids_for_a_split_are_for_a_current_epoch_only() {
     let mut hosted = begun();
@@ -315,7 +315,7 @@ fn b_09_ids_for_a_split_are_for_a_current_epoch_only() {
         (2, 5, stale),
         (3, 4, stale),
         (2, 9, stale),
-        // The asking leader knows more than it has told so far.
+        // The shard's leader has a newer epoch than it has reported so far.
         (3, 6, Ok(())),
         (4, 5, Ok(())),
     ] {

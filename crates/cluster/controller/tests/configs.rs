@@ -9,7 +9,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use crate::support::Hosted;
 
-/// Data shards of the cluster: what the labs have.
+/// The number of data shards, as in the labs of MIT 6.5840.
 const SHARDS: u16 = 10;
 
 /// A cluster without groups: the labs begin so.
@@ -40,8 +40,8 @@ fn move_shard(shard: u64, group: u64) -> PlacementCommand {
     }
 }
 
-/// What must hold of every config that no `Move` made: exactly these groups with exactly their stores, everything
-/// owned by a group that exists, nobody with two shards more than another.
+/// Checks a config that no `Move` has made: exactly these groups and stores, every shard in an existing group, and
+/// shard counts that differ by at most one.
 fn check(config: &Config, ids: &[u64]) {
     assert_eq!(config.groups, groups(ids), "config {}", config.num);
     let mut counts: BTreeMap<GroupId, usize> = config.groups.keys().map(|group| (*group, 0)).collect();
@@ -232,7 +232,7 @@ fn c_05_groups_that_neither_come_nor_go_keep_what_they_have() {
     }
 }
 
-/// Runs the command, after which a shard has changed its group only to or from those that came or went.
+/// Runs the command, and checks that shards moved only to or from the groups that joined or left.
 fn minimal(hosted: &mut Hosted, command: PlacementCommand, changed: &[u64]) {
     let before = hosted.newest().clone();
     hosted.place(command).unwrap();
@@ -302,7 +302,7 @@ fn c_09_several_groups_come_and_go_at_once() {
     check(hosted.newest(), &[1, 2]);
 }
 
-/// Two machines that are told the same are the same, and so is one that loads what another wrote.
+/// Two machines that apply the same commands are equal, and so is one that loads their rows.
 #[test]
 fn c_10_replicas_agree() {
     for seed in 0..200 {
@@ -317,8 +317,8 @@ fn c_10_replicas_agree() {
     }
 }
 
-/// Whatever is asked for: a config is balanced unless shards were moved by hand since, and covers every slot; what is
-/// refused changes nothing, which [`Hosted`] looks at.
+/// After any commands, a config covers every slot, and is balanced unless shards were moved by hand. [`Hosted`] checks
+/// that a refused command changes nothing.
 #[test]
 fn c_11_any_commands_leave_a_config_in_order() {
     for seed in 0..200 {
@@ -333,7 +333,7 @@ fn c_11_any_commands_leave_a_config_in_order() {
             let is_rebalance = command == PlacementCommand::Rebalance;
             let before = hosted.newest().num;
             let is_done = hosted.place(command).is_ok() && !is_by_hand;
-            // What held already leaves shards where they were moved to by hand.
+            // A command that changes nothing leaves manually moved shards in place.
             if is_done && (is_rebalance || hosted.newest().num > before) {
                 let ids: Vec<u64> = hosted.newest().groups.keys().map(|group| group.0).collect();
                 check(hosted.newest(), &ids);

@@ -11,7 +11,7 @@ use quorate_storage::{ShardId, StoreId};
 
 const SLOTS: u16 = 16384;
 
-/// The word of the leader of a shard on stores 1, 2 and 3, whose first replica leads.
+/// The report of a shard on stores 1, 2 and 3, whose first replica leads.
 fn word(shard: u64, (start, end): (u16, u16), (version, conf_ver): (u64, u64)) -> ShardHeartbeat {
     let member = |nth: u64| ShardMember {
         replica: ReplicaId(10 * shard + nth),
@@ -39,7 +39,7 @@ fn heard(words: &[ShardHeartbeat]) -> ShardMap {
     map
 }
 
-/// Refused in these words, and the map is as before.
+/// Asserts that the report is refused with this message, and leaves the map unchanged.
 fn assert_refused(map: &mut ShardMap, word: ShardHeartbeat, text: &str) {
     let before = map.clone();
     let refused = map.hear(2, word).unwrap_err();
@@ -91,8 +91,8 @@ fn hb_12_a_stale_epoch_is_refused_with_both_epochs() {
     assert_refused(&mut map, later, text);
 }
 
-/// Ids of replicas rise (M3): whom a change of the members brings is above all that were there. Even a removed replica with
-/// the highest id does not come back, nor does one come to another store.
+/// Replica ids only increase (M3): a new member's id is above all earlier ones. A removed replica cannot return, even
+/// if it had the highest id, and no replica can move to another store.
 #[test]
 fn x_05_a_replica_id_that_was_used_is_refused() {
     let mut map = heard(&[word(1, (0, SLOTS), (1, 1))]);
@@ -201,7 +201,7 @@ fn hb_16_split_halves_come_in_either_order_and_the_gap_is_visible() {
         let gap = second.span.clone();
         assert_eq!(map.gaps(), std::slice::from_ref(&gap));
         assert!(map.at(gap.start()).is_none() && map.at(&Address::from_slot(gap.last_slot())).is_none());
-        // The word of before the split comes late.
+        // The report from before the split arrives late.
         let whole = word(1, (0, SLOTS), (1, 1));
         let refused = map.hear(3, whole).unwrap_err();
         assert!(
@@ -331,8 +331,8 @@ fn hb_17_lookups_are_right_over_splits_and_merges() {
     }
 }
 
-/// 2,000 heartbeats of a cluster that splits its shards and changes its leaders, in any order: what was heard is the
-/// newest of each, whatever overtook what.
+/// Delivers 2,000 heartbeats from a cluster with splits and leader changes in any order. The map always ends up with
+/// the newest report of each shard.
 #[test]
 fn hb_18_heartbeats_in_any_order_lead_to_the_same_map() {
     let mut chance = SplitMix64::new(18);
@@ -367,15 +367,15 @@ fn hb_18_heartbeats_in_any_order_lead_to_the_same_map() {
     }
 }
 
-/// B-11: the map as an ordered set of ranges, with gaps, against one that keeps a shard for each slot: what overlaps, what
-/// is before and behind, and picks in a range, while shards come over others and replace them.
+/// B-11: compares the map with a model that stores a shard for each slot: overlaps, neighbours and random picks, while
+/// new shards replace old ones.
 #[test]
 fn b_11_ranges_are_found_replaced_and_picked_like_slot_by_slot() {
     const ALL: u16 = 64;
     for seed in 1..=200 {
         let mut chance = SplitMix64::new(seed);
         let mut map = ShardMap::default();
-        // Of each slot: the shard that has it, and its range.
+        // For each slot: its shard, and that shard's range.
         let mut slots: Vec<Option<(u64, u16, u16)>> = vec![None; usize::from(ALL)];
         for round in 1..=60_u64 {
             let start = chance.below(u64::from(ALL)) as u16;
@@ -393,7 +393,7 @@ fn b_11_ranges_are_found_replaced_and_picked_like_slot_by_slot() {
                 .map(|shard| shard.0)
                 .collect();
             assert_eq!(found, covered, "seed {seed}: {range:?}");
-            // Of a later version than all before: what it covers is gone, also where the new shard does not reach.
+            // The new shard has the highest version, so the shards that it overlaps are dropped entirely.
             let id = 1 + chance.below(9);
             for of in &mut slots {
                 of.take_if(|(other, ..)| covered.contains(other) || *other == id);
@@ -440,7 +440,7 @@ fn b_11_ranges_are_found_replaced_and_picked_like_slot_by_slot() {
     }
 }
 
-/// B-11: where the ranges are not joined, nothing is picked but what lies wholly within.
+/// B-11: in a map with gaps, only shards entirely within the range are picked.
 #[test]
 fn b_11_picks_in_a_map_with_gaps() {
     let map = heard(&[word(3, (100, 200), (1, 1))]);

@@ -13,7 +13,7 @@ const UNLIMITED: Limits = Limits {
     leaders: usize::MAX,
 };
 
-/// Three stores that hold everything; each shard by who leads it and what is asked of it.
+/// Three stores that hold every shard. Each shard is given as its leader and its load.
 fn loaded(shards: &[(u64, u64)]) -> ClusterView {
     let mut view = cluster(3, 3);
     for (leader, load) in shards {
@@ -120,7 +120,7 @@ fn shards_that_are_neither_hot_nor_cold_are_spread() {
     assert_eq!(loads, [660, 990, 990]);
 }
 
-/// Whatever is asked of the shards, it comes to rest, and hot shards could not be shared out much better by one step.
+/// For any load, the schedulers converge, and no single transfer could spread the hot shards much better.
 #[test]
 fn any_load_comes_to_rest() {
     let mut rng = Rng::new(11);

@@ -64,7 +64,7 @@ fn it_waits_for_a_majority_and_stores_are_told_until_the_shard_reports() {
     assert_eq!(hosted.machine.first_regions(LEADERSHIP, StoreId(2)), []);
 }
 
-/// The controller has gone on from a replica that lacked the entry.
+/// The controller was recovered from a replica that lacked the entry.
 #[test]
 fn a_forgotten_key_space_is_recorded_and_not_made_again() {
     let mut hosted = warm();

@@ -86,7 +86,7 @@ fn b_07_one_operator_for_a_shard_until_it_is_done() {
         },
     };
     assert_eq!(one(&operators).operator.reason, Reason::Missing);
-    // Until the leader has begun it is told again.
+    // The order is repeated until the shard's leader has begun.
     for second in 2..9 {
         assert_eq!(everything(&operators), std::slice::from_ref(&order));
         assert_eq!(round(&mut operators, second, &view), counts(0, 0, 0));
@@ -121,7 +121,7 @@ fn b_07_only_the_store_that_leads_a_shard_is_told_and_of_so_much_at_a_time() {
 
 #[test]
 fn b_08_a_wish_for_an_earlier_version_is_void() {
-    // A split, or an operator's change, came before it.
+    // A split or a manual change came first.
     for (version, conf_ver) in [(1, 0), (0, 1)] {
         let (mut view, mut operators) = lacks_one();
         let of = view.shards.get_mut(&ShardId(1)).unwrap();
@@ -168,7 +168,7 @@ fn b_08_what_is_not_begun_in_time_rests_and_another_store_is_chosen() {
         panic!("a member is added")
     };
     assert_eq!(add, &[StoreId(4)], "store 3 did not come");
-    // The second failure in a row costs twice the rest.
+    // The second failure in a row doubles the backoff.
     let late = again + BEGIN_US / SECOND;
     assert_eq!(round(&mut operators, late, &view), lost);
     let again = late + 2 * REST_US / SECOND;
@@ -177,7 +177,8 @@ fn b_08_what_is_not_begun_in_time_rests_and_another_store_is_chosen() {
     assert_eq!(round(&mut operators, again, &view), counts(1, 0, 0));
 }
 
-/// A heartbeat may go out between the entry that says who is wanted and the first that changes who is there.
+/// A heartbeat may be sent between the entry that records the wanted members and the first one that changes the
+/// members.
 #[test]
 fn b_08_a_wish_that_was_written_down_is_under_way() {
     let (mut view, mut operators) = lacks_one();
@@ -188,7 +189,7 @@ fn b_08_a_wish_that_was_written_down_is_under_way() {
     assert_eq!(round(&mut operators, 3, &view), counts(0, 0, 0));
     end(&mut view);
     assert_eq!(round(&mut operators, 4, &view), counts(0, 1, 0));
-    // One that nothing ever comes of has failed.
+    // If no change ever follows, the operator has failed.
     let (mut view, mut operators) = lacks_one();
     view.shards.get_mut(&ShardId(1)).unwrap().epoch.conf_ver += 1;
     assert_eq!(round(&mut operators, 2, &view), counts(0, 0, 0));
@@ -201,7 +202,7 @@ fn b_08_what_goes_back_or_takes_too_long_has_failed() {
     let (mut view, mut operators) = lacks_one();
     begin(&mut view, 3);
     round(&mut operators, 2, &view);
-    // M2: the new replica is away, and the shard goes back.
+    // The new replica is unreachable, and the shard rolls back (M2).
     view.shards.get_mut(&ShardId(1)).unwrap().members.pop();
     end(&mut view);
     let back = round(&mut operators, 3, &view);
@@ -213,7 +214,7 @@ fn b_08_what_goes_back_or_takes_too_long_has_failed() {
     let end_s = 1 + END_US / SECOND;
     assert_eq!(round(&mut operators, end_s - 1, &view), counts(0, 0, 0));
     assert_eq!(round(&mut operators, end_s, &view).operators_timed_out, 1);
-    // The shard goes on by itself. Nothing is wanted of it as long as it changes.
+    // The shard continues by itself, and gets no new operator while it is changing.
     assert_eq!(round(&mut operators, end_s + 3600, &view), counts(0, 0, 0));
 }
 
@@ -273,7 +274,7 @@ fn b_08_no_more_at_a_time_than_the_limits_say() {
     assert!(operators.running().all(|running| running.has_begun));
 }
 
-/// Where one of many comes back the others are likely to follow.
+/// When one of many lost stores comes back, the others are likely to follow.
 #[test]
 fn nothing_is_replaced_as_soon_as_less_than_half_look_down() {
     let mut view = cluster(5, 3);
@@ -291,7 +292,7 @@ fn nothing_is_replaced_as_soon_as_less_than_half_look_down() {
     assert_eq!(one(&operators).operator.reason, Reason::Down);
 }
 
-/// The schedulers, the leaders and time: an uneven cluster becomes even, and then nothing is wanted any more.
+/// End to end: an uneven cluster becomes even, and then no further operators are issued.
 #[test]
 fn b_07_a_balanced_cluster_is_left_alone() {
     let mut view = cluster(5, 3);

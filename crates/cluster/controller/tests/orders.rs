@@ -26,7 +26,7 @@ fn at(seconds: u64) -> Leadership {
     }
 }
 
-/// What a store is told that says this.
+/// The orders that a store gets for a heartbeat with these shards.
 fn told(hosted: &mut Hosted, seconds: u64, store: u64, shards: Vec<ShardHeartbeat>) -> Vec<Order> {
     let beat = beat((store, store.into()), seconds + 1, 3, &shards);
     assert_eq!(hosted.machine.take_heartbeat(at(seconds), &beat), Some(0));
@@ -64,7 +64,7 @@ fn b_07_nothing_is_wanted_before_every_shard_was_heard() {
         remove: vec![],
     };
     assert_eq!((orders[0].shard, &orders[0].wish), (ShardId(1), &wish));
-    // Whoever leads next has heard nothing.
+    // The next leader starts without heartbeats.
     let next = Leadership {
         term: Term(8),
         ..at(5)
@@ -72,7 +72,7 @@ fn b_07_nothing_is_wanted_before_every_shard_was_heard() {
     assert_eq!(ordered(&mut hosted, next, 1), []);
 }
 
-/// Whoever led a shard and is silent takes no orders: what is wanted of others does not wait for it.
+/// A shard whose leader is silent would not get its order, so it must not delay the operators of other shards.
 #[test]
 fn b_08_nothing_is_wanted_of_a_shard_whose_leader_is_silent() {
     let mut hosted = Hosted::registered(2);
@@ -98,7 +98,7 @@ fn b_08_nothing_is_wanted_of_a_shard_whose_leader_is_silent() {
     assert_eq!(wanted(21, true), 1, "it is back");
 }
 
-/// A shard that lost its majority is not heard of, and is no reason to let the others alone for ever.
+/// A shard that has lost its majority never reports. That must not stop the scheduling of the others forever.
 #[test]
 fn b_07_what_is_never_heard_does_not_stop_the_rest() {
     let mut hosted = Hosted::registered(2);
@@ -118,7 +118,7 @@ fn b_07_what_is_never_heard_does_not_stop_the_rest() {
 
 #[test]
 fn splits_that_were_heard_of_are_written_down_in_whatever_order() {
-    // Shard 1 gave 7 away, 7 gave 9 away.
+    // Shard 7 was split from 1, and 9 from 7.
     let parts = [
         shard(1, (0, 2000), &ALL, 2),
         shard(7, (2000, 5000), &ALL, 3),
@@ -199,7 +199,7 @@ fn a_store_is_replaced_once_it_was_silent_for_long_enough() {
     assert_eq!(first, Some(limit_s), "store 5 was never heard");
 }
 
-/// The shard's leader has written down that it wants store 5 as well, and has told of no replica there so far.
+/// The shard's leader has logged that it wants store 5 as well, but has not reported a replica there yet.
 #[test]
 fn a_store_that_an_operator_puts_something_on_is_not_removed() {
     let mut hosted = Hosted::registered(1);

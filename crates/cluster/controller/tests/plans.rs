@@ -76,7 +76,7 @@ fn plan(hosted: &Hosted, command: &PlacementCommand) -> Result<Vec<PlannedMove>,
     }
 }
 
-/// What is planned is what is done, and planning changes nothing.
+/// Applies a command, checking that its dry run changes nothing and predicts the result.
 fn place(hosted: &mut Hosted, command: PlacementCommand) -> i64 {
     let before = hosted.newest().clone();
     let planned = plan(hosted, &command).unwrap();
@@ -92,7 +92,7 @@ fn place(hosted: &mut Hosted, command: PlacementCommand) -> i64 {
     num
 }
 
-/// Issue 6, "Must show" 3: six stores in one group become two groups of three, and the first one leaves.
+/// Six stores in one group become two groups of three, and the first one leaves.
 #[test]
 fn one_group_becomes_two_and_the_first_one_leaves() {
     let mut hosted = six(8);
@@ -110,7 +110,7 @@ fn one_group_becomes_two_and_the_first_one_leaves() {
     assert_eq!(place(&mut hosted, leave(&[1])), num + 2, "again");
     let held = hosted.newest().shards.values();
     assert!(held.clone().all(|place| place.group == Some(GroupId(2))));
-    // Its stores are free to come elsewhere.
+    // Its stores are free to join another group.
     place(&mut hosted, regroup(2, &[1, 2], &[8]));
     assert_eq!(hosted.newest().groups[&GroupId(2)], ids(&[1, 2, 6, 7]));
     assert_eq!(
@@ -168,7 +168,7 @@ fn what_cannot_be_in_a_cluster_that_serves_is_refused() {
     let rebalance = ControlCommand::Place(PlacementCommand::Rebalance);
     assert_eq!(hosted.machine.precheck(None, &rebalance), not_yet);
 
-    // P7: a store that is gone comes into no group any more.
+    // A removed store cannot join any group (P7).
     for service in [Service::Draining, Service::Removed] {
         let store = StoreId(8);
         assert_eq!(
@@ -248,7 +248,7 @@ fn moves_are_what_is_elsewhere_or_on_its_way() {
         &[member(6, Voter, false), member(2, Voter, false)],
     );
     assert_eq!(moves(&hosted), [row(&[6], &[], &[])], "it has to go");
-    // M3: under an id that was not there before.
+    // With a new replica id (M3).
     let back = |role, is_pending| ShardMember {
         replica: ReplicaId(110),
         ..member(1, role, is_pending)

@@ -18,11 +18,11 @@ use crate::support::{Hosted, first};
 const STORES: std::ops::RangeInclusive<u64> = 1..=7;
 const SECOND: u64 = 1_000_000;
 
-/// A controller whose leader hears stores, second by second.
+/// A controller whose leader gets heartbeats, second by second.
 struct Leader {
     hosted: Hosted,
     second: u64,
-    /// How long stores say that they take to tell of a silence.
+    /// How long the stores say that they need to report a leaderless replica.
     tells_after_ms: u64,
 }
 
@@ -65,7 +65,7 @@ impl Leader {
         );
     }
 
-    /// All but the lost ones are heard for so many seconds, and survivors tell of themselves.
+    /// Lets time pass, with heartbeats from all stores but the lost ones, and with these survivor reports.
     fn pass(&mut self, seconds: u64, lost: &[u64], survivors: &[(u64, Survivor)]) {
         for _ in 0..seconds {
             self.second += 1;
@@ -95,7 +95,7 @@ impl Leader {
     }
 }
 
-/// The word of a shard's leader, on the first of these stores, as of this version of the membership.
+/// A shard's report at this `conf_ver`. The first of the stores leads.
 fn word(stores: &[u64], conf_ver: u64) -> ShardHeartbeat {
     let mut told = shard(1, (0, 16384), stores, 1);
     told.epoch.conf_ver = conf_ver;
@@ -125,7 +125,7 @@ fn survivor(own: u64, stores: &[u64], conf_ver: u64, commit: u64) -> Survivor {
     }
 }
 
-/// The same, whose store was told at this version that these are no members any more.
+/// The survivor, after its store has learned that these members were removed at `conf_ver`.
 fn told(survivor: Survivor, conf_ver: u64, removed: &[u64]) -> Survivor {
     let known = Epoch {
         conf_ver,
@@ -138,7 +138,7 @@ fn told(survivor: Survivor, conf_ver: u64, removed: &[u64]) -> Survivor {
     }
 }
 
-/// Who goes on, and the versions of the membership that survivors have applied and that are known.
+/// The replica that continues, the `conf_ver` that survivors have applied, and the highest known one.
 fn goes_on(losses: &[LossRow]) -> (u64, Option<u64>, Option<u64>) {
     let [loss] = losses else {
         panic!("one shard has lost its majority: {losses:?}");
@@ -147,8 +147,8 @@ fn goes_on(losses: &[LossRow]) -> (u64, Option<u64>, Option<u64>) {
     (recovery.store.0, loss.conf_ver, loss.known_conf_ver)
 }
 
-/// Stores 1, 2 and 3 had the shard, then 1, 4 and 5, which store 1 has missed. Of its own accord it thinks that 2 and 3
-/// are members, and they live; they have erased their replicas, so nobody could elect a leader.
+/// The shard moved from stores 1, 2 and 3 to 1, 4 and 5, and store 1 has missed that. It believes that 2 and 3 are
+/// members, and they are up. But they have erased their replicas, so no leader can be elected.
 #[test]
 fn x_15_a_survivor_that_lags_behind_the_membership_goes_on() {
     let (lost, lags) = ([4, 5], survivor(1, &[1, 2, 3], 1, 20));
@@ -157,14 +157,14 @@ fn x_15_a_survivor_that_lags_behind_the_membership_goes_on() {
     leader.pass(12, &lost, &[(1, lags.clone())]);
     assert_eq!(goes_on(&leader.losses(&lost).unwrap()), (1, Some(1), Some(9)));
 
-    // The controller's leader has heard nobody who knew, but stores 2 and 3 remember that they were removed.
+    // No heartbeat has shown the new members, but stores 2 and 3 remember that they were removed.
     let mut leader = Leader::new();
     let lags = told(lags, 9, &[2, 3]);
     leader.pass(12, &lost, &[(1, lags)]);
     assert_eq!(goes_on(&leader.losses(&lost).unwrap()), (1, Some(1), Some(9)));
 }
 
-/// A majority of what is known to be the membership may live: nothing is offered, whoever lags behind.
+/// No recovery is offered while a majority of the known membership may be alive, even if some survivors lag.
 #[test]
 fn x_15_a_shard_with_a_majority_that_lives_is_never_offered() {
     // Nobody knows that 2 and 3 are members no more.
@@ -186,7 +186,7 @@ fn x_15_a_shard_with_a_majority_that_lives_is_never_offered() {
     assert_eq!(leader.losses(&[4]).unwrap(), []);
 }
 
-/// A leader that the controller does not hear, and its followers do: they tell nothing of themselves.
+/// The controller does not hear the shard's leader, but its followers do, so they send no survivor reports.
 #[test]
 fn x_15_a_shard_whose_followers_hear_a_leader_does_not_begin_anew() {
     let mut leader = Leader::new();
@@ -203,8 +203,8 @@ fn x_15_a_shard_whose_followers_hear_a_leader_does_not_begin_anew() {
     );
 }
 
-/// The leader had left the joint configuration and said so; those who live had not heard of that, and cannot elect
-/// anybody, since they ask the outgoing half too.
+/// The leader had left the joint configuration and reported that. The survivors have not heard of it, and cannot elect
+/// a leader, since they also need the outgoing half.
 #[test]
 fn x_15_survivors_of_a_joint_configuration_are_judged_by_both_halves() {
     let joint = |own| {
@@ -231,8 +231,7 @@ fn x_15_survivors_of_a_joint_configuration_are_judged_by_both_halves() {
     assert_eq!(leader.losses(&lost).unwrap(), []);
 }
 
-/// Whoever is known to be removed erases itself at any moment, so it is not the one that goes on; nor does it matter that
-/// it led once.
+/// A replica that is known to be removed may erase itself at any moment, so it is not chosen, even if it once led.
 #[test]
 fn x_15_a_replica_that_was_removed_does_not_go_on() {
     let lost = [4, 5];
@@ -246,7 +245,7 @@ fn x_15_a_replica_that_was_removed_does_not_go_on() {
     assert_eq!(losses[0].survivors, [StoreId(1)]);
 }
 
-/// A replica tells of itself after three election timeouts. Stores say how long that is.
+/// A leaderless replica is reported after three election timeouts. The stores say how long that is.
 #[test]
 fn x_15_nothing_is_judged_before_every_store_can_have_told() {
     for (tells_after_ms, seconds) in [(3_500, 10), (25_000, 25)] {

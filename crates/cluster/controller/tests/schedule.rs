@@ -11,7 +11,7 @@ use quorate_store::rsm::{Limits, Policy};
 use crate::support::Rng;
 use crate::support::view::{add_shard, carry_out, cluster, held, led, set_condition};
 
-/// So much that nothing is held back.
+/// Limits that never delay an operator.
 const UNLIMITED: Limits = Limits {
     changes: usize::MAX,
     incoming: usize::MAX,
@@ -43,7 +43,7 @@ fn changes(view: &ClusterView, limits: &Limits) -> Vec<Change> {
     operators(view, limits).into_iter().filter_map(change).collect()
 }
 
-/// Rounds until nothing is left to do, which must come.
+/// Runs the schedulers until nothing is left to do. Fails if they do not converge.
 fn settle(view: &mut ClusterView, limits: &Limits) -> usize {
     for round in 0..1000 {
         let operators = operators(view, limits);
@@ -124,7 +124,8 @@ fn b_03_with_five_replicas_too() {
         add_shard(&mut view, &[1, 2, 3, 4, 5]);
     }
     let more = add_shard(&mut view, &[1, 2, 3, 4, 6]);
-    // Stores 1 to 4 hold five each, 5 four, 6 one, 7 none. What lies on the fullest goes to the emptiest without one.
+    // Stores 1 to 4 hold five replicas each, 5 holds four, 6 one, and 7 none. A replica moves from the fullest store to
+    // the emptiest that lacks its shard.
     let found = changes(&view, &ONE);
     assert_eq!(found, [(1, vec![7], vec![4], Reason::Balance)]);
     settle(&mut view, &UNLIMITED);
@@ -237,7 +238,7 @@ fn b_06_a_missing_replica_is_added_and_one_too_many_goes() {
     assert_eq!(changes(&view, &UNLIMITED)[0].2, [2], "the one that is away");
 }
 
-/// With one of three behind, the other two are all that there is, and one of them could die.
+/// While one of three replicas lags, the shard depends on the other two, and one of those could fail.
 #[test]
 fn b_06_none_of_many_goes_before_the_others_keep_up() {
     let mut view = cluster(5, 3);
@@ -274,7 +275,8 @@ fn b_06_a_store_that_is_down_or_to_be_emptied_is_replaced() {
         let shard = add_shard(&mut view, &[1, 2, 3]);
         set_condition(&mut view, 1, state);
         assert_eq!(changes(&view, &UNLIMITED), [(shard.0, vec![4], vec![1], reason)]);
-        // There is no other store. What is down keeps its place; what is to be emptied leaves fewer replicas.
+        // There is no other store. A replica on a store that is down stays; one on a draining store is removed without
+        // replacement.
         view.stores.remove(&StoreId(4));
         view.config
             .groups
@@ -387,7 +389,7 @@ fn a_cluster_grows_from_one_store_to_three_and_back() {
             .unwrap()
             .insert(StoreId(id));
         settle(&mut view, &Policy::default().limits);
-        // Two tolerate no more failures than one does, and on the second store an only copy would be no safer.
+        // Two replicas tolerate no more failures than one, and a single copy would be no safer on the second store.
         let each = if id == 3 { 8 } else { 0 };
         assert_eq!(held(&view)[&1], 8);
         assert_eq!(held(&view)[&2], each);
@@ -432,7 +434,7 @@ fn growth(replicas: usize, stores: u64) -> Vec<usize> {
     counts
 }
 
-/// The stores have an id before they are up: what they will hold is known by then, and not when.
+/// Stores get their ids before they are up, so the controller knows of them but not when they will be usable.
 #[test]
 fn a_shard_grows_by_two_replicas_at_a_time() {
     assert_eq!(growth(3, 2), [1]);
@@ -440,12 +442,12 @@ fn a_shard_grows_by_two_replicas_at_a_time() {
     assert_eq!(growth(3, 5), [1, 3]);
     assert_eq!(growth(5, 5), [1, 3, 5]);
     assert_eq!(growth(9, 6), [1, 3, 5]);
-    // As many as were asked for, whatever that is good for.
+    // An even number is reached if it is the configured one.
     assert_eq!(growth(2, 3), [1, 2]);
     assert_eq!(growth(4, 4), [1, 3, 4]);
 }
 
-/// An operator wants the store empty: the only copy goes, and not by way of two.
+/// Draining moves the only copy, without settling on two replicas in between.
 #[test]
 fn an_only_copy_leaves_a_store_that_drains() {
     let mut view = cluster(4, 3);
@@ -486,7 +488,8 @@ fn the_controllers_shard_has_replicas_too() {
     );
 }
 
-/// The controller's shard is on nodes with that role only. Those that have lost it hold on to it until others have it.
+/// The controller's shard is placed only on nodes with that role. Nodes that have lost the role keep their replicas
+/// until others have taken over.
 #[test]
 fn the_controllers_shard_is_on_nodes_with_the_role() {
     let mut view = cluster(6, 3);
@@ -524,7 +527,7 @@ fn the_controllers_shard_is_on_nodes_with_the_role() {
     );
 }
 
-/// Whatever the cluster looks like: it comes to rest, balanced, and every shard has its replicas on stores that are up.
+/// Any cluster converges to a balanced state, with all replicas on stores that are up.
 #[test]
 fn any_cluster_comes_to_rest_in_balance() {
     for seed in 0..300 {

@@ -33,7 +33,7 @@ fn admit(hosted: &mut Hosted, record: StoreRecord) -> Result<Admission, CommandE
     }
 }
 
-/// Stores 1, 2 and 5 begin.
+/// The initial stores are 1, 2 and 5.
 #[test]
 fn a_new_store_gets_the_next_id_and_the_same_when_it_asks_again() {
     let mut hosted = Hosted::begun(4);
@@ -136,7 +136,7 @@ fn group(hosted: &Hosted) -> Vec<u64> {
     stores.iter().map(|store| store.0).collect()
 }
 
-/// Stores 1, 2 and 5 begin.
+/// The initial stores are 1, 2 and 5.
 #[test]
 fn groups_are_of_nodes_with_the_store_role() {
     let mut hosted = Hosted::begun(4);
@@ -216,8 +216,8 @@ fn what_is_no_new_store_is_refused() {
     assert_eq!(answer, Answer::Error(CommandError::NotBootstrapped));
 }
 
-/// A new store has to be told where the controller's leader is, or it reaches nobody. (Several nodes joined one that had just
-/// begun a cluster and not registered yet; they knew each other, and nobody who knew a shard.)
+/// A new store must learn the address of the controller's leader. Otherwise several nodes that join a brand-new cluster
+/// could know only each other, and no store that has a shard.
 #[test]
 fn nobody_joins_before_the_controllers_leader_has_registered() {
     let mut hosted = Hosted::begun(1);
@@ -254,7 +254,7 @@ fn set(hosted: &mut Hosted, store: u64, service: Service) -> Answer {
     hosted.apply(&set_store(store, service))
 }
 
-/// The beginning's stores are 1, 2 and 5.
+/// The initial stores are 1, 2 and 5.
 #[test]
 fn a_store_is_drained_and_comes_back_or_is_removed_for_good() {
     let mut hosted = Hosted::begun(4);
@@ -281,7 +281,7 @@ fn a_store_is_drained_and_comes_back_or_is_removed_for_good() {
     }
     assert!(!hosted.newest().groups[&DEFAULT_GROUP].contains(&admitted));
     assert_eq!(hosted.machine.service(admitted), Service::Removed);
-    // P7: nobody comes back under the id, neither it nor another, and nobody gets it again.
+    // The id is refused for every incarnation, and never given out again (P7).
     let mut back = newcomer(77, "a:1");
     assert_eq!(admit(&mut hosted, back.clone()), Err(CommandError::StoreRemoved));
     back.store = admitted;
@@ -337,7 +337,7 @@ fn what_cannot_become_of_a_store_is_refused() {
     }
 }
 
-/// Shards of one cluster as they are told of: shard 0, and one with all slots.
+/// A shard's report. The cluster has shard 0, and one shard with all slots.
 fn of(shard: u64, stores: &[u64]) -> ShardHeartbeat {
     heard::shard(shard, (0, if shard == 0 { 0 } else { 16384 }), stores, 1)
 }
@@ -363,10 +363,9 @@ fn a_store_is_removed_when_its_leader_knows_that_it_holds_nothing() {
         now_us: seconds * 1_000_000,
     };
     let prechecked = |hosted: &Hosted, seconds| hosted.machine.precheck(Some(leadership(seconds)), &remove);
-    // Found by seed 1015 of profile placement. Nobody led the controller while a store was to be drained and then, before
-    // there was an answer, removed; the next leader proposed both in one turn. It took the removal of a store that it did not
-    // know to be drained for a mistake that applying would find; but then the store was being drained, and it was removed
-    // with all that it held.
+    // Regression test: a drain and a removal were both waiting for a leader, which proposed them in one turn. It let
+    // the removal of a store that was not draining pass, expecting it to fail when applied. But by then the drain had
+    // been applied, and the store was removed with all its replicas.
     assert_eq!(prechecked(&hosted, 1), Err(CommandError::NotDraining));
     set(&mut hosted, 5, Service::Draining);
     let not_yet = Err(CommandError::NotHeardYet);
@@ -423,8 +422,8 @@ fn a_store_is_removed_when_its_leader_knows_that_it_holds_nothing() {
     );
 }
 
-/// What is put on a store by hand, or by an order that was on its way, before it is known to drain may be told of only
-/// after the controller's leader has heard everybody say that it holds nothing; it would have gone with the store.
+/// A replica that was being moved to a store before the drain may be reported only after everybody has said that the
+/// store is empty. Removing the store at that point would lose the replica.
 #[test]
 fn a_store_is_not_removed_before_what_was_on_its_way_must_have_been_told() {
     let mut hosted = Hosted::registered(1);
@@ -433,7 +432,7 @@ fn a_store_is_not_removed_before_what_was_on_its_way_must_have_been_told() {
         term: Term(3),
         now_us: ms * 1000,
     };
-    // Not through the rows: what was heard is in none.
+    // Applied directly, since reloading from the rows would lose the heartbeats.
     let set = |hosted: &mut Hosted, service| {
         let applied = hosted.machine.apply(7, &set_store(5, service), &mut Vec::new());
         assert_eq!(applied, Answer::Ok);
@@ -468,7 +467,7 @@ fn a_store_is_not_removed_before_what_was_on_its_way_must_have_been_told() {
     );
     hears(&mut hosted, 2002 + settle, 1, &[]);
     assert_eq!(prechecked(&hosted, 2002 + settle), Ok(()));
-    // Who leads next has heard no more than it has heard itself.
+    // The next leader does not inherit the heartbeats.
     let next = Leadership {
         term: Term(4),
         ..leadership(30_000)
@@ -487,7 +486,7 @@ fn a_store_is_not_removed_before_what_was_on_its_way_must_have_been_told() {
     );
     assert_eq!(hosted.machine.precheck(Some(next), &remove), not_yet);
 
-    // It was used again meanwhile, however shortly.
+    // The store was active again in between, however briefly.
     hears(&mut hosted, 40_000, 1, &all);
     hears(&mut hosted, 41_000 + settle, 5, &[]);
     hears(&mut hosted, 41_000 + settle, 1, &all);

@@ -45,7 +45,7 @@ impl Oracle {
         }
     }
 
-    /// The process begins anew.
+    /// Simulates a restart.
     fn restart(&mut self) {
         self.machine = Controller::default();
         self.machine.load(&self.rows).unwrap();
@@ -97,7 +97,7 @@ fn b_10_timestamps_rise_over_leaders_restarts_and_clocks_that_step_back() {
 fn a_window_is_of_one_term_and_is_reserved_once() {
     let mut oracle = Oracle::default();
     let first = oracle.take(1, 0, NOW_MS, 1).unwrap();
-    // Two leaders who know the same: each gets a window of its own, whatever is applied first.
+    // Two leaders propose from the same state. Each gets a separate window, whichever is applied first.
     let reserve = |term, above| ControlCommand::ReserveTimestamps {
         term: Term(term),
         above,
@@ -130,7 +130,7 @@ fn what_cannot_be_given_is_refused() {
     }
     assert_eq!(oracle.writes, 0);
     oracle.take(1, 0, NOW_MS, TIMESTAMPS_MAX).unwrap();
-    // A clock beyond all numbers: the last ones are given, and then no more.
+    // With an absurdly high clock, the last timestamps are handed out, and then no more.
     let mut given = 0;
     while oracle.take(2, 0, u64::MAX, 1_000).is_ok() {
         given += 1;

@@ -12,7 +12,8 @@ const NAMES: [&str; 4] = ["a", "a\0", "abcdefgh", "b"];
 #[derive(Clone, Default)]
 struct Key {
     lock: Option<(LockInfo, Found)>,
-    /// Start; commit, or start again for a rollback; what readers find from then on, if that changes.
+    /// Finished transactions: the start; the commit, or the start again for a rollback; and the new value, if it
+    /// changed.
     ended: Vec<(u64, u64, Option<Found>)>,
 }
 
@@ -113,7 +114,7 @@ impl Key {
 
 type Model = BTreeMap<Bytes, Key>;
 
-/// A call, and whether it has succeeded in the model. If not, the model is to be thrown away.
+/// A random call, and whether it succeeded in the model. If not, the model must be discarded.
 fn random_call(rng: &mut Rng, model: &mut Model, start_ts: u64, later_ts: u64) -> (OrderedWrite, bool) {
     let chosen: Vec<_> = (0..rng.range(1, 2)).map(|_| *rng.pick(&NAMES)).collect();
     let names = chosen.join(" ");

@@ -156,20 +156,20 @@ impl Region {
         }
     }
 
-    /// With a transaction that has prewritten; see [`prewrite`].
+    /// Adds a transaction that has prewritten; see [`prewrite`].
     pub(crate) fn lock(mut self, changes: &str, start_ts: u64) -> Self {
         self.ok(prewrite(changes, start_ts));
         self
     }
 
-    /// With one that has committed.
+    /// Adds a committed transaction.
     pub(crate) fn put(mut self, changes: &str, start_ts: u64, commit_ts: u64) -> Self {
         self.ok(prewrite(changes, start_ts));
         self.ok(commit(changes, start_ts, commit_ts));
         self
     }
 
-    /// With one that was rolled back.
+    /// Adds a rolled-back transaction.
     pub(crate) fn roll(mut self, names: &str, start_ts: u64) -> Self {
         self.ok(rollback(names, start_ts));
         self
@@ -238,7 +238,7 @@ pub(crate) fn keys(changes: &str) -> Vec<Bytes> {
 }
 
 fn mutations(changes: &str) -> Vec<Mutation> {
-    // So that each has a row, which can be counted.
+    // Values are padded, so that each gets its own row and can be counted.
     let long = |value: &str| Bytes::from(format!("{value:256}"));
     let mutation = |word: &str| {
         let (key, change) = word.split_at(word.find(['=', '+', '-', '?']).unwrap_or(word.len()));

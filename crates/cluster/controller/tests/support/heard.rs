@@ -5,7 +5,7 @@ use quorate_raft::{ReplicaId, Term};
 use quorate_request::Span;
 use quorate_storage::{Incarnation, ShardId, StoreId};
 
-/// The word of a store under this incarnation that has so many replicas and leads these shards.
+/// The heartbeat of a store with this incarnation, number of replicas and led shards.
 pub(crate) fn beat(
     (store, incarnation): (u64, u128),
     seq: u64,
@@ -29,7 +29,7 @@ pub(crate) fn beat(
     }
 }
 
-/// A shard on these stores, of which the first leads. Replicas have ten times the shard's id and the store's as theirs.
+/// A shard on these stores, of which the first leads. A replica's id is ten times the shard's id plus the store's.
 pub(crate) fn shard(id: u64, (start, end): (u16, u16), stores: &[u64], version: u64) -> ShardHeartbeat {
     let member = |store: &u64| ShardMember {
         replica: ReplicaId(10 * id + store),

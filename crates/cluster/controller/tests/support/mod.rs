@@ -14,7 +14,7 @@ use quorate_random::SplitMix64;
 use quorate_storage::{ClusterId, Incarnation, StoreId};
 use quorate_store::rsm::{RowChanges, StateMachine};
 
-/// What a cluster with so many data shards begins with.
+/// The initial state of a cluster with this many data shards.
 pub(crate) fn first(shards: u16) -> FirstState {
     FirstState {
         cluster: ClusterId(9),
@@ -33,7 +33,7 @@ pub(crate) struct Hosted {
 }
 
 impl Hosted {
-    /// That of a cluster that begins with three stores and so many data shards.
+    /// The controller of a new cluster with three stores and this many data shards.
     pub(crate) fn begun(shards: u16) -> Self {
         let mut hosted = Self::default();
         let begin = ControlCommand::Bootstrap(first(shards));
@@ -41,7 +41,7 @@ impl Hosted {
         hosted
     }
 
-    /// The same; all three have registered, each under its id as its incarnation.
+    /// Like `begun`, with all three stores registered. Each uses its id as its incarnation.
     pub(crate) fn registered(shards: u16) -> Self {
         let mut hosted = Self::begun(shards);
         for store in [1, 2, 5] {
@@ -64,7 +64,7 @@ impl Hosted {
         assert!(matches!(answer, Answer::Bulk(_)), "{answer:?}");
     }
 
-    /// Applies a command, and looks whether a machine that loads the rows is the same.
+    /// Applies a command, and checks that a machine loaded from the rows is equal.
     pub(crate) fn apply(&mut self, command: &ControlCommand) -> Answer {
         let before = self.machine.clone();
         let mut changes = RowChanges::new();

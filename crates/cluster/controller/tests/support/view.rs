@@ -62,7 +62,7 @@ pub(crate) fn set_condition(view: &mut ClusterView, store: u64, state: Condition
     view.stores.get_mut(&StoreId(store)).unwrap().condition = state;
 }
 
-/// What the leaders make of the orders.
+/// Applies the operators to the view, as the shards' leaders would.
 pub(crate) fn carry_out(view: &mut ClusterView, operators: Vec<Operator>) {
     for operator in operators {
         let of = view.shards.get_mut(&operator.shard).unwrap();

@@ -21,7 +21,7 @@ fn scripts_that_run_at_once_stay_within_their_pool() {
         Some(Reply::of(ReplyWriter::nil))
     });
     assert!(ran.is_ok_and(|reply| reply.is_nil()));
-    // All has come back, also from the script that was cut off: the next one gets as far as its own limit.
+    // All memory was returned, even by the aborted script, so the next one can reach its own limit.
     let endless = LARGE.replace("100", "1e9");
     assert_eq!(second.run(&endless), Err(CutOff::Memory));
     assert_eq!(second.run(LARGE).as_deref(), Ok(":1"));
