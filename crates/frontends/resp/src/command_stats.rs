@@ -11,18 +11,18 @@ use crate::histogram::{BUCKETS, Histogram};
 const COMMANDS_MAX: usize = 512;
 /// Threads count apart, so that workers do not fight for the cache line of GET.
 const STRIPES: usize = 32;
-/// A command's counters are its [`Figure`]s, and behind them the buckets of its durations.
-const FIGURES: usize = 4;
+/// A command's counters are its [`Counter`]s, and behind them the buckets of its durations.
+const COUNTERS: usize = 4;
 /// Scripts can make up codes. Further and longer ones count as ERR.
 const CODES_MAX: usize = 128;
 const CODE_BYTES_MAX: usize = 32;
 
-static COUNTS: [[[AtomicU64; FIGURES + BUCKETS]; COMMANDS_MAX]; STRIPES] =
-    [const { [const { [const { AtomicU64::new(0) }; FIGURES + BUCKETS] }; COMMANDS_MAX] }; STRIPES];
+static COUNTS: [[[AtomicU64; COUNTERS + BUCKETS]; COMMANDS_MAX]; STRIPES] =
+    [const { [const { [const { AtomicU64::new(0) }; COUNTERS + BUCKETS] }; COMMANDS_MAX] }; STRIPES];
 
 /// What is counted of a command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Figure {
+pub(crate) enum Counter {
     Calls,
     /// From the beginning of each call until its reply was ready.
     Microseconds,
@@ -38,9 +38,9 @@ pub(crate) struct CommandCounters(u16);
 
 impl CommandCounters {
     /// Counters that no other command has.
-    pub(crate) fn allot() -> Self {
-        static ALLOTTED: AtomicU16 = AtomicU16::new(0);
-        let number = ALLOTTED.fetch_add(1, Relaxed);
+    pub(crate) fn allocate() -> Self {
+        static ALLOCATED: AtomicU16 = AtomicU16::new(0);
+        let number = ALLOCATED.fetch_add(1, Relaxed);
         assert!(
             usize::from(number) < COMMANDS_MAX,
             "the tables have outgrown COMMANDS_MAX"
@@ -54,35 +54,35 @@ impl CommandCounters {
     }
 
     #[inline]
-    fn of_thread(self) -> &'static [AtomicU64; FIGURES + BUCKETS] {
+    fn of_thread(self) -> &'static [AtomicU64; COUNTERS + BUCKETS] {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static STRIPE: usize = THREADS.fetch_add(1, Relaxed) % STRIPES);
         STRIPE.with(|stripe| &COUNTS[*stripe][self.number()])
     }
 
     #[inline]
-    pub(crate) fn add(self, figure: Figure, count: u64) {
-        self.of_thread()[figure as usize].fetch_add(count, Relaxed);
+    pub(crate) fn add(self, counter: Counter, count: u64) {
+        self.of_thread()[counter as usize].fetch_add(count, Relaxed);
     }
 
     /// Counts a duration, which lies in this bucket, so many times.
     #[inline]
     pub(crate) fn took(self, us: u64, bucket: usize, times: u64) {
         let counts = self.of_thread();
-        counts[Figure::Microseconds as usize].fetch_add(us * times, Relaxed);
-        counts[FIGURES + bucket].fetch_add(times, Relaxed);
+        counts[Counter::Microseconds as usize].fetch_add(us * times, Relaxed);
+        counts[COUNTERS + bucket].fetch_add(times, Relaxed);
     }
 
     /// Counts a call that has ended.
     pub(crate) fn ran(self, has_failed: bool) {
-        self.add(Figure::Calls, 1);
+        self.add(Counter::Calls, 1);
         if has_failed {
-            self.add(Figure::Failed, 1);
+            self.add(Counter::Failed, 1);
         }
     }
 
-    pub(crate) fn get(self, figure: Figure) -> u64 {
-        self.sum(figure as usize)
+    pub(crate) fn get(self, counter: Counter) -> u64 {
+        self.sum(counter as usize)
     }
 
     fn sum(self, at: usize) -> u64 {
@@ -94,9 +94,9 @@ impl CommandCounters {
 
     /// `None` if no call was timed.
     pub(crate) fn durations(self) -> Option<Histogram> {
-        let all = (self.get(Figure::Calls) > 0).then(|| Histogram {
-            counts: std::array::from_fn(|bucket| self.sum(FIGURES + bucket)),
-            sum_us: self.get(Figure::Microseconds),
+        let all = (self.get(Counter::Calls) > 0).then(|| Histogram {
+            counts: std::array::from_fn(|bucket| self.sum(COUNTERS + bucket)),
+            sum_us: self.get(Counter::Microseconds),
         });
         all.filter(|all| all.count() > 0)
     }

@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn each_answered_command_is_counted_once_in_its_class() {
-        let counters = CommandCounters::allot();
+        let counters = CommandCounters::allocate();
         let begun = |family, access, at_us| Call {
             connection: 0,
             frame: Bytes::new(),

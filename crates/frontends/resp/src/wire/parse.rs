@@ -38,9 +38,9 @@ const ARGUMENTS_SKIPPED_MAX: i64 = i32::MAX as i64;
 /// Longest inline request, and longest header line, in bytes.
 pub(super) const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Before a login, a request has at most so many arguments of so many bytes, as in Redis.
-const STRANGER_ARGUMENTS_MAX: i64 = 10;
+const UNAUTHENTICATED_ARGUMENTS_MAX: i64 = 10;
 /// The longest argument of a client that has not logged in.
-pub const STRANGER_BYTES_MAX: usize = 16 << 10;
+pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
 /// Argument tables up to this size are kept for the next request.
 const RANGES_KEPT_MAX: usize = 1024;
 
@@ -206,7 +206,7 @@ impl Args {
     ///
     /// # Panics
     /// If there is no such argument.
-    pub(crate) fn behind(&self, index: usize) -> Args {
+    pub(crate) fn tail(&self, index: usize) -> Args {
         assert!(index < self.len(), "a request has at least its name");
         Args {
             frame: self.frame.clone(),
@@ -260,7 +260,7 @@ pub struct Parser {
     /// Set while a request that is too large is skipped.
     skipping: Option<Skip>,
     /// The client has to log in first.
-    pub(crate) is_for_stranger: bool,
+    pub(crate) is_unauthenticated: bool,
 }
 
 impl Parser {
@@ -289,7 +289,7 @@ impl Parser {
                                 self.searched = 0;
                                 continue;
                             }
-                            if count > STRANGER_ARGUMENTS_MAX && self.is_for_stranger {
+                            if count > UNAUTHENTICATED_ARGUMENTS_MAX && self.is_unauthenticated {
                                 return Err(ProtocolError::BeforeLogin("multibulk"));
                             }
                             if count > ARGUMENTS_MAX {
@@ -368,7 +368,7 @@ impl Parser {
                     };
                     debug_assert!(start < self.at);
                     let length = argument_length(length)?;
-                    if length > STRANGER_BYTES_MAX && self.is_for_stranger {
+                    if length > UNAUTHENTICATED_BYTES_MAX && self.is_unauthenticated {
                         return Err(ProtocolError::BeforeLogin("bulk"));
                     }
                     let max = limits.argument_bytes_max();

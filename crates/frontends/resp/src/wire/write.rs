@@ -1,6 +1,6 @@
 //! Encoding of replies.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use quorate_proto::{Reply, Resp};
 
 /// The version of the protocol that a connection speaks.
@@ -37,8 +37,8 @@ impl<'a> Writer<'a> {
     }
 
     /// What other writers have written.
-    pub(crate) fn encoded(&mut self, pieces: &[bytes::Bytes]) {
-        self.out.reserve(pieces.iter().map(bytes::Bytes::len).sum());
+    pub(crate) fn encoded(&mut self, pieces: &[Bytes]) {
+        self.out.reserve(pieces.iter().map(Bytes::len).sum());
         pieces.iter().for_each(|piece| self.out.put_slice(piece));
     }
 
@@ -171,6 +171,13 @@ impl<'a> Writer<'a> {
         text[at] = kind;
         self.out.put_slice(&text[at..]);
     }
+}
+
+/// Encodes a reply into a buffer of its own.
+pub(crate) fn encoded(protocol: Protocol, write: impl FnOnce(&mut Writer<'_>)) -> Bytes {
+    let mut reply = BytesMut::new();
+    write(&mut Writer::new(&mut reply, protocol));
+    reply.freeze()
 }
 
 #[cfg(test)]

@@ -1,0 +1,220 @@
+//! QUORATE BACKUP, RESTORE and USERS: the steps of `quorate backup` and `quorate restore`. One that names a slot is routed by it.
+
+use quorate_acl::{Change, Existing, Restored};
+use quorate_model_redis::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
+use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query, Unsplittable, Work};
+use quorate_request::SLOTS;
+use quorate_store::RouteMode;
+
+use super::shards;
+use crate::commands::integer;
+use crate::connection::auth::Success;
+use crate::connection::reply::Shape;
+use crate::connection::{ClientContext, ClientSession};
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+const BACKUP_USAGE: Failure = Failure::Fixed(
+    "ERR usage: QUORATE BACKUP MOMENT 0, OPEN <slot>, PAGE <slot> <view> <page>, KEEP <slot> <view> or CLOSE <slot> <view>",
+);
+const RESTORE_USAGE: Failure =
+    Failure::Fixed("ERR usage: QUORATE RESTORE FORGET <slot> or LOAD <slot> <records> [<records> ...]");
+
+/// `QUORATE BACKUP MOMENT 0`, `OPEN slot`, `PAGE slot view page`, `KEEP slot view`, `CLOSE slot view`, `FUNCTIONS slot`.
+/// `[DATABASE n] [STORE id]` may follow: the view is of that database's own shard, and is kept by that store.
+pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let (word, slot) = step_and_slot(args, ctx, BACKUP_USAGE)?;
+    let view = || integer(args.get(4));
+    let mut count = args.len();
+    let view_store = last_option(args, &mut count, "store")
+        .map(shards::store)
+        .transpose()?;
+    let dedicated_slot = last_option(args, &mut count, "database")
+        .map(slot_of_database)
+        .transpose()?;
+    let step = match (word.as_slice(), count) {
+        (b"moment", 4) if ctx.node.knows(Feature::CrossShard) => {
+            session.audit(args);
+            let databases = ctx
+                .node
+                .dedicated_databases()
+                .map(|(database, _)| database)
+                .collect();
+            return session.send_cross_shard(ctx, Work::Moment { view: 0, databases }, false);
+        }
+        (b"coordinator", 4) => {
+            let is_known = ctx
+                .node
+                .regions
+                .iter()
+                .any(|route| route.span == Unsplittable::Coordinator.span());
+            session.reply(|writer| writer.int(is_known.into()));
+            return Ok(());
+        }
+        (b"open", 4) => {
+            session.audit(args);
+            BackupStep::Open
+        }
+        (b"page", 6) => BackupStep::Page {
+            view: view()?,
+            page: u64::try_from(integer(args.get(5))?).map_err(|_| BACKUP_USAGE)?,
+        },
+        (b"keep", 5) => BackupStep::Keep { view: view()? },
+        (b"close", 5) => BackupStep::Close { view: view()? },
+        (b"functions", 4) if ctx.node.knows(Feature::Functions) => {
+            let command = session.prepare_for_libraries(SHOW_LIBRARIES, ["dump".into()]);
+            return session.run_with_libraries(ctx, vec![command], None);
+        }
+        _ => return Err(BACKUP_USAGE),
+    };
+    // A view stays with its store when the shard gets another leader.
+    let is_up = |store: &_| ctx.node.store_info(*store).is_some_and(|info| info.up);
+    if let Some(view_store) = view_store.filter(is_up)
+        && view_store != ctx.node.store
+        && session.routing.mode() == RouteMode::Redirect
+    {
+        return session.reply_error(&ctx.node.moved_error(slot, view_store, false));
+    }
+    let slot = dedicated_slot.unwrap_or(slot);
+    let query = Query::Backup(BackupQuery { slot, step });
+    session.send_single(ctx, slot, ForwardBody::Read(query), Shape::Plain)?;
+    if view_store.is_some() || dedicated_slot.is_some() {
+        ctx.forward_last();
+    }
+    Ok(())
+}
+
+/// Takes an option with its value off the end of the first `count` arguments.
+fn last_option<'a>(args: &'a Args, count: &mut usize, name: &str) -> Option<&'a [u8]> {
+    let is_given = *count >= 6 && args.get(*count - 2).eq_ignore_ascii_case(name.as_bytes());
+    is_given.then(|| {
+        *count -= 2;
+        args.get(*count + 1)
+    })
+}
+
+fn slot_of_database(text: &[u8]) -> Result<u16, Failure> {
+    Ok(shards::database(text)?.slot())
+}
+
+/// `QUORATE RESTORE FORGET slot [DATABASE n]`, `LOAD slot records [records ...]`, `FUNCTIONS slot dump [REPLACE]`
+pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let (word, slot) = step_and_slot(args, ctx, RESTORE_USAGE)?;
+    let op = match (word.as_slice(), args.len()) {
+        (b"forget", 4) => {
+            session.audit(args);
+            Op::ForgetSessions { slot }
+        }
+        (b"forget", 6) if args.get(4).eq_ignore_ascii_case(b"database") => {
+            session.audit(args);
+            let slot = slot_of_database(args.get(5))?;
+            session.send_single(
+                ctx,
+                slot,
+                ForwardBody::Write(Op::ForgetSessions { slot }),
+                Shape::Plain,
+            )?;
+            ctx.forward_last();
+            return Ok(());
+        }
+        (b"load", 5) => Op::Load {
+            slot,
+            records: args.bytes(4),
+        },
+        // A page with the longest value is longer than an argument may be.
+        (b"load", 6..) => Op::Load {
+            slot,
+            records: args.iter().skip(4).collect::<Vec<_>>().concat().into(),
+        },
+        (b"functions", _) if !ctx.node.knows(Feature::Functions) => {
+            return Err(Failure::Fixed(
+                "LOADING the cluster has no functions yet: a new one gets them in a moment, and an older one when all nodes \
+                 are upgraded",
+            ));
+        }
+        (b"functions", 5 | 6) => {
+            session.audit(&Args::of(&[0, 1, 2].map(|at| args.bytes(at))));
+            let subcommand = if args.len() == 5 { "add" } else { "restore" };
+            let words = [subcommand.into()]
+                .into_iter()
+                .chain((4..args.len()).map(|at| args.bytes(at)));
+            let command = session.prepare_for_libraries(ADD_LIBRARIES, words);
+            return session.run_with_libraries(ctx, vec![command], None);
+        }
+        _ => return Err(RESTORE_USAGE),
+    };
+    session.send_single(ctx, slot, ForwardBody::Write(op), Shape::Plain)
+}
+
+/// `QUORATE USERS DUMP`, `ADD dump`, `REPLACE dump`
+pub(crate) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+    if !ctx.node.knows(Feature::RestoredUsers) {
+        return Err(Failure::Fixed(
+            "LOADING backups cannot hold users yet: in a new cluster they can in a moment, and in an older one when all nodes \
+             are upgraded",
+        ));
+    }
+    let (table, cluster) = (&ctx.node.access.users, ctx.node.cluster.0);
+    let word = args.iter().nth(2).unwrap_or_default().to_ascii_lowercase();
+    let existing = match (word.as_slice(), args.len()) {
+        (b"dump", 3) => {
+            session.audit(args);
+            session.reply(|writer| writer.bulk(&table.dump(cluster)));
+            return Ok(());
+        }
+        (b"add", 4) => Existing::Keep,
+        (b"replace", 4) => Existing::Replace,
+        _ => {
+            return Err(Failure::Fixed(
+                "ERR usage: QUORATE USERS DUMP, ADD <dump> or REPLACE <dump>",
+            ));
+        }
+    };
+    // The audit gets a line for each user, and not the command, which holds hashes.
+    match Restored::read(args.get(3), table, cluster, existing) {
+        Ok(restored) if !ctx.node.knows(restored.feature()) => {
+            return Err(Failure::Fixed(
+                "ERR a rule names a command that needs a newer version of the cluster; upgrade all nodes",
+            ));
+        }
+        Ok(restored) => {
+            let names = restored
+                .names()
+                .iter()
+                .map(|name| format!("{}\n", name.escape_ascii()))
+                .collect();
+            session.send_change(Change::Restore(restored), Success::Text(names));
+        }
+        Err(error) => session.reply(|writer| writer.error(error.to_string().as_bytes())),
+    }
+    Ok(())
+}
+
+/// Whether the command is a `QUORATE RESTORE LOAD` or `ORDERED WRITE`, which write keys without naming them.
+pub(crate) fn is_load(args: &Args) -> bool {
+    let begins_with = |words: &[&str]| {
+        args.len() > words.len()
+            && args
+                .iter()
+                .zip(words)
+                .all(|(arg, word)| arg.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    begins_with(&["quorate", "restore", "load"]) || begins_with(&["quorate", "restore", "ordered", "write"])
+}
+
+fn step_and_slot(args: &Args, ctx: &ClientContext<'_>, usage: Failure) -> Result<(Vec<u8>, u16), Failure> {
+    if args.len() < 4 {
+        return Err(usage);
+    }
+    if !ctx.node.knows(Feature::Backups) {
+        return Err(Failure::Fixed(
+            "LOADING the cluster has no backups yet: a new one gets them in a moment, and an older one when all nodes are \
+             upgraded",
+        ));
+    }
+    let slot = u16::try_from(integer(args.get(3))?)
+        .ok()
+        .filter(|slot| *slot < SLOTS);
+    let slot = slot.ok_or(Failure::Fixed("ERR the slot is not a number from 0 to 16383"))?;
+    Ok((args.get(2).to_ascii_lowercase(), slot))
+}

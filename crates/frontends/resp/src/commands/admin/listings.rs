@@ -1,0 +1,61 @@
+//! QUORATE MAP and REGISTRY: shards and stores as the controller's leader knows them, through any node.
+
+use quorate_api::{Listing, arguments};
+use quorate_model_redis::slot_of;
+use quorate_proto::{ControlQuery, ForwardBody, Query, ShardLookup};
+use quorate_store::rsm::CONTROLLER;
+
+use crate::connection::reply::Shape;
+use crate::connection::{ClientContext, ClientSession, Part};
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+/// `QUORATE MAP …`: lists where each shard is and its state, as its leader has reported them, including the
+/// controller's own shard. With arguments, lists only the shards that match.
+pub(crate) fn map(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if args.len() == 2 {
+        query(session, ControlQuery::Shards, ctx);
+        return Ok(());
+    }
+    let slot = |at| arguments::slot(args.get(at));
+    let what = args.get(2).to_ascii_lowercase();
+    let lookup = match (what.as_slice(), args.len()) {
+        (b"shard", 4) => ShardLookup::Id(arguments::shard(args.get(3))?),
+        (b"key", 4) => ShardLookup::At {
+            slot: slot_of(args.get(3)),
+        },
+        (b"slot", 4) => ShardLookup::At { slot: slot(3)? },
+        (b"before", 4) => ShardLookup::Before { slot: slot(3)? },
+        (b"from", 5) => arguments::shards_from(args.get(3), args.get(4))?,
+        _ => return Err(arguments::MAP_USAGE.into()),
+    };
+    query(session, ControlQuery::FindShards(lookup), ctx);
+    Ok(())
+}
+
+/// `QUORATE REGISTRY [store]`: lists the stores that have registered, or one of them, with their addresses and whether
+/// they are up.
+pub(crate) fn registry(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let stores = match args.len() {
+        2 => ControlQuery::Stores,
+        3 => ControlQuery::FindStore(arguments::store(args.get(2))?),
+        _ => return Err(Failure::Arity("quorate|registry")),
+    };
+    query(session, stores, ctx);
+    Ok(())
+}
+
+pub(crate) fn query(session: &mut ClientSession, query: ControlQuery, ctx: &mut ClientContext<'_>) {
+    let shape = Shape::Controller(Listing::of(&query, ctx.node.stats.replicas_wanted));
+    send(session, shape, ForwardBody::Read(Query::Control(query)), ctx);
+}
+
+/// Sends a request to the controller. `shape` says how its answer is written.
+pub(crate) fn send(
+    session: &mut ClientSession,
+    shape: Shape,
+    body: ForwardBody,
+    ctx: &mut ClientContext<'_>,
+) {
+    session.send_one(ctx, 0, Part::to_shard(CONTROLLER, body), shape, None);
+}

@@ -1,0 +1,282 @@
+//! QUORATE: commands that Redis does not have.
+
+pub(crate) mod add_replicas;
+pub(crate) mod backup;
+mod backup_ordered;
+mod controller;
+mod listings;
+mod recover;
+mod shards;
+
+use quorate_api::{Field, route_row};
+use quorate_proto::Subject;
+use quorate_store::{ReadFrom, RouteMode};
+
+use super::server::acl;
+use super::{Handler, commands, diagnosis};
+use crate::connection::numbering::Numbering;
+use crate::connection::reply::listing::write_field;
+use crate::connection::{ClientContext, ClientSession};
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+commands! {
+    for Handler { group: "connection", acl: "connection" }
+
+    /// Ask about this node or set how this connection is served
+    "quorate" "subcommand [arg...]" => quorate {
+        arity: -2, flags: "noscript stale", since: "1.0.0", complexity: "Depends on subcommand.",
+    }
+}
+
+/// How each subcommand is used, and what it does.
+pub const SUBCOMMANDS: &[(&str, &str)] = &[
+    (
+        "ATOMIC [ON|OFF]",
+        "Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic.",
+    ),
+    (
+        "BACKUP MOMENT|OPEN|PAGE|KEEP|CLOSE slot [arg...]",
+        "Read a shard as it was at one moment. `quorate backup` sends it.",
+    ),
+    (
+        "CONFIG [number]",
+        "Show the groups, and which of them is to hold which shard.",
+    ),
+    (
+        "DIGEST shard",
+        "Show how far this node has applied a shard's log, and a digest of the content.",
+    ),
+    (
+        "HOTKEYS",
+        "List the keys that the clients of all nodes used most in the last minute.",
+    ),
+    (
+        "JOIN incarnation client peer http roles [label...]",
+        "Give a new store its id. New nodes send it.",
+    ),
+    (
+        "MAP [SHARD|KEY|SLOT|BEFORE|FROM] [arg...]",
+        "List the shards as the controller knows them.",
+    ),
+    (
+        "MAYSTOP [RESERVE]",
+        "Say whether every shard keeps a majority if this node stops now.",
+    ),
+    (
+        "MODE [proxy|cluster|direct|single]",
+        "Show or set how this connection is served.",
+    ),
+    ("MOVES", "List the shards that are not where they are to be."),
+    (
+        "PLACE JOIN|LEAVE|MOVE|GROUP|REBALANCE [arg...]",
+        "Change the groups, or which shards they hold.",
+    ),
+    (
+        "PLAN JOIN|LEAVE|MOVE|GROUP|REBALANCE [arg...]",
+        "Show what PLACE would change.",
+    ),
+    (
+        "READS [leader|follower|stale]",
+        "Show or set which replicas answer the reads of this connection.",
+    ),
+    (
+        "RECOVER PLAN|RUN stores [token...]",
+        "Go on without stores that are lost for ever.",
+    ),
+    (
+        "REGISTRY [store]",
+        "List the stores as the controller knows them.",
+    ),
+    (
+        "REPLICA ADD|REMOVE|MOVE|ABORT shard [store...]",
+        "Change which stores hold a shard.",
+    ),
+    (
+        "RESTORE LOAD|FORGET slot [page...]",
+        "Write what a backup holds. `quorate restore` sends it.",
+    ),
+    (
+        "SHARDS [ALL]",
+        "List the shards as this node knows them; with ALL, those without slots too.",
+    ),
+    ("SLOWLOG", "List the newest slow commands of all nodes."),
+    (
+        "SPLIT shard|raw|txn|DATABASE [slot|key|number]",
+        "Split a shard in two.",
+    ),
+    ("STATUS", "List the replicas of this node."),
+    (
+        "STORE DRAIN|UNDRAIN|REMOVE store",
+        "Change what a store is used for.",
+    ),
+    ("STORES", "List the stores as this node knows them."),
+    (
+        "TOKEN seconds",
+        "Make a token with which nodes can join a locked cluster.",
+    ),
+    (
+        "TRANSFER shard store",
+        "Make another replica the leader of a shard.",
+    ),
+    (
+        "TSO [count]",
+        "Get timestamps that increase across the whole cluster.",
+    ),
+    (
+        "USERS DUMP|ADD|REPLACE [dump]",
+        "Read the users for a backup, or write those of one.",
+    ),
+    (
+        "WARNINGS",
+        "List what lies open on this node, and what is wrong with its settings.",
+    ),
+];
+
+/// Runs the subcommands that sessions know. All others are left to the node.
+fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let subcommand = args.get(1).to_ascii_lowercase();
+    if matches!(
+        &subcommand[..],
+        b"join" | b"place" | b"recover" | b"replica" | b"split" | b"store" | b"transfer"
+    ) {
+        session.audit(args);
+    }
+    // A job reads a page, and finds where the next one begins.
+    if subcommand[..] == *b"backup" {
+        session.order.run_alone();
+    }
+    match &subcommand[..] {
+        b"backup" if backup_ordered::is_ordered_step(args) => backup_ordered::backup(session, args, ctx),
+        b"restore" if backup_ordered::is_ordered_step(args) => backup_ordered::restore(session, args, ctx),
+        b"backup" => backup::backup(session, args, ctx),
+        b"restore" => backup::restore(session, args, ctx),
+        b"atomic" => shards::atomic(session, args, ctx),
+        b"users" => backup::users(session, args, ctx),
+        b"help" => {
+            session.reply_help("QUORATE", SUBCOMMANDS);
+            Ok(())
+        }
+        b"token" => acl::token(session, args, ctx),
+        b"warnings" => acl::warnings(session, ctx),
+        b"hotkeys" => diagnosis::survey(session, args, Subject::HotKeys),
+        b"slowlog" => diagnosis::survey(session, args, Subject::SlowCommands),
+        b"maystop" => {
+            let reserves = args.len() > 2 && args.get(2).eq_ignore_ascii_case(b"reserve");
+            diagnosis::survey(session, args, Subject::Stop { reserves })
+        }
+        b"mode" => mode(session, args),
+        b"reads" => reads(session, args),
+        b"shards" => shards(session, args, ctx),
+        b"stores" => shards::stores(session, args, ctx),
+        b"map" => listings::map(session, args, ctx),
+        b"registry" => listings::registry(session, args, ctx),
+        b"join" => controller::join(session, args, ctx),
+        b"store" => controller::store(session, args, ctx),
+        b"config" => controller::config(session, args, ctx),
+        b"moves" => controller::moves(session, args, ctx),
+        b"place" => controller::place(session, args, ctx),
+        b"recover" => recover::recover(session, args, ctx),
+        b"plan" => controller::plan(session, args, ctx),
+        b"tso" => controller::timestamps(session, args, ctx),
+        b"replica" => shards::replica(session, args, ctx),
+        b"transfer" => shards::transfer(session, args, ctx),
+        b"split" => shards::split(session, args, ctx),
+        _ => {
+            session.send_to_node(ctx, args);
+            Ok(())
+        }
+    }
+}
+
+/// `QUORATE MODE [proxy | cluster | direct | single]`: sets how the connection's next commands are served.
+fn mode(session: &mut ClientSession, args: &Args) -> Handled {
+    match args.len() {
+        2 => {
+            let mode: &[u8] = match (session.routing.mode(), session.routing.numbering()) {
+                _ if session.routing.is_direct() => b"direct",
+                (RouteMode::Redirect, _) => b"cluster",
+                (RouteMode::Proxy, Numbering::SINGLE) => b"single",
+                (RouteMode::Proxy, _) => b"proxy",
+            };
+            session.reply(|writer| writer.bulk(mode));
+            return Ok(());
+        }
+        3 => {}
+        _ => return Err(Failure::Arity("quorate|mode")),
+    }
+    let (mode, numbering) = match args.get(2).to_ascii_lowercase().as_slice() {
+        b"proxy" => (RouteMode::Proxy, Numbering::CLUSTER),
+        b"single" => (RouteMode::Proxy, Numbering::SINGLE),
+        b"cluster" | b"direct" => (RouteMode::Redirect, Numbering::CLUSTER),
+        _ => return Err(Failure::Syntax),
+    };
+    session.routing.choose(mode, numbering);
+    if args.get(2).eq_ignore_ascii_case(b"direct") {
+        session.routing.make_direct();
+    }
+    session.reply_ok()
+}
+
+/// `QUORATE READS [leader | follower | stale]`
+fn reads(session: &mut ClientSession, args: &Args) -> Handled {
+    match args.len() {
+        2 => {
+            let name: &[u8] = match session.routing.read_from() {
+                ReadFrom::Leader => b"leader",
+                ReadFrom::Follower => b"follower",
+                ReadFrom::Stale => b"stale",
+            };
+            session.reply(|writer| writer.bulk(name));
+        }
+        3 => {
+            let read_from = match args.get(2).to_ascii_lowercase().as_slice() {
+                b"leader" => ReadFrom::Leader,
+                b"follower" => ReadFrom::Follower,
+                b"stale" => ReadFrom::Stale,
+                _ => return Err(Failure::Syntax),
+            };
+            session.routing.set_read_from(read_from);
+            session.reply(|writer| writer.ok());
+        }
+        _ => return Err(Failure::Arity("quorate|reads")),
+    }
+    Ok(())
+}
+
+/// QUORATE SHARDS: per shard its id, first and last slot, leader (or null) and stores.
+fn shards(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+    let regions: &[_] = match args.len() {
+        2 => &[],
+        3 if args.get(2).eq_ignore_ascii_case(b"all") => &ctx.node.regions,
+        _ => return Err(Failure::Arity("quorate|shards")),
+    };
+    let rows = ctx.node.routes.iter().chain(regions).map(route_row).collect();
+    session.reply(|writer| write_field(Field::Rows(rows), writer));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn the_help_has_the_subcommands_of_the_page() {
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/commands.md"))
+            .unwrap();
+        let section = page
+            .split("### Quorate's own commands")
+            .nth(1)
+            .unwrap()
+            .split("\n#")
+            .next()
+            .unwrap();
+        let rows = section
+            .lines()
+            .filter_map(|line| line.strip_prefix("| `")?.split([' ', '`']).next());
+        let listed = super::SUBCOMMANDS
+            .iter()
+            .filter_map(|(usage, _)| usage.split(' ').next());
+        assert_eq!(rows.collect::<BTreeSet<_>>(), listed.chain(["HELP"]).collect());
+    }
+}

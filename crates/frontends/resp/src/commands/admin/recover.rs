@@ -1,0 +1,39 @@
+//! QUORATE RECOVER: recovers shards that have lost their majority for ever.
+
+use std::collections::BTreeSet;
+
+use quorate_api::arguments;
+use quorate_proto::{ControlCommand, ControlQuery, ForwardBody, Op};
+use quorate_storage::StoreId;
+
+use super::listings;
+use crate::connection::reply::Shape;
+use crate::connection::{ClientContext, ClientSession};
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+const USAGE: Failure = Failure::Fixed(
+    "ERR usage: QUORATE RECOVER PLAN <store>[,<store> ...] or RUN <store>[,<store> ...] [<token> ...]",
+);
+
+/// `QUORATE RECOVER PLAN stores`: lists the shards that have no majority without these stores, and how they can go on.
+/// `QUORATE RECOVER RUN stores token…`: removes the stores, and lets those shards go on whose tokens the plan gave.
+pub(crate) fn recover(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if args.len() < 4 {
+        return Err(USAGE);
+    }
+    let stores = args.get(3).split(|byte| *byte == b',').map(arguments::store);
+    let lost: BTreeSet<StoreId> = stores.collect::<Result<_, _>>()?;
+    match (args.get(2).to_ascii_lowercase().as_slice(), args.len()) {
+        (b"plan", 4) => listings::query(session, ControlQuery::Losses { lost }, ctx),
+        (b"run", _) => {
+            let shards = (4..args.len()).map(|at| arguments::recovery(args.get(at)));
+            let shards = shards.collect::<Result<_, _>>()?;
+            let command = ControlCommand::Recover { lost, shards };
+            let body = ForwardBody::Write(Op::Control(Box::new(command)));
+            listings::send(session, Shape::Plain, body, ctx);
+        }
+        _ => return Err(USAGE),
+    }
+    Ok(())
+}

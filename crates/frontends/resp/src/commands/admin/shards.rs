@@ -1,0 +1,194 @@
+//! QUORATE REPLICA, TRANSFER, SPLIT, ATOMIC and STORES: change and list the shards and their stores.
+//!
+//! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the connection.
+
+use quorate_api::arguments;
+use quorate_proto::{ControlCommand, Feature, ForwardBody, Manage, Op, Unsplittable};
+use quorate_request::{DATABASES, DATABASES_SLOT};
+use quorate_storage::StoreId;
+use quorate_store::Target;
+use quorate_store::rsm::CONTROLLER;
+
+use super::add_replicas::AddReplicas;
+use crate::connection::reply::Shape;
+use crate::connection::{ClientContext, ClientSession, Part};
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+const REPLICA_USAGE: Failure = Failure::Fixed(
+    "ERR usage: QUORATE REPLICA ADD|REMOVE <shard> <store> [<store> ...], QUORATE REPLICA MOVE <shard> <from> <to> or \
+     QUORATE REPLICA ABORT <shard>",
+);
+
+const NOT_UPGRADED: Failure = Failure::Fixed("ERR this is not possible until all nodes are upgraded");
+
+pub(crate) fn id(text: &[u8], what: Failure) -> Result<u64, Failure> {
+    arguments::number(text).ok_or(what)
+}
+
+pub(crate) fn store(text: &[u8]) -> Result<StoreId, Failure> {
+    Ok(arguments::store(text)?)
+}
+
+/// A database that can have a shard of its own, as the cluster counts.
+pub(crate) fn database(text: &[u8]) -> Result<Unsplittable, Failure> {
+    let number = arguments::number(text).and_then(|number: u64| u8::try_from(number).ok());
+    let number = number.filter(|number| (1..DATABASES).contains(number));
+    number.map(Unsplittable::Database).ok_or(Failure::Fixed(
+        "ERR only the databases 1 to 15 can have a shard of their own",
+    ))
+}
+
+/// `QUORATE REPLICA ADD|REMOVE shard store...`, `MOVE shard from to`, `ABORT shard`. Replies OK once the shard's leader
+/// has accepted the change. QUORATE SHARDS shows its progress.
+pub(crate) fn replica(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if args.len() < 4 {
+        return Err(REPLICA_USAGE);
+    }
+    let mut stores = Vec::new();
+    for at in 4..args.len() {
+        stores.push(store(args.get(at))?);
+    }
+    let change = match (args.get(2).to_ascii_lowercase().as_slice(), stores.as_slice()) {
+        (b"add", [_, ..]) => Manage::Change {
+            add: stores,
+            remove: Vec::new(),
+        },
+        (b"remove", [_, ..]) => Manage::Change {
+            add: Vec::new(),
+            remove: stores,
+        },
+        (b"move", [from, to]) => Manage::Change {
+            add: vec![*to],
+            remove: vec![*from],
+        },
+        (b"abort", []) => Manage::Abort,
+        _ => return Err(REPLICA_USAGE),
+    };
+    send(session, args.get(3), change, ctx)
+}
+
+/// `QUORATE TRANSFER shard store`: replies OK once the shard's leader has begun to transfer leadership.
+pub(crate) fn transfer(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if args.len() != 4 {
+        return Err(Failure::Arity("quorate|transfer"));
+    }
+    let to = store(args.get(3))?;
+    send(session, args.get(2), Manage::Transfer { to }, ctx)
+}
+
+/// `QUORATE SPLIT shard [slot]`: replies OK once the slots from `slot` on are a shard of their own. Without a slot, the
+/// new shard gets about half of the data. `QUORATE SPLIT raw|txn key` splits the shard that has the key, and
+/// `QUORATE SPLIT DATABASE n` gives an empty database a shard of its own.
+pub(crate) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if args.len() == 4
+        && let Some(space) = arguments::key_space(args.get(2))
+    {
+        if !ctx.node.knows(Feature::OrderedKeys) {
+            ctx.node.refuse_if_loading()?;
+            return Err(Failure::Fixed(
+                "ERR there are no ordered key spaces until all nodes are upgraded",
+            ));
+        }
+        let body = ForwardBody::Manage(Manage::SplitAt(arguments::split_key(space, args.get(3))?));
+        let target = Target::of_ordered(&body);
+        forward(session, 0, Part { target, body }, ctx);
+        ctx.forward_last();
+        return Ok(());
+    }
+    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"database") {
+        let body = ForwardBody::Manage(Manage::SplitAt(database(args.get(3))?.address()));
+        if !ctx.node.knows(Feature::CrossShard) {
+            ctx.node.refuse_if_loading()?;
+            return Err(NOT_UPGRADED);
+        }
+        forward(session, DATABASES_SLOT, Part::to_slot(DATABASES_SLOT, body), ctx);
+        return Ok(());
+    }
+    let slot = match args.len() {
+        3 => None,
+        4 => Some(arguments::split_slot(arguments::number(args.get(3)))?),
+        _ => return Err(Failure::Arity("quorate|split")),
+    };
+    send(session, args.get(2), Manage::Split { slot, ids: None }, ctx)
+}
+
+/// `QUORATE ATOMIC [ON|OFF]`: shows this node's copy of the setting, or changes it for the cluster.
+pub(crate) fn atomic(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let is_on = match args.len() {
+        2 => {
+            session.reply(|writer| writer.bulk(if ctx.node.is_atomic { "on" } else { "off" }.as_bytes()));
+            return Ok(());
+        }
+        3 if args.get(2).eq_ignore_ascii_case(b"on") => true,
+        3 if args.get(2).eq_ignore_ascii_case(b"off") => false,
+        _ => return Err(Failure::Fixed("ERR usage: QUORATE ATOMIC [ON|OFF]")),
+    };
+    if !ctx.node.knows(Feature::CrossShard) {
+        ctx.node.refuse_if_loading()?;
+        return Err(NOT_UPGRADED);
+    }
+    session.audit(args);
+    let command = ControlCommand::SetAtomic {
+        is_on,
+        is_default: false,
+    };
+    let request = Part::to_shard(CONTROLLER, ForwardBody::Write(Op::Control(Box::new(command))));
+    forward(session, 0, request, ctx);
+    ctx.forward_last();
+    Ok(())
+}
+
+fn send(session: &mut ClientSession, shard: &[u8], change: Manage, ctx: &mut ClientContext<'_>) -> Handled {
+    let shard = arguments::shard(shard)?;
+    let route = arguments::route(shard, &ctx.node.routes)
+        .or_else(|_| arguments::route(shard, &ctx.node.regions).map(|_| None))?;
+    let slot = route.map_or(0, |route| route.span.first_slot());
+    if matches!(&change, Manage::Change { add, .. } if !add.is_empty()) {
+        session.send_add_replicas(ctx, slot, AddReplicas { shard, change });
+        return Ok(());
+    }
+    let request = Part::to_shard(shard, ForwardBody::Manage(change));
+    forward(session, slot, request, ctx);
+    Ok(())
+}
+
+fn forward(session: &mut ClientSession, slot: u16, request: Part, ctx: &mut ClientContext<'_>) {
+    session.send_one(ctx, slot, request, Shape::Plain, None);
+}
+
+/// QUORATE STORES: for each store its id and addresses, whether this node is connected to it, and how many shards it
+/// holds and leads as far as this node knows. Shard 0 is not counted.
+pub(crate) fn stores(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+    if args.len() != 2 {
+        return Err(Failure::Arity("quorate|stores"));
+    }
+    let (stores, routes) = (&ctx.node.stores, ctx.node.routes.iter().chain(&ctx.node.regions));
+    session.reply(|writer| {
+        writer.array(stores.len());
+        for info in stores {
+            let holds = routes.clone().filter(|route| route.stores.contains(&info.id));
+            let leads = routes.clone().filter(|route| route.leader == Some(info.id));
+            writer.map(7 + usize::from(info.is_relayed));
+            writer.bulk(b"store");
+            writer.int(info.id.0 as i64);
+            writer.bulk(b"host");
+            writer.bulk(info.client_host.as_bytes());
+            writer.bulk(b"port");
+            writer.int(i64::from(info.client_port));
+            writer.bulk(b"peer-port");
+            writer.int(i64::from(info.peer_port));
+            writer.bulk(b"up");
+            writer.int(i64::from(info.up));
+            writer.bulk(b"shards");
+            writer.int(holds.count() as i64);
+            writer.bulk(b"leads");
+            writer.int(leads.count() as i64);
+            if info.is_relayed {
+                writer.bulk(b"relayed");
+                writer.int(1);
+            }
+        }
+    });
+    Ok(())
+}

@@ -1,0 +1,528 @@
+//! Commands that block their connection: pops and reads of streams that find nothing, and WAIT.
+
+mod multi_slot;
+
+use std::collections::BTreeSet;
+
+use quorate_api::CUT_OFF;
+use quorate_model_redis::{DATABASES_SLOT, slot_of};
+use quorate_proto::{Answer, ClientsQuery, ForwardBody, Query, Reply, Run, Session, Wait};
+use quorate_random::mix;
+use quorate_storage::ShardId;
+use quorate_store::{
+    Blocked, BlockedStep, ClientOutcome, ReadFrom, Refusal, Standing, hold_timeout_ms, is_worth_repeating,
+};
+
+use super::{Handler, commands, integer, table};
+use crate::connection::input::Stage;
+use crate::connection::pipeline::Footprint;
+use crate::connection::reply::Shape;
+use crate::connection::reply_queue::Entry;
+use crate::connection::{ClientContext, ClientSession, Part, PendingAction};
+use crate::failure::{self, Failure, Handled};
+use crate::wire::{Args, parse_i64};
+use multi_slot::MultiSlotWait;
+
+commands! {
+    for Handler { group: "connection", acl: "connection" }
+
+    /// Unblock a client blocked in a blocking command from a different connection
+    "client|unblock" "client-id:int [timeout_error(TIMEOUT | ERROR)]" => unblock {
+        arity: -3, flags: "admin noscript loading stale",
+        since: "5.0.0", complexity: "O(N), N being the number of connections",
+    }
+
+    /// Wait for the synchronous replication of all the write commands sent in the context of the current connection
+    "wait" "numreplicas:int timeout:int" => wait {
+        arity: 3, flags: "noscript", group: "generic", tips: "request_policy:all_shards response_policy:agg_min",
+        alone: true,
+        since: "3.0.0", complexity: "O(1)",
+    }
+
+    /// Wait until the writes of the current connection are on the disks of the master and of replicas
+    "waitaof" "numlocal:int numreplicas:int timeout:int" => wait_for_disks {
+        arity: 4, flags: "noscript", group: "generic", tips: "request_policy:all_shards response_policy:agg_min",
+        alone: true,
+        since: "7.2.0", complexity: "O(1)",
+    }
+}
+
+const UNBLOCKED: &[u8] = b"UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+/// The command that blocks a connection. No later one runs meanwhile.
+#[derive(Debug)]
+pub(crate) struct Blocking {
+    /// Its place in the ring. Each of its requests has this number.
+    entry_id: u32,
+    on: BlockedOn,
+    /// Set if its keys lie in several slots.
+    multi_slot: Option<MultiSlotWait>,
+    /// As the client has sent it.
+    args: Args,
+    /// It was woken, and waits until the users are confirmed.
+    held: Option<BlockedStep>,
+    /// CLIENT UNBLOCK has asked for an error.
+    is_refused: bool,
+}
+
+#[derive(Debug)]
+enum BlockedOn {
+    Keys(Blocked),
+    Replicas(Replicas),
+}
+
+/// A WAIT or a WAITAOF. It asks one shard after the other.
+#[derive(Debug)]
+struct Replicas {
+    wanted: u32,
+    until_us: u64,
+    shards: Vec<ShardId>,
+    /// The least number that the shards before have answered.
+    least: i64,
+    /// Makes the answer of that number.
+    answer: fn(i64) -> Answer,
+}
+
+impl ClientSession {
+    /// Whether a command blocks the connection.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        self.blocking.is_some()
+    }
+
+    /// Nobody will read what a blocked command takes: the client has closed the connection, or the node stops. Such a command
+    /// then ends the session. The driver calls [`ClientSession::process`] afterwards.
+    pub fn hang_up(&mut self) {
+        self.input.reach(Stage::HungUp);
+    }
+
+    /// Begins a command that blocks for `timeout_ms`. It has no `slot` if its keys lie in several.
+    pub(crate) fn block(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        args: &Args,
+        mut run: Run,
+        slot: Option<u16>,
+        timeout_ms: u64,
+    ) -> Handled {
+        let mut slots = run.keys.iter().map(|key| slot_of(key));
+        if slot.is_none() && BTreeSet::from_iter(slots.clone()).len() > multi_slot::SLOTS_MAX {
+            return Err(Failure::Fixed(
+                "ERR a command can block on keys of at most 1024 slots",
+            ));
+        }
+        let first_slot = slot.or_else(|| slots.next()).unwrap_or_default();
+        run.seed = match self.executing.once {
+            Some(once) => mix(mix(once.client as u64, (once.client >> 64) as u64), once.seq),
+            None => mix(
+                mix(ctx.node.secret as u64, self.identity.number()),
+                self.replies.next().into(),
+            ),
+        };
+        let wait = Wait {
+            database: self.routing.database(),
+            run,
+            since_ms: ctx.wall_ms,
+            session: self.executing.once,
+        };
+        let (mut blocked, mut step) = Blocked::begin(wait, first_slot, timeout_ms, self.executing.now_us);
+        // Waits at several slots have no place in the pipeline, and could be over before an earlier push is sent.
+        let follows_others = !self.replies.is_empty() || self.pipeline.has_failure();
+        if slot.is_none() && follows_others && blocked.is_waiting() {
+            step = blocked.take(ClientOutcome::Done(Answer::Ok), self.executing.now_us);
+        }
+        self.begin_blocking(args, BlockedOn::Keys(blocked));
+        if let Some(blocking) = &mut self.blocking {
+            blocking.multi_slot = slot.is_none().then(MultiSlotWait::default);
+        }
+        self.take_step(step, ctx);
+        Ok(())
+    }
+
+    fn begin_blocking(&mut self, args: &Args, on: BlockedOn) {
+        let entry_id = self.replies.push(Entry::Blocked(self.protocol));
+        self.blocking = Some(Box::new(Blocking {
+            entry_id,
+            on,
+            args: args.clone(),
+            multi_slot: None,
+            held: None,
+            is_refused: false,
+        }));
+        self.order.run_alone();
+        // The time for which a client chooses to wait is no latency.
+        self.statistics.leave_untimed();
+    }
+
+    /// Takes the outcome of a request without a place, which may be one of the waits at several slots.
+    pub(crate) fn complete_wait(
+        &mut self,
+        entry_id: u32,
+        outcome: ClientOutcome,
+        ctx: &mut ClientContext<'_>,
+    ) {
+        if let Some(others) = self
+            .multi_slot()
+            .and_then(|multi_slot| multi_slot.take(entry_id, &outcome))
+        {
+            self.leave_slots(others, ctx);
+            self.complete_blocked(outcome, ctx);
+        }
+    }
+
+    pub(crate) fn blocks_on_slots(&self) -> bool {
+        self.blocking
+            .as_ref()
+            .is_some_and(|blocking| blocking.multi_slot.is_some())
+    }
+
+    fn multi_slot(&mut self) -> Option<&mut MultiSlotWait> {
+        self.blocking.as_mut()?.multi_slot.as_mut()
+    }
+
+    /// Takes the outcome of a request of the command that blocks.
+    pub(crate) fn complete_blocked(&mut self, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
+        let Some(blocking) = &mut self.blocking else {
+            return;
+        };
+        let replicas = match &mut blocking.on {
+            BlockedOn::Keys(blocked) => {
+                let step = blocked.take(outcome, self.executing.now_us);
+                let is_taking = blocked.is_taking() && matches!(step, BlockedStep::Ask { .. });
+                if !is_taking && let Some(slots) = self.multi_slot().map(MultiSlotWait::slots_to_leave) {
+                    self.leave_slots(slots, ctx);
+                }
+                return self.take_step(step, ctx);
+            }
+            BlockedOn::Replicas(replicas) => replicas,
+        };
+        let is_over = self.executing.now_us >= replicas.until_us;
+        match outcome {
+            ClientOutcome::Done(Answer::Int(have)) if is_over || have >= replicas.wanted.into() => {
+                replicas.least = replicas.least.min(have);
+                replicas.shards.pop();
+            }
+            ClientOutcome::Done(_) => {}
+            outcome if is_worth_repeating(&outcome) && !is_over => {}
+            outcome => return self.end_blocking(outcome, (0, false), ctx),
+        }
+        self.ask_replicas(ctx);
+    }
+
+    /// W4: the rights that count are those of the moment at which a client is woken. Nothing has been taken yet.
+    fn take_step(&mut self, step: BlockedStep, ctx: &mut ClientContext<'_>) {
+        let takes = matches!(step, BlockedStep::Ask { .. })
+            && !self.only_waits()
+            && !self.input.has_reached(Stage::HungUp);
+        let Some(blocking) = self.blocking.as_mut().filter(|_| takes) else {
+            return self.follow_step(step, ctx);
+        };
+        let checked = match ctx.node.access.standing {
+            Standing::InDoubt => {
+                (blocking.held, self.login_state.is_held) = (Some(step), true);
+                return;
+            }
+            Standing::CutOff => Err(failure::unavailable(CUT_OFF)),
+            Standing::Current => {
+                let args = blocking.args.clone();
+                table::look_up(&args).and_then(|spec| self.check_permissions(spec, &args, ctx))
+            }
+        };
+        let Err(text) = checked else {
+            return self.follow_step(step, ctx);
+        };
+        self.leave(ctx);
+        let refusal = Answer::Reply(Reply::of(|reply| reply.error(&text)));
+        self.end_blocking(ClientOutcome::Done(refusal), (0, false), ctx);
+    }
+
+    /// Goes on with a command that was woken while the users were in doubt.
+    #[inline]
+    pub(crate) fn resume_woken(&mut self, ctx: &mut ClientContext<'_>) {
+        if let Some(step) = self.blocking.as_mut().and_then(|blocking| blocking.held.take()) {
+            self.take_step(step, ctx);
+            self.drain();
+        }
+    }
+
+    fn follow_step(&mut self, step: BlockedStep, ctx: &mut ClientContext<'_>) {
+        let Some(Blocking {
+            entry_id,
+            on: BlockedOn::Keys(blocked),
+            ..
+        }) = self.blocking.as_deref()
+        else {
+            return;
+        };
+        let (entry_id, slot) = (*entry_id, blocked.slot());
+        match step {
+            BlockedStep::End { outcome, is_write } => self.end_blocking(outcome, (slot, is_write), ctx),
+            // W2
+            BlockedStep::Ask { .. } if self.input.has_reached(Stage::HungUp) => self.abandon_blocked(ctx),
+            BlockedStep::Ask {
+                body,
+                session,
+                timeout_ms,
+            } => {
+                let (request, stream) = (Part::to_slot(slot, body), self.stream());
+                let requests = match self
+                    .blocking
+                    .as_mut()
+                    .and_then(|blocking| blocking.multi_slot.as_mut())
+                {
+                    Some(multi_slot) => {
+                        multi_slot.divide((entry_id, request), stream, || self.replies.detached_id())
+                    }
+                    None => vec![(entry_id, request)],
+                };
+                for (entry_id, request) in requests {
+                    self.send_blocked(entry_id, request, session, ctx);
+                    if let Some(request) = ctx.requests.last_mut() {
+                        request.timeout_ms = timeout_ms.unwrap_or(request.timeout_ms);
+                    }
+                }
+            }
+        }
+    }
+
+    fn send_blocked(
+        &mut self,
+        entry_id: u32,
+        request: Part,
+        session: Option<Session>,
+        ctx: &mut ClientContext<'_>,
+    ) {
+        self.send(entry_id, request, session, ctx);
+        if self.multi_slot().is_some() {
+            ctx.forward_last();
+        }
+        if let Some(request) = ctx.requests.last_mut() {
+            // A follower may lack what the leader has woken it for.
+            request.read_from = ReadFrom::Leader;
+        }
+    }
+
+    fn ask_replicas(&mut self, ctx: &mut ClientContext<'_>) {
+        let Some(Blocking {
+            entry_id,
+            on: BlockedOn::Replicas(replicas),
+            ..
+        }) = self.blocking.as_deref()
+        else {
+            return;
+        };
+        let Some(shard) = replicas.shards.last() else {
+            return self.end_blocking(
+                ClientOutcome::Done((replicas.answer)(replicas.least)),
+                (0, false),
+                ctx,
+            );
+        };
+        let body = ForwardBody::Read(Query::Replicas {
+            wanted: replicas.wanted,
+        });
+        self.send(*entry_id, Part::to_shard(*shard, body), None, ctx);
+        if let Some(request) = ctx.forward_last() {
+            request.timeout_ms = hold_timeout_ms(replicas.until_us, self.executing.now_us);
+        }
+    }
+
+    fn end_blocking(
+        &mut self,
+        outcome: ClientOutcome,
+        (slot, is_write): (u16, bool),
+        ctx: &ClientContext<'_>,
+    ) {
+        let Some(blocking) = self.blocking.take() else {
+            return;
+        };
+        let Some(&mut Entry::Blocked(protocol)) = self.replies.get_mut(blocking.entry_id) else {
+            return;
+        };
+        // The pipeline refuses a wait in place of the write that would follow it.
+        let is_refused_write = outcome == ClientOutcome::NotApplied(Refusal::EarlierFailed);
+        // Q1: the write of a command that was woken has left no trace in the pipeline.
+        if is_write && !is_refused_write && !matches!(outcome, ClientOutcome::Done(_)) {
+            self.pipeline
+                .note_failure(blocking.entry_id, Footprint::ANY_WRITE, &outcome);
+        }
+        let has_taken = matches!(&outcome, ClientOutcome::Done(Answer::Reply(reply)) if !reply.is_nil());
+        let outcome = if blocking.is_refused && !has_taken {
+            ClientOutcome::Done(Answer::Reply(Reply::of(|reply| reply.error(UNBLOCKED))))
+        } else {
+            outcome
+        };
+        self.complete_single(
+            blocking.entry_id,
+            (Shape::Plain, protocol, slot, is_write || is_refused_write),
+            outcome,
+            ctx,
+        );
+    }
+
+    /// Tells the leader that the client waits no longer. The wait then ends as if its time were over.
+    fn leave(&mut self, ctx: &mut ClientContext<'_>) {
+        if let Some(Blocking {
+            on: BlockedOn::Keys(blocked),
+            multi_slot,
+            ..
+        }) = self.blocking.as_deref_mut()
+        {
+            blocked.leave();
+            let slots = multi_slot
+                .as_mut()
+                .map_or_else(|| vec![blocked.slot()], MultiSlotWait::slots_to_leave);
+            self.leave_slots(slots, ctx);
+        }
+    }
+
+    fn leave_slots(&mut self, slots: Vec<u16>, ctx: &mut ClientContext<'_>) {
+        for slot in slots {
+            let Some(BlockedOn::Keys(blocked)) = self.blocking.as_ref().map(|blocking| &blocking.on) else {
+                return;
+            };
+            let request = Part::to_slot(slot, blocked.leaving(slot));
+            let ignored = self.replies.detached_id();
+            self.send_blocked(ignored, request, None, ctx);
+        }
+    }
+
+    /// Whether it is blocked, and no write is under way that may take an element.
+    fn only_waits(&self) -> bool {
+        let is_taking = |on: &BlockedOn| matches!(on, BlockedOn::Keys(blocked) if blocked.is_taking());
+        self.blocking
+            .as_ref()
+            .is_some_and(|blocking| !is_taking(&blocking.on))
+    }
+
+    /// Ends the session if it waits for a client that is gone.
+    pub(crate) fn notice_hang_up(&mut self, ctx: &mut ClientContext<'_>) {
+        if self.only_waits() {
+            self.abandon_blocked(ctx);
+        }
+    }
+
+    fn abandon_blocked(&mut self, ctx: &mut ClientContext<'_>) {
+        self.leave(ctx);
+        if let Some(entry) = self
+            .blocking
+            .take()
+            .and_then(|blocking| self.replies.get_mut(blocking.entry_id))
+        {
+            *entry = Entry::Vacant;
+        }
+        self.end();
+        self.drain();
+    }
+
+    /// Another client has sent CLIENT UNBLOCK. Returns whether this one was blocked.
+    pub(crate) fn unblock(&mut self, with_error: bool, ctx: &mut ClientContext<'_>) -> bool {
+        let only_waits = self.only_waits();
+        let Some(blocking) = self.blocking.as_mut().filter(|_| only_waits) else {
+            return false;
+        };
+        blocking.is_refused = with_error;
+        if let BlockedOn::Replicas(replicas) = &blocking.on {
+            let known = (replicas.answer)(ctx.node.replicas_of_acknowledged() as i64);
+            self.end_blocking(ClientOutcome::Done(known), (0, false), ctx);
+            self.advance(ctx);
+        } else {
+            self.leave(ctx);
+        }
+        true
+    }
+}
+
+/// `WAIT numreplicas timeout`
+fn wait(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    wait_for_replicas(session, args, Answer::Int, ctx)
+}
+
+/// `WAITAOF numlocal numreplicas timeout`. A replica acknowledges only what is on its disk, so it counts as WAIT does.
+fn wait_for_disks(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if !(0..=1).contains(&integer(args.get(1))?) {
+        return Err(Failure::Fixed(
+            "ERR value is out of range, value must between 0 and 1",
+        ));
+    }
+    if parse_i64(args.get(2)).is_none_or(|wanted| wanted < 0) {
+        return Err(Failure::Fixed("ERR value is out of range, must be positive"));
+    }
+    let answer = |replicas| {
+        Answer::Reply(Reply::of(|reply| {
+            reply.array(2);
+            reply.int(1);
+            reply.int(replicas);
+        }))
+    };
+    wait_for_replicas(session, args, answer, ctx)
+}
+
+/// An acknowledged write is on a majority already. Only for more replicas are the leaders asked.
+fn wait_for_replicas(
+    session: &mut ClientSession,
+    args: &Args,
+    answer: fn(i64) -> Answer,
+    ctx: &mut ClientContext<'_>,
+) -> Handled {
+    let wanted = u32::try_from(integer(args.get(args.len() - 2))?.max(0)).unwrap_or(u32::MAX);
+    let until_us = match parse_i64(args.get(args.len() - 1)).map(u64::try_from) {
+        None => return Err(Failure::Fixed("ERR timeout is not an integer or out of range")),
+        Some(Err(_)) => return Err(Failure::Fixed("ERR timeout is negative")),
+        Some(Ok(0)) => u64::MAX,
+        Some(Ok(ms)) => session.executing.now_us.saturating_add(ms.saturating_mul(1000)),
+    };
+    let known = ctx.node.replicas_of_acknowledged();
+    // Also in cluster mode: this node may have led any of them when the client wrote.
+    let routes = ctx.node.routes.iter();
+    let routes =
+        routes.filter(|route| session.routing.database() == 0 || route.span.first_slot() == DATABASES_SLOT);
+    let shards: Vec<ShardId> = match session.dedicated_shard(ctx.node) {
+        Some(own) => vec![own.shard],
+        None => routes.map(|route| route.shard).collect(),
+    };
+    if wanted as usize <= known || shards.is_empty() || !ctx.node.has_queues() {
+        session.reply(|writer| Shape::Plain.write(&answer(known as i64), writer));
+    } else {
+        session.begin_blocking(
+            args,
+            BlockedOn::Replicas(Replicas {
+                wanted,
+                until_us,
+                shards,
+                least: i64::MAX,
+                answer,
+            }),
+        );
+        session.ask_replicas(ctx);
+    }
+    Ok(())
+}
+
+/// `CLIENT UNBLOCK client-id [TIMEOUT | ERROR]`
+fn unblock(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    let with_error = match args
+        .iter()
+        .skip(3)
+        .map(<[u8]>::to_ascii_lowercase)
+        .collect::<Vec<_>>()[..]
+    {
+        [] => false,
+        [ref reason] if reason == b"timeout" || reason == b"error" => reason == b"error",
+        [_] => {
+            return Err(Failure::Fixed(
+                "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR",
+            ));
+        }
+        _ => {
+            return session.reply_error(&failure::malformed_subcommand("client", args.get(1)));
+        }
+    };
+    let client = integer(args.get(2))?.cast_unsigned();
+    session.send_pending_action(|id| PendingAction::Clients {
+        id,
+        query: ClientsQuery::Unblock { client, with_error },
+        is_for_all_nodes: true,
+    });
+    Ok(())
+}

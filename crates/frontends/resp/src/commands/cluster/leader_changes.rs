@@ -1,0 +1,154 @@
+//! Notices when the nodes' answers to a command on all keys may not add up.
+//!
+//! A cluster client asks one leader after the other. If a shard moves from a node that has not been asked to one that has,
+//! both answer truly, and its keys are missing. So each node minds the leaders of all shards, while it answers and a while
+//! before: whichever is asked at the time of a move, or next, knows of it. However long the client pauses, a
+//! node that has lost or gained a shard also tells each connection that is older than that.
+
+use std::collections::BTreeMap;
+
+use quorate_random::mix;
+use quorate_storage::StoreId;
+use quorate_store::{RouteMode, SLOTS, ShardRoute};
+
+use crate::connection::reply_queue::Entry;
+use crate::connection::{ClientContext, ClientSession, NodeView};
+use crate::failure::Failure;
+
+/// The time that a client may take between one node's answer and its question to the next.
+const BETWEEN_NODES_MS: u64 = 2_000;
+/// The same for SCAN, whose client works on the keys in between. It gets no error, so this can be longer.
+pub(crate) const BETWEEN_SCANS_MS: u64 = 10_000;
+
+/// At `CLUSTERDOWN` cluster clients read the map anew.
+pub(crate) const LEADERS_CHANGED: Failure = Failure::Fixed(
+    "CLUSTERDOWN the leaders of shards have changed, so the nodes together may miss keys; read CLUSTER SLOTS and ask all again",
+);
+
+/// What a node has seen of the shards' leaders.
+#[derive(Clone, Debug, Default)]
+pub struct Leaders {
+    /// Of which store leads which slots.
+    pub(crate) digest: u64,
+    /// The wall clock at its last change.
+    pub(crate) changed_ms: u64,
+    by_store: BTreeMap<StoreId, LedShards>,
+    /// When a store that led nothing last began to lead.
+    joined_ms: u64,
+}
+
+/// What one store leads.
+#[derive(Clone, Debug, Default)]
+struct LedShards {
+    /// 0 if nothing.
+    digest: u64,
+    changed_ms: u64,
+}
+
+impl Leaders {
+    /// The driver calls this whenever the routes have changed.
+    pub fn follow(&mut self, routes: &[ShardRoute], wall_ms: u64) {
+        let digest = routes.iter().fold(0, |digest, route| {
+            mix(
+                mix(digest, route.span.slots().end.into()),
+                route.leader.map_or(0, |store| store.0),
+            )
+        });
+        if digest != self.digest {
+            (self.digest, self.changed_ms) = (digest, wall_ms);
+        }
+        let mut by_store: BTreeMap<StoreId, u64> = self.by_store.keys().map(|store| (*store, 0)).collect();
+        for route in routes {
+            if let Some(store) = route.leader {
+                let led = by_store.entry(store).or_default();
+                *led = mix(mix(*led, route.shard.0), route.span.slots().end.into());
+            }
+        }
+        for (store, digest) in by_store {
+            let led = self.by_store.entry(store).or_default();
+            if led.digest == 0 && digest != 0 {
+                self.joined_ms = wall_ms;
+            }
+            if led.digest != digest {
+                *led = LedShards {
+                    digest,
+                    changed_ms: wall_ms,
+                };
+            }
+        }
+    }
+}
+
+impl NodeView {
+    /// Whether the routes leave out no slot.
+    pub(crate) fn has_all_slots(&self) -> bool {
+        self.routes
+            .iter()
+            .map(|route| route.span.slot_count())
+            .sum::<u16>()
+            == SLOTS
+    }
+}
+
+impl ClientContext<'_> {
+    /// Whether every slot has had the same leader for so long, and clients are told of it.
+    pub(crate) fn leaders_are_stable(&self, for_ms: u64) -> bool {
+        let node = self.node;
+        let is_led = |route: &ShardRoute| {
+            route
+                .leader
+                .and_then(|store| node.store_info(store))
+                .is_some_and(|store| store.up)
+        };
+        node.has_all_slots()
+            && node.routes.iter().all(is_led)
+            && (node.stores.len() == 1 || self.wall_ms.abs_diff(node.leaders.changed_ms) >= for_ms)
+    }
+}
+
+impl ClientSession {
+    /// Fails once if there is a leader of which a cluster client may not know, so that it would not ask it.
+    pub(crate) fn check_known_leaders(&mut self, ctx: &ClientContext<'_>) -> Result<(), Failure> {
+        let joined_ms = ctx.node.leaders.joined_ms;
+        if self.routing.mode() == RouteMode::Redirect && !self.routing.knows_leaders_of(joined_ms) {
+            self.routing
+                .learn_leaders(joined_ms.max(ctx.node.leaders.changed_ms));
+            return Err(LEADERS_CHANGED);
+        }
+        Ok(())
+    }
+
+    /// Whether this node leads other slots than a cluster client may think. True once for each change.
+    pub(crate) fn take_leadership_change(&mut self, ctx: &ClientContext<'_>) -> bool {
+        let leaders = &ctx.node.leaders;
+        let changed_ms = leaders
+            .by_store
+            .get(&ctx.node.store)
+            .map_or(0, |led| led.changed_ms);
+        let is_unreported = ctx.node.stores.len() > 1 && !self.routing.knows_leaders_of(changed_ms);
+        // Of a new leader the client learns only by an error.
+        if is_unreported && self.routing.knows_leaders_of(leaders.joined_ms) {
+            self.routing.learn_leaders(changed_ms);
+        }
+        is_unreported
+    }
+
+    /// Sends a command that must meet each key once. In cluster mode it fails unless the leaders stay until it has ended.
+    pub(crate) fn send_with_stable_leaders(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        send: impl FnOnce(&mut Self, &mut ClientContext<'_>),
+    ) -> Result<(), Failure> {
+        let is_shared = self.routing.mode() == RouteMode::Redirect;
+        self.check_known_leaders(ctx)?;
+        if is_shared && (self.take_leadership_change(ctx) || !ctx.leaders_are_stable(BETWEEN_NODES_MS)) {
+            return Err(LEADERS_CHANGED);
+        }
+        let entry_id = self.replies.next();
+        send(self, ctx);
+        if let Some(Entry::Group(group)) = self.replies.get_mut(entry_id) {
+            group.leaders_changed_ms = is_shared.then_some(ctx.node.leaders.changed_ms);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,126 @@
+//! Databases that have a shard of their own. The store finds it for every request that names its database; here are the others.
+
+use bytes::Bytes;
+use quorate_model_redis::commands::{FLUSH_THE_REST, databases_of};
+use quorate_model_redis::{DATABASES, DATABASES_SLOT, apart};
+use quorate_proto::{
+    COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Run, Unsplittable, UnsplittableSet,
+};
+use quorate_store::ShardRoute;
+
+use crate::connection::{ClientSession, NodeView, Part};
+use crate::wire::parse_i64;
+
+/// A shard's own text for this says too much, but replicas of all versions must store the same answer.
+const NO_SWAP: &str = "ERR one of the databases is spread over the cluster, so it cannot be swapped";
+
+impl NodeView {
+    /// The databases that are known to have a shard of their own, with that shard.
+    pub(crate) fn dedicated_databases(&self) -> impl Iterator<Item = (u8, &ShardRoute)> {
+        let unsplittables = self
+            .regions
+            .iter()
+            .take_while(|route| route.span.key_space().is_none());
+        unsplittables.filter_map(|route| Some((route.span.database()?, route)))
+    }
+}
+
+impl ClientSession {
+    /// That of the selected database.
+    pub(crate) fn dedicated_shard<'a>(&self, node: &'a NodeView) -> Option<&'a ShardRoute> {
+        node.dedicated_databases()
+            .find_map(|(database, route)| (database == self.routing.database()).then_some(route))
+    }
+
+    /// Whether the selected database lies in the shard that has the texts of scripts and the libraries.
+    pub(crate) fn is_in_script_shard(&self, node: &NodeView) -> bool {
+        self.routing.database() > 0 && self.dedicated_shard(node).is_none()
+    }
+
+    /// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks that too, unless an
+    /// older release has recovered it from before a database left.
+    #[cold]
+    pub(crate) fn refusal_between_databases(&self, words: &[Bytes], node: &NodeView) -> Option<&'static str> {
+        // A repeat must get the first answer, which only the shard has.
+        if self.executing.once.is_some() {
+            return None;
+        }
+        let real = |word: &Bytes| {
+            let shown = u8::try_from(parse_i64(word)?).ok()?;
+            (shown < DATABASES).then(|| self.routing.numbering().real(shown))
+        };
+        let (pair, swaps) = match &*databases_of(&mut words.to_vec()) {
+            [to] => ([self.routing.database(), real(to)?], false),
+            [one, other] => ([real(one)?, real(other)?], true),
+            _ => return None,
+        };
+        if pair[0] == pair[1] {
+            None
+        } else if node
+            .dedicated_databases()
+            .any(|(database, _)| pair.contains(&database))
+        {
+            Some(apart::REFUSAL)
+        } else {
+            (swaps && pair.contains(&0)).then_some(NO_SWAP)
+        }
+    }
+
+    /// Lets a STATUS, or the end of a wait, follow the selected database.
+    #[cold]
+    pub(crate) fn name_database(&self, body: &mut ForwardBody, node: &NodeView) {
+        let database = Unsplittable::Database(self.routing.database());
+        match body {
+            _ if self.routing.database() == 0 || !node.knows(Feature::CrossShard) => {}
+            ForwardBody::Write(op @ Op::Settle { .. }) => *op = Op::SettleAt(database.address()),
+            ForwardBody::Read(Query::Leave { slot, .. }) if self.dedicated_shard(node).is_some() => {
+                *slot = database.slot()
+            }
+            _ => {}
+        }
+    }
+
+    /// The requests with which FLUSHALL empties the databases from 1 on, and by the coordinator database 0 too. `None` if they
+    /// all lie together.
+    pub(crate) fn flushes_with_dedicated_shards(
+        &self,
+        node: &NodeView,
+        by_coordinator: bool,
+    ) -> Option<Vec<Part>> {
+        let dedicated = node
+            .dedicated_databases()
+            .map(|(database, _)| Unsplittable::Database(database))
+            .fold(UnsplittableSet::NONE, UnsplittableSet::with);
+        if dedicated == UnsplittableSet::NONE {
+            return None;
+        }
+        let run = |words: Vec<Bytes>| Run {
+            keys: Vec::new(),
+            commands: vec![words],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        };
+        let rest = run(vec![FLUSH_THE_REST.into(), dedicated.0.to_string().into()]);
+        let rest = if by_coordinator {
+            Part::to_slot(
+                COORDINATOR_SLOT,
+                CrossShard::of(self.stream(), 0, rest).into_body(true),
+            )
+        } else {
+            Part::to_slot(DATABASES_SLOT, rest.into_body(1, true))
+        };
+        let flush = |database| {
+            Part::to_slot(
+                DATABASES_SLOT,
+                run(vec!["flushdb".into()]).into_body(database, true),
+            )
+        };
+        Some(
+            [rest]
+                .into_iter()
+                .chain(dedicated.databases().map(flush))
+                .collect(),
+        )
+    }
+}

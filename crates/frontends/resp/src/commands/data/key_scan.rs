@@ -1,0 +1,371 @@
+//! Walks over the keys of many shards, a page at a time.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_model_redis::DATABASES_SLOT;
+use quorate_model_redis::commands::listing::{cursor, position};
+use quorate_proto::{
+    Answer, COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Query, ScanIn, ScanPosition, Work,
+};
+use quorate_store::{ClientOutcome, Refusal, RouteMode, SLOTS};
+
+use crate::commands::cluster::leader_changes::{BETWEEN_SCANS_MS, LEADERS_CHANGED};
+use crate::connection::reply::long::{Piece, SLICE_BYTES, Unwritten};
+use crate::connection::reply_queue::Entry;
+use crate::connection::scatter_gather::{Gather, Group};
+use crate::connection::{ClientContext, ClientSession, Part};
+use crate::failure::{self, Text};
+use crate::wire::{Protocol, Writer, encoded};
+
+/// The bits of a cursor that hold the position. A stamp has seven more, since JavaScript's numbers end at 53.
+const POSITION_BITS: u32 = 46;
+const ALL_SHARDS: u64 = 127;
+/// How often a listing begins, if its shard changes leaders meanwhile.
+const ATTEMPTS: u64 = 4;
+
+/// What a walk collects.
+#[derive(Debug)]
+pub(crate) enum Goal {
+    /// One page, and the cursor behind it (SCAN).
+    Page(Vec<Bytes>),
+    /// All keys (KEYS): their number, and the pages. Each is encoded when it comes, so that the end takes little time.
+    Keys(usize, Vec<Bytes>),
+    /// Their number (DBSIZE).
+    Count(u64),
+    /// The first one that is found (RANDOMKEY).
+    Any(Option<Bytes>),
+}
+
+/// A walk over the slots `[from, end_slot)`.
+#[derive(Debug)]
+pub(crate) struct KeyScan {
+    pub(crate) goal: Goal,
+    /// Where the next page begins. The walk ends at `end_slot`.
+    pub(crate) from: ScanPosition,
+    pub(crate) end_slot: u16,
+    /// The most keys that one request looks at.
+    pub(crate) limit: u32,
+    pub(crate) pattern: Option<Bytes>,
+    /// Only keys of this type.
+    pub(crate) kind: Option<Bytes>,
+    pub(crate) database: u8,
+    /// The walk has begun anew at the first slot, because there was nothing from its start on.
+    has_wrapped: bool,
+    /// Whether it covers all shards, or those that this node leads.
+    mode: RouteMode,
+    /// In a SCAN of cluster mode: a hash of the leaders with which it began, or [`ALL_SHARDS`].
+    stamp: Option<u64>,
+    /// If it reads one view: the number of that listing, and those for further attempts.
+    listings: Option<Range<u64>>,
+    /// In database 0: whether the coordinator has yet to make all shards take their views.
+    awaits_views: bool,
+    /// The end of the slots that the request under way covers.
+    pub(crate) page_end_slot: u16,
+}
+
+/// The next step of a walk.
+pub(crate) enum Next {
+    /// Send this request.
+    Request(Part),
+    /// The walk is finished.
+    Done,
+    /// The walk cannot be finished.
+    Failed(Text),
+}
+
+impl KeyScan {
+    /// Over a whole database. Those from 1 on have all their keys at one slot.
+    pub(crate) fn new(goal: Goal, session: &ClientSession, limit: u32) -> Self {
+        KeyScan {
+            goal,
+            from: ScanPosition::default(),
+            end_slot: match session.routing.database() {
+                0 => SLOTS,
+                _ => DATABASES_SLOT + 1,
+            },
+            limit,
+            pattern: None,
+            kind: None,
+            database: session.routing.database(),
+            has_wrapped: false,
+            mode: session.routing.mode(),
+            stamp: None,
+            listings: None,
+            awaits_views: false,
+            page_end_slot: 0,
+        }
+    }
+
+    /// Lets it see one moment, if the cluster can do that.
+    pub(crate) fn with_snapshot(mut self, session: &mut ClientSession, ctx: &ClientContext<'_>) -> Self {
+        self.awaits_views = self.database == 0 && self.mode == RouteMode::Proxy && ctx.node.is_atomic;
+        if self.awaits_views || self.database > 0 && ctx.node.knows(Feature::Corrections) {
+            let first = session.identity.next_random(ctx.node.secret) as u64 / 2 + 1;
+            self.listings = Some(first..first + ATTEMPTS);
+        }
+        self
+    }
+
+    /// The leader does not have the view.
+    fn restart(&mut self, ctx: &ClientContext<'_>) -> Next {
+        let Some(numbers) = self
+            .listings
+            .as_mut()
+            .filter(|numbers| numbers.start + 1 < numbers.end)
+        else {
+            return Next::Failed(failure::unavailable(
+                "shards keep changing their leaders or borders",
+            ));
+        };
+        numbers.start += 1;
+        self.awaits_views = self.database == 0;
+        self.from = ScanPosition::default();
+        match &mut self.goal {
+            Goal::Keys(total, pages) => (*total, *pages) = (0, Vec::new()),
+            Goal::Count(total) => *total = 0,
+            Goal::Page(_) | Goal::Any(_) => {}
+        }
+        self.next(ctx)
+    }
+
+    /// Goes on with a SCAN of cluster mode.
+    pub(crate) fn resume(&mut self, cursor: u64, ctx: &ClientContext<'_>) {
+        self.from = position(cursor % (1 << POSITION_BITS));
+        self.stamp = Some(if cursor == 0 {
+            stamp(ctx)
+        } else {
+            cursor >> POSITION_BITS
+        });
+        if self.stamp == Some(ALL_SHARDS) {
+            self.mode = RouteMode::Proxy;
+        }
+        self.widen(ctx);
+    }
+
+    /// SCAN may repeat keys, but must not miss any. So one that sees leaders change begins anew, over all shards.
+    fn widen(&mut self, ctx: &ClientContext<'_>) -> bool {
+        let is_stale = |known| known != stamp(ctx) || !ctx.leaders_are_stable(BETWEEN_SCANS_MS);
+        let widens = self.mode == RouteMode::Redirect && self.stamp.is_some_and(is_stale);
+        if widens {
+            self.cover_all_shards();
+        }
+        widens
+    }
+
+    /// Lets a SCAN begin anew over all shards, unless it covers them already.
+    pub(crate) fn cover_all_shards(&mut self) {
+        if self.mode == RouteMode::Redirect {
+            (self.mode, self.stamp, self.from) =
+                (RouteMode::Proxy, Some(ALL_SHARDS), ScanPosition::default());
+        }
+    }
+
+    /// The request for the next page.
+    pub(crate) fn next(&mut self, ctx: &ClientContext<'_>) -> Next {
+        if let Some(numbers) = self.listings.as_ref().filter(|_| self.awaits_views) {
+            let work = Work::Moment {
+                view: numbers.start,
+                databases: Vec::new(),
+            };
+            // It runs alone on its connection, so any stream will do.
+            let body = CrossShard {
+                stream: numbers.start,
+                work,
+            }
+            .into_body(false);
+            return Next::Request(Part::to_slot(COORDINATOR_SLOT, body));
+        }
+        let route = ctx
+            .node
+            .covered(self.mode)
+            .find(|route| route.span.slots().end > self.from.slot);
+        let route = route.filter(|route| route.span.first_slot().max(self.from.slot) < self.end_slot);
+        if route.is_none() && matches!(self.goal, Goal::Any(None)) && !self.has_wrapped {
+            self.has_wrapped = true;
+            self.from = ScanPosition::default();
+            return self.next(ctx);
+        }
+        let Some(route) = route else {
+            // In proxy mode every slot has a shard, unless this node does not know the shards yet.
+            return match self.mode {
+                RouteMode::Proxy if self.from.slot < self.end_slot => no_shard(),
+                _ => {
+                    self.from = ScanPosition {
+                        slot: self.end_slot,
+                        hash: 0,
+                    };
+                    Next::Done
+                }
+            };
+        };
+        if route.span.first_slot() > self.from.slot {
+            match self.mode {
+                RouteMode::Proxy => return no_shard(),
+                RouteMode::Redirect => {
+                    self.from = ScanPosition {
+                        slot: route.span.first_slot(),
+                        hash: 0,
+                    }
+                }
+            }
+        }
+        self.page_end_slot = route.span.slots().end.min(self.end_slot);
+        let (from, end_slot, limit) = (self.from, self.page_end_slot, self.limit);
+        let pattern = self.pattern.clone();
+        let count_only = matches!(self.goal, Goal::Count(_));
+        let query = if self.database == 0 && self.kind.is_none() && self.listings.is_none() {
+            Query::Scan {
+                from,
+                end_slot,
+                limit,
+                pattern,
+                count_only,
+            }
+        } else {
+            let page = Box::new(ScanIn {
+                database: self.database,
+                kind: self.kind.clone(),
+                from,
+                end_slot,
+                limit,
+                pattern,
+                count_only,
+            });
+            match &self.listings {
+                Some(numbers) => Query::Listing {
+                    number: numbers.start,
+                    page,
+                },
+                None => Query::ScanIn(page),
+            }
+        };
+        Next::Request(Part::to_slot(self.from.slot, ForwardBody::Read(query)))
+    }
+
+    /// Takes a page, and continues.
+    pub(crate) fn take(&mut self, outcome: ClientOutcome, ctx: &ClientContext<'_>) -> Next {
+        if self.widen(ctx) {
+            return self.next(ctx);
+        }
+        let page_end = ScanPosition {
+            slot: self.page_end_slot,
+            hash: 0,
+        };
+        match outcome {
+            ClientOutcome::Done(Answer::Page { next, keys, count }) => {
+                let next = next.unwrap_or(page_end);
+                if next <= self.from {
+                    return Next::Failed(failure::unavailable("the scan made no progress"));
+                }
+                self.from = next;
+                match &mut self.goal {
+                    Goal::Page(page) => *page = keys,
+                    Goal::Keys(total, pages) => {
+                        *total += keys.len();
+                        // Both protocols write strings alike.
+                        pages.push(encoded(Protocol::Resp2, |writer| {
+                            keys.iter().for_each(|key| writer.bulk(key))
+                        }));
+                    }
+                    Goal::Count(total) => *total += count,
+                    Goal::Any(found) => *found = keys.into_iter().next(),
+                }
+            }
+            ClientOutcome::Done(Answer::Error(error)) => return Next::Failed(error.to_string().into_bytes()),
+            ClientOutcome::Done(_) if self.awaits_views => self.awaits_views = false,
+            ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => return self.restart(ctx),
+            ClientOutcome::Done(_) => {
+                return Next::Failed(failure::unavailable("the shard gave no page"));
+            }
+            ClientOutcome::Redirect { .. } => return Next::Failed(LEADERS_CHANGED.to_string().into_bytes()),
+            ClientOutcome::NotApplied(refusal) => return Next::Failed(failure::unavailable(refusal)),
+            ClientOutcome::Unknown(reason) => {
+                return Next::Failed(failure::unavailable(failure::unknown_reason(reason)));
+            }
+        }
+        if matches!(self.goal, Goal::Any(Some(_))) {
+            return Next::Done;
+        }
+        // Skips a shard without keys, so that a nearly empty key space does not give an empty page for each shard.
+        let passed = self.from == page_end;
+        if let Goal::Page(page) = &self.goal
+            && !(passed && page.is_empty())
+        {
+            // If this was the last shard, the cursor says so at once, which spares the client an empty page.
+            let left = ctx
+                .node
+                .covered(self.mode)
+                .any(|route| route.span.slots().end > self.from.slot);
+            if !left && self.mode == RouteMode::Redirect {
+                self.from = ScanPosition {
+                    slot: self.end_slot,
+                    hash: 0,
+                };
+            }
+            return Next::Done;
+        }
+        self.next(ctx)
+    }
+
+    /// Takes the reply out, if it is to be written in slices.
+    pub(crate) fn take_long(&mut self) -> Option<Unwritten> {
+        match &mut self.goal {
+            Goal::Keys(total, pages) if pages.iter().map(Bytes::len).sum::<usize>() > SLICE_BYTES => {
+                Some(Unwritten::of(
+                    Piece::Array(*total),
+                    std::mem::take(pages).into_iter().map(Piece::Encoded),
+                ))
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn write(&self, writer: &mut Writer<'_>) {
+        let keys = match &self.goal {
+            Goal::Count(total) => return writer.int(i64::try_from(*total).unwrap_or(i64::MAX)),
+            Goal::Any(None) => return writer.null(),
+            Goal::Any(Some(key)) => return writer.bulk(key),
+            Goal::Keys(total, pages) => {
+                writer.array(*total);
+                return writer.encoded(pages);
+            }
+            Goal::Page(keys) => {
+                writer.array(2);
+                writer.bulk_int(if self.from.slot >= self.end_slot {
+                    0
+                } else {
+                    self.stamp.unwrap_or(0) << POSITION_BITS | cursor(self.from)
+                });
+                keys
+            }
+        };
+        writer.array(keys.len());
+        keys.iter().for_each(|key| writer.bulk(key));
+    }
+}
+
+/// Never 0, which the cursors of older versions have.
+fn stamp(ctx: &ClientContext<'_>) -> u64 {
+    1 + ctx.node.leaders.digest % (ALL_SHARDS - 1)
+}
+
+fn no_shard() -> Next {
+    Next::Failed(failure::unavailable(Refusal::NoShard))
+}
+
+impl ClientSession {
+    /// Begins a walk, whose result becomes the reply.
+    pub(crate) fn send_scan(&mut self, ctx: &mut ClientContext<'_>, mut key_scan: KeyScan) {
+        match key_scan.next(ctx) {
+            Next::Failed(text) => self.reply(|writer| writer.error(&text)),
+            Next::Done => self.reply(|writer| key_scan.write(writer)),
+            Next::Request(request) => {
+                let slot = key_scan.from.slot;
+                let group = Group::new(self.protocol, slot, false, Gather::KeyScan(key_scan));
+                let entry_id = self.replies.push(Entry::Group(Box::new(group)));
+                self.send_first(entry_id, request, ctx);
+            }
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! Commands on keys, which the keyspace declares: how they reach their shards.
+
+pub(crate) mod all_keys;
+pub(crate) mod dedicated_shards;
+pub(crate) mod key_scan;
+pub(crate) mod multi_key;
+pub(crate) mod validated_read;
+
+use bytes::Bytes;
+use quorate_model_redis::commands::spec::Route;
+use quorate_model_redis::commands::{Parser, Request, Words};
+use quorate_model_redis::scripts::ScriptCall;
+use quorate_model_redis::{DATABASES_SLOT, commands, cross_shard, slot_of};
+use quorate_proto::{Answer, Feature, Op, Run, Work};
+use quorate_random::mix;
+use quorate_store::Blocked;
+
+use super::table::CommandSpec;
+use super::{Handler, commands};
+use crate::connection::reply::Shape;
+use crate::connection::scatter_gather::Gather;
+use crate::connection::{ClientContext, ClientSession, Part};
+use crate::failure::{self, Failure, Handled};
+use crate::wire::Args;
+
+commands! {
+    for Handler { group: "generic", acl: "keyspace" }
+
+    /// Show helpful text about the different subcommands
+    "object|help" => object_help {
+        arity: 2, flags: "loading stale", since: "6.2.0", complexity: "O(1)",
+    }
+}
+
+const TEXT_NEEDED: Failure = Failure::Fixed(
+    "EXECABORT a transaction that reaches beyond this database takes scripts only by EVAL; nothing was run",
+);
+
+/// A command on its way to the shard that has its keys.
+#[derive(Clone, Debug)]
+pub(crate) struct Prepared {
+    /// Its keys.
+    keys: Vec<Bytes>,
+    args: Vec<Bytes>,
+    writes: bool,
+}
+
+impl Prepared {
+    pub(crate) fn new(spec: &CommandSpec, args: &Args) -> Self {
+        let places = spec.key_places(args);
+        // Without its keys it is refused, and says why. That changes nothing, so it is asked as a read.
+        let writes = places.is_some() && spec.in_shard.is_none_or(|spec| spec.writes);
+        Self {
+            keys: places.into_iter().flatten().map(|at| args.bytes(at)).collect(),
+            args: (0..args.len()).map(|at| args.bytes(at)).collect(),
+            writes,
+        }
+    }
+
+    /// A command that the node has made of the client's.
+    pub(crate) fn own(keys: Vec<Bytes>, args: Vec<Bytes>, writes: bool) -> Self {
+        Self { keys, args, writes }
+    }
+
+    pub(crate) fn words(&self) -> &[Bytes] {
+        &self.args
+    }
+
+    pub(crate) fn args(&self) -> Args {
+        Args::of(&self.args)
+    }
+
+    /// The bytes of its keys, which an entry names a second time.
+    pub(crate) fn key_bytes(&self) -> usize {
+        self.keys.iter().map(Bytes::len).sum()
+    }
+
+    /// The bytes of the script's text that it has.
+    pub(crate) fn script_bytes(&self) -> usize {
+        ScriptCall::of(&self.args)
+            .and_then(|call| call.source)
+            .map_or(0, Bytes::len)
+    }
+
+    /// A request for the mark of a key.
+    fn watch(key: Bytes) -> Self {
+        Self::own(vec![key.clone()], vec![commands::FINGERPRINT.into(), key], false)
+    }
+
+    /// The command by itself. It must pick nothing at random.
+    pub(crate) fn into_run(self) -> Run {
+        Run {
+            keys: self.keys,
+            commands: vec![self.args],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        }
+    }
+}
+
+impl Words for Args {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn word(&self, at: usize) -> &[u8] {
+        self.get(at)
+    }
+
+    fn shared(&self, at: usize) -> Bytes {
+        self.bytes(at)
+    }
+
+    fn quoted(&self, at: usize) -> Vec<u8> {
+        failure::quoting("", self.get(at), "")
+    }
+}
+
+/// Sends a command on keys by its route.
+#[inline]
+pub(crate) fn send(
+    session: &mut ClientSession,
+    spec: &CommandSpec,
+    args: &Args,
+    ctx: &mut ClientContext<'_>,
+) -> Handled {
+    if session.routing.database() > 0 {
+        return send_whole(session, spec, args, ctx);
+    }
+    match spec.route {
+        Route::Whole => send_whole(session, spec, args, ctx),
+        Route::FormerlyShort(_) if is_known(spec, ctx) => send_whole(session, spec, args, ctx),
+        Route::Short(parse) | Route::FormerlyShort(parse) => send_short(session, spec, parse, args, ctx),
+        Route::GetEach => multi_key::mget(session, spec, args, ctx),
+        Route::SetEach => multi_key::mset(session, spec, args, ctx),
+        Route::DeleteEach => multi_key::delete(session, spec, args, ctx),
+        Route::CountEach => multi_key::exists(session, spec, args, ctx),
+        Route::FlushShards => all_keys::flush(session, args, ctx),
+        Route::ToDatabases => {
+            session.routing.select(1);
+            let handled = send_whole(session, spec, args, ctx);
+            session.routing.select(0);
+            handled
+        }
+    }
+}
+
+#[inline]
+fn send_short(
+    session: &mut ClientSession,
+    spec: &CommandSpec,
+    parse: Parser,
+    args: &Args,
+    ctx: &mut ClientContext<'_>,
+) -> Handled {
+    match parse(args, ctx.wall_ms) {
+        Ok(Request::Read(query)) => session.read(ctx, args.get(1), query, spec.form.into()),
+        Ok(Request::Write(op)) => {
+            // The parser knows neither slots nor this node's settings.
+            match &op {
+                Op::SetAllIfAbsent { .. } => match multi_key::one_slot(session, args, 2) {
+                    Ok(_) => {}
+                    Err(_) if session.allows_cross_shard(ctx) => return send_whole(session, spec, args, ctx),
+                    Err(failure) => return Err(failure),
+                },
+                Op::SetRange { offset, value, .. }
+                    if offset.saturating_add(value.len() as u64)
+                        > ctx.node.config.wire.argument_bytes_max() as u64 =>
+                {
+                    return session.reply_error(commands::Failure::TOO_LONG.text());
+                }
+                _ => {}
+            }
+            session.write(ctx, args.get(1), op, spec.form.into())
+        }
+        Ok(Request::Whole(_)) if is_known(spec, ctx) => send_whole(session, spec, args, ctx),
+        Ok(Request::Whole(_)) if ctx.node.stats.awaits_version => Err(Failure::Loading),
+        Ok(Request::Whole(failure)) | Err(failure) => session.reply_error(failure.text()),
+    }
+}
+
+pub(crate) fn send_whole(
+    session: &mut ClientSession,
+    spec: &CommandSpec,
+    args: &Args,
+    ctx: &mut ClientContext<'_>,
+) -> Handled {
+    if let Some(failure) = spec.too_new(args, ctx.node.cluster_version) {
+        ctx.node.refuse_if_loading()?;
+        return session.reply_error(failure.text());
+    }
+    if !is_known(spec, ctx) {
+        return unknown(session, args, ctx);
+    }
+    let command = Prepared::new(spec, args);
+    if spec.databases.is_some()
+        && let Some(text) = session.refusal_between_databases(command.words(), ctx.node)
+    {
+        return session.reply_error(text.as_bytes());
+    }
+    let blocks = spec.blocks && !command.keys.is_empty();
+    let Some(timeout_ms) = blocks.then(|| Blocked::timeout_ms(&command.args)).flatten() else {
+        return session.run(ctx, vec![command], None, Shape::Plain);
+    };
+    let run = session.run_of(ctx, vec![command], None);
+    let slot = match session.slot_of(&run) {
+        Err(_) if session.allows_cross_shard(ctx) => None,
+        slot => Some(slot?),
+    };
+    session.block(ctx, args, run, slot, timeout_ms)
+}
+
+/// Replies to a command that comes with a version to which the cluster has not switched.
+pub(crate) fn unknown(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+    ctx.node.refuse_if_loading()?;
+    session.reply_error(&failure::unknown_command(args.get(0), args.iter().skip(1)))
+}
+
+/// Whether shards run this command in the version to which the cluster has switched.
+pub(crate) fn is_known(spec: &CommandSpec, ctx: &ClientContext<'_>) -> bool {
+    spec.in_shard
+        .is_some_and(|command| ctx.node.knows(command.feature))
+}
+
+/// OBJECT HELP
+fn object_help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply_help(
+        "OBJECT",
+        &[
+            (
+                "ENCODING <key>",
+                "Return the kind of internal representation used in order to store the value.",
+            ),
+            ("FREQ <key>", "Refused: the use of keys is not tracked."),
+            ("IDLETIME <key>", "Refused, likewise."),
+            ("REFCOUNT <key>", "Return the number of references of the value."),
+        ],
+    );
+    Ok(())
+}
+
+impl ClientSession {
+    /// Another number for each command.
+    pub(crate) fn random(&self, ctx: &ClientContext<'_>) -> u64 {
+        mix(
+            mix(ctx.node.secret as u64, ctx.wall_ms),
+            self.identity.number() << 32 ^ u64::from(self.replies.next()),
+        )
+    }
+
+    /// Asks for the mark of each key of a WATCH.
+    pub(crate) fn ask_marks(&mut self, ctx: &mut ClientContext<'_>, args: &Args, shape: Shape) -> Handled {
+        let keys = args.len() - 1;
+        if self.routing.database() > 0
+            || !self.allows_cross_shard(ctx)
+            || multi_key::one_slot(self, args, 1).is_ok()
+        {
+            return self.run(
+                ctx,
+                (1..=keys).map(|at| Prepared::watch(args.bytes(at))).collect(),
+                None,
+                shape,
+            );
+        }
+        let ask = |args: &Args, part: usize| {
+            let key = args.bytes(part + 1);
+            Part::to_slot(slot_of(&key), Prepared::watch(key).into_run().into_body(0, false))
+        };
+        self.send_group(
+            ctx,
+            args,
+            (0, false, Gather::Marks(vec![Answer::Nil; keys], shape)),
+            (keys, ask),
+        );
+        Ok(())
+    }
+
+    /// Sends commands to the shard that has all their keys, or to the coordinator. With `watched` they are a transaction,
+    /// which runs only if these keys have not changed since they got their marks.
+    pub(crate) fn run(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        all: Vec<Prepared>,
+        watched: Option<Vec<(Bytes, u128)>>,
+        shape: Shape,
+    ) -> Handled {
+        // Only a write leaves an answer for a repeat under ONCE.
+        let writes = self.executing.once.is_some()
+            || watched.as_ref().is_some_and(|watched| !watched.is_empty())
+            || all.iter().any(|command| command.writes);
+        let mut run = self.run_of(ctx, all, watched);
+        let (database, watched_in) = (self.routing.database(), self.executing.watched_in);
+        if self.allows_cross_shard(ctx) && (watched_in.is_some() || cross_shard::is_needed(database, &run)) {
+            let lacks_text =
+                |command: &Vec<Bytes>| ScriptCall::of(command).is_some_and(|call| call.source.is_none());
+            if database > 0 && run.commands.iter().any(lacks_text) {
+                return Err(TEXT_NEEDED);
+            }
+            let watched_in = watched_in.unwrap_or(database);
+            return self.send_cross_shard(
+                ctx,
+                Work::Run {
+                    database,
+                    watched_in,
+                    run,
+                },
+                writes,
+            );
+        }
+        // Messages and scripts without keys go through the log of the empty key's shard.
+        let is_anywhere = run.keys.is_empty()
+            && matches!(
+                commands::feature_of(&run),
+                Feature::Queues | Feature::Functions | Feature::CrossShard
+            );
+        if is_anywhere {
+            run.keys.push(Bytes::new());
+        }
+        let slot = self.slot_of(&run)?;
+        self.send_single(ctx, slot, run.into_body(database, writes), shape)?;
+        if is_anywhere {
+            ctx.forward_last();
+        }
+        Ok(())
+    }
+
+    fn run_of(
+        &self,
+        ctx: &ClientContext<'_>,
+        all: Vec<Prepared>,
+        watched: Option<Vec<(Bytes, u128)>>,
+    ) -> Run {
+        let mut run = Run {
+            keys: Vec::new(),
+            commands: Vec::with_capacity(all.len()),
+            is_transaction: watched.is_some(),
+            watched: watched.unwrap_or_default(),
+            seed: self.random(ctx),
+        };
+        for command in all {
+            let mut args = command.args;
+            if ctx.node.knows(Feature::Corrections) && !command.keys.is_empty() {
+                commands::correct(&mut args);
+            }
+            run.keys.extend(command.keys);
+            self.routing.numbering().translate(&mut args);
+            if ctx.node.has_queues() {
+                commands::dump::name_restore(&mut args);
+            }
+            run.commands.push(args);
+        }
+        // By its keys a shard sees whether a split has given the entry's slot away.
+        if run.keys.is_empty() {
+            run.keys.extend(run.watched.first().map(|(key, _)| key.clone()));
+        }
+        run
+    }
+
+    fn slot_of(&self, run: &Run) -> Result<u16, Failure> {
+        if self.routing.database() > 0 {
+            return Ok(DATABASES_SLOT);
+        }
+        let watched = run.watched.iter().map(|(key, _)| key);
+        let mut slots = run.keys.iter().chain(watched).map(|key| slot_of(key));
+        let slot = slots.next().unwrap_or_default();
+        if slots.any(|other| other != slot) {
+            return Err(Failure::cross_slot(self.routing.mode()));
+        }
+        Ok(slot)
+    }
+}

@@ -1,0 +1,166 @@
+//! Finding slow commands, hot keys and the clients behind them.
+//!
+//! The workers of a node share one [`Diagnosis`]. An ordinary command takes none of its locks: only one that is slow, sampled or
+//! monitored does.
+
+mod hot_keys;
+pub(crate) mod latency_monitor;
+pub(crate) mod monitor;
+mod redaction;
+pub(crate) mod slow_log;
+pub(crate) mod totals;
+
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject};
+use quorate_random::scatter;
+
+use super::{Handler, commands, table};
+use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::failure::{Failure, Handled};
+use crate::wire::{Args, parse_i64};
+
+commands! {
+    for Handler { group: "server" }
+
+    /// Show helpful text about the different subcommands
+    "memory|help" => memory_help {
+        arity: 2, flags: "loading stale", since: "4.0.0", complexity: "O(1)",
+    }
+}
+
+/// What a node has noticed of its clients' commands.
+#[derive(Debug, Default)]
+pub struct Diagnosis {
+    slow_log: slow_log::SlowLog,
+    spikes: latency_monitor::LatencyMonitor,
+    feed: monitor::Feed,
+    hot_keys: Mutex<hot_keys::HotKeys>,
+    /// The totals at the last CONFIG RESETSTAT.
+    reset_at: Mutex<totals::Totals>,
+}
+
+impl Diagnosis {
+    /// This node's part of a survey of slow commands.
+    #[must_use]
+    pub fn slow_commands(&self) -> Vec<SlowCommand> {
+        self.slow_log.newest()
+    }
+
+    /// This node's part of a survey of hot keys.
+    #[must_use]
+    pub fn hot_keys(&self, wall_ms: u64) -> Vec<HotKey> {
+        lock(&self.hot_keys).hottest(wall_ms)
+    }
+
+    pub(crate) fn settings(&self) -> [&Setting; 3] {
+        [
+            &self.spikes.threshold_ms,
+            &self.slow_log.threshold_us,
+            &self.slow_log.length_max,
+        ]
+    }
+}
+
+/// A number that CONFIG SET changes until the process ends.
+#[derive(Debug)]
+pub(crate) struct Setting {
+    pub(crate) name: &'static str,
+    range: std::ops::RangeInclusive<i64>,
+    value: AtomicI64,
+}
+
+impl Setting {
+    #[inline]
+    pub(crate) fn get(&self) -> i64 {
+        self.value.load(Relaxed)
+    }
+
+    pub(crate) fn set(&self, value: i64) {
+        self.value.store(value, Relaxed);
+    }
+
+    /// A value for it, or why the text is none.
+    pub(crate) fn parse(&self, text: &[u8]) -> Result<i64, String> {
+        let value = parse_i64(text).ok_or("argument couldn't be parsed into an integer")?;
+        if !self.range.contains(&value) {
+            let (least, most) = (self.range.start(), self.range.end());
+            return Err(format!("argument must be between {least} and {most} inclusive"));
+        }
+        Ok(value)
+    }
+}
+
+/// A session's part in this.
+#[derive(Debug, Default)]
+pub(crate) struct DiagnosisState {
+    /// Picks the samples. A count would miss short connections, and fall into step with a client's loop.
+    rng_state: u64,
+    pub(crate) is_monitor: bool,
+    /// For the command that waits, which is run again with them.
+    pub(crate) totals: Option<Box<totals::Totals>>,
+}
+
+impl DiagnosisState {
+    pub(crate) fn seed(&mut self, client: u64) {
+        self.rng_state = scatter(client);
+    }
+}
+
+impl ClientSession {
+    /// A command has begun, or was queued for EXEC.
+    #[inline]
+    pub(crate) fn observe(&mut self, args: &Args, ctx: &ClientContext<'_>) {
+        // A linear congruential generator with Knuth's multiplier.
+        let rng_state = &mut self.diagnosis.rng_state;
+        *rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        if *rng_state <= u64::MAX / SAMPLED_ONE_IN {
+            self.sample(args, ctx);
+        }
+        if ctx.node.diagnosis.feed.is_on() {
+            self.feed_monitors(args, ctx);
+        }
+    }
+
+    #[cold]
+    fn sample(&self, args: &Args, ctx: &ClientContext<'_>) {
+        let Ok(spec) = table::resolve(args) else { return };
+        if let Some(inner) = redaction::write_of_once(spec, args) {
+            return self.sample(&inner, ctx);
+        }
+        let mut left = hot_keys::KEYS_PER_SAMPLE_MAX;
+        spec.each_key(args, |at, flags| {
+            if left > 0 && flags != "not_key" {
+                left -= 1;
+                lock(&ctx.node.diagnosis.hot_keys).add(self.routing.database(), args.get(at), ctx.wall_ms);
+            }
+        });
+    }
+}
+
+/// QUORATE HOTKEYS, QUORATE SLOWLOG and QUORATE MAYSTOP [RESERVE]
+pub(crate) fn survey(session: &mut ClientSession, args: &Args, subject: Subject) -> Handled {
+    if args.len() != 2 + usize::from(subject == Subject::Stop { reserves: true }) {
+        return Err(Failure::Syntax);
+    }
+    session.send_pending_action(|id| PendingAction::Clients {
+        id,
+        query: ClientsQuery::Survey(subject),
+        is_for_all_nodes: true,
+    });
+    Ok(())
+}
+
+/// MEMORY HELP
+fn memory_help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    let meaning = "Estimate the bytes of <key> in one replica, from <count> elements (default: 5).";
+    session.reply_help("MEMORY", &[("USAGE <key> [SAMPLES <count>]", meaning)]);
+    Ok(())
+}
+
+/// After a panic all workers end anyway.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

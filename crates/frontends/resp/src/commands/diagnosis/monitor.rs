@@ -1,0 +1,152 @@
+//! MONITOR. Sessions write their commands to the node's feed, which the driver empties and brings to the monitors.
+
+use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use quorate_acl::Request;
+use quorate_proto::ClientsQuery;
+use quorate_store::RouteMode;
+
+use super::{Diagnosis, lock, redaction};
+use crate::commands::pubsub::SUBSCRIBER_BYTES_MAX;
+use crate::commands::{Handler, commands, table};
+use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::failure::Handled;
+use crate::wire::Args;
+
+commands! {
+    for Handler { group: "server" }
+
+    /// Listen for all requests received by the server in real time
+    "monitor" => monitor {
+        arity: 1, flags: "admin noscript loading stale", is_audited: true, since: "1.0.0", complexity: "O(1)",
+    }
+}
+
+/// What a line has of a command.
+const WORDS_MAX: usize = 128;
+const WORD_BYTES_MAX: usize = 1024;
+/// When the feed holds so much, commands are only counted until it is emptied.
+const FEED_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Feed {
+    is_on: AtomicBool,
+    lines: Mutex<Lines>,
+}
+
+#[derive(Debug, Default)]
+struct Lines {
+    text: String,
+    dropped: u64,
+}
+
+impl Feed {
+    #[inline]
+    pub(super) fn is_on(&self) -> bool {
+        self.is_on.load(Relaxed)
+    }
+}
+
+impl Diagnosis {
+    /// Sets whether sessions write to the feed.
+    pub fn switch_feed(&self, is_on: bool) {
+        self.feed.is_on.store(is_on, Relaxed);
+    }
+
+    /// Empties the feed, for [`ClientSession::show`].
+    #[must_use]
+    pub fn take_feed(&self, wall_ms: u64) -> Bytes {
+        let Lines { mut text, dropped } = std::mem::take(&mut *lock(&self.feed.lines));
+        if dropped > 0 {
+            // In the form of a command, because libraries parse every line.
+            text += &line(
+                wall_ms,
+                0,
+                "0.0.0.0:0",
+                &[format!("({dropped} commands not shown)").into_bytes()],
+            );
+        }
+        text.into()
+    }
+}
+
+fn line(wall_ms: u64, database: u8, client: &str, words: &[Vec<u8>]) -> String {
+    let mut line = format!(
+        "{}.{:03}000 [{database} {client}]",
+        wall_ms / 1000,
+        wall_ms % 1000
+    );
+    for word in words {
+        line.push(' ');
+        redaction::quote(word, &mut line);
+    }
+    line + "\n"
+}
+
+impl ClientSession {
+    /// As in Redis, administrative commands are left out.
+    #[cold]
+    pub(super) fn feed_monitors(&self, args: &Args, ctx: &ClientContext<'_>) {
+        if table::look_up(args).is_ok_and(|spec| spec.has_flag("admin")) {
+            return;
+        }
+        let mut lines = lock(&ctx.node.diagnosis.feed.lines);
+        if lines.text.len() >= FEED_BYTES_MAX {
+            lines.dropped += 1;
+            return;
+        }
+        let database = ctx.node.numbering.shown(self.routing.database());
+        lines.text += &line(
+            ctx.wall_ms,
+            database,
+            self.peer(),
+            &redaction::words(args, WORDS_MAX, WORD_BYTES_MAX),
+        );
+    }
+
+    /// Whether it has sent MONITOR, and still listens.
+    #[must_use]
+    pub fn is_monitor(&self) -> bool {
+        self.diagnosis.is_monitor && !self.ended()
+    }
+
+    /// Adds a feed to the output of a monitor. Returns false if too much waits there, or if its user may not monitor any
+    /// more: the driver then closes the connection.
+    #[must_use]
+    pub fn show(&mut self, feed: &[u8]) -> bool {
+        let right = Request {
+            command: "monitor",
+            ..Request::default()
+        };
+        let is_allowed = self
+            .login_state
+            .login
+            .as_ref()
+            .is_some_and(|login| login.user().judge(&right).is_ok());
+        if !is_allowed || self.output.len() + self.replies.bytes() > SUBSCRIBER_BYTES_MAX {
+            return false;
+        }
+        self.reply(|writer| {
+            String::from_utf8_lossy(feed)
+                .lines()
+                .for_each(|line| writer.simple(line))
+        });
+        self.output.end_reply();
+        true
+    }
+}
+
+/// MONITOR. It is answered when the nodes have switched their feeds on.
+fn monitor(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    session.diagnosis.is_monitor = true;
+    let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;
+    session.send_pending_action(|id| PendingAction::Clients {
+        id,
+        query: ClientsQuery::Monitor,
+        is_for_all_nodes,
+    });
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! What others may see of a command: no secret, and no more than a limit.
+
+use crate::commands::table::{self, CommandSpec};
+use crate::commands::{once, ordered};
+use crate::wire::Args;
+
+/// Keys in the outline of a command.
+const OUTLINE_KEYS_MAX: usize = 3;
+const KEY_BYTES_MAX: usize = 128;
+
+/// At most `words_max` words, each cut at `bytes_max`, with Redis's notes on what is left out.
+pub(super) fn words(args: &Args, words_max: usize, bytes_max: usize) -> Vec<Vec<u8>> {
+    let spec = table::resolve(args).ok();
+    let public = spec.map_or(1, |spec| public_words(spec, args));
+    let session_id = spec
+        .filter(|spec| spec.name == "once" && args.len() > 3)
+        .map(|_| 1);
+    let word = |at| {
+        if at >= public || Some(at) == session_id {
+            b"(redacted)".to_vec()
+        } else {
+            cut(args.get(at), bytes_max)
+        }
+    };
+    if args.len() <= words_max {
+        return (0..args.len()).map(word).collect();
+    }
+    let rest = format!("... ({} more arguments)", args.len() - words_max + 1);
+    (0..words_max - 1).map(word).chain([rest.into_bytes()]).collect()
+}
+
+/// How many of the first words cannot be a password, a hash of one, or a token, even in a command that is malformed.
+fn public_words(spec: &CommandSpec, args: &Args) -> usize {
+    match spec.name.split('|').next().unwrap_or_default() {
+        "auth" => 1,
+        "once" if write_of_once(spec, args).is_none() => 2,
+        "acl" | "command" | "debug" | "hello" | "quorate" | "sentinel" => 2,
+        "config" => 3,
+        _ => usize::MAX,
+    }
+}
+
+/// The command inside ONCE, if it is a write of keys.
+pub(super) fn write_of_once(spec: &CommandSpec, args: &Args) -> Option<Args> {
+    let (inner, args) = (spec.name == "once").then(|| once::inner(args))??;
+    (!inner.keys.is_empty() || inner.name == "exec" || ordered::is_raw_write(inner)).then_some(args)
+}
+
+/// The name and the first keys, without any value.
+pub(super) fn outline(args: &Args) -> String {
+    let Ok(spec) = table::resolve(args) else {
+        return String::new();
+    };
+    if let Some(inner) = write_of_once(spec, args) {
+        return outline(&inner);
+    }
+    let mut words = Vec::from_iter(spec.name.split('|').map(str::to_uppercase));
+    let keys = spec.key_places(args).unwrap_or_default();
+    words.extend(keys.iter().take(OUTLINE_KEYS_MAX).map(|at| key(args.get(*at))));
+    if args.len() > words.len() {
+        words.push(format!("(+{})", args.len() - words.len()));
+    }
+    words.join(" ")
+}
+
+/// A key as it is typed into redis-cli. Printable ASCII, so it can do nothing to a terminal.
+pub(super) fn key(key: &[u8]) -> String {
+    let key = cut(key, KEY_BYTES_MAX);
+    if !key.is_empty()
+        && key
+            .iter()
+            .all(|byte| byte.is_ascii_graphic() && !b"\"'\\".contains(byte))
+    {
+        return String::from_utf8_lossy(&key).into_owned();
+    }
+    let mut text = String::new();
+    quote(&key, &mut text);
+    text
+}
+
+pub(super) fn cut(word: &[u8], bytes_max: usize) -> Vec<u8> {
+    match word.len().saturating_sub(bytes_max) {
+        0 => word.to_vec(),
+        more => [&word[..bytes_max], format!("... ({more} more bytes)").as_bytes()].concat(),
+    }
+}
+
+/// Appends a word in Redis's quotes.
+pub(super) fn quote(word: &[u8], out: &mut String) {
+    out.push('"');
+    for byte in word {
+        match byte {
+            b'\'' => out.push('\''),
+            7 => out.push_str("\\a"),
+            8 => out.push_str("\\b"),
+            _ => out.extend(byte.escape_ascii().map(char::from)),
+        }
+    }
+    out.push('"');
+}

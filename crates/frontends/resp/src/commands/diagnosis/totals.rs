@@ -1,0 +1,93 @@
+//! The totals of `INFO stats`. The node's metrics have the same counters and must never fall, so CONFIG RESETSTAT only notes
+//! where they stand.
+
+use quorate_store::RequestId;
+
+use super::{Diagnosis, lock};
+use crate::command_stats;
+use crate::commands::table;
+use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::failure::Handled;
+use crate::wire::Args;
+
+macro_rules! totals {
+    ($($name:ident),+) => {
+        /// What workers have counted since the process started.
+        #[derive(Clone, Copy, Debug, Default)]
+        #[allow(missing_docs, reason = "the fields are those of INFO")]
+        pub struct Totals {
+            $(pub $name: u64,)+
+        }
+
+        impl Totals {
+            /// Those of both.
+            #[must_use]
+            pub fn plus(self, other: &Self) -> Self {
+                Self { $($name: self.$name + other.$name,)+ }
+            }
+
+            fn since(&self, earlier: &Self) -> Vec<(&'static str, u64)> {
+                vec![$((stringify!($name), self.$name.saturating_sub(earlier.$name)),)+]
+            }
+        }
+    };
+}
+
+totals!(
+    total_connections_received,
+    total_commands_processed,
+    total_net_input_bytes,
+    total_net_output_bytes,
+    rejected_connections,
+    expired_keys,
+    keyspace_hits,
+    keyspace_misses,
+    total_error_replies,
+    commands_across_shards,
+    held_slots
+);
+
+impl ClientSession {
+    /// Whether the command must wait for the totals. The workers are asked, so that all that was answered is counted.
+    pub(crate) fn awaits_totals(&mut self, args: &Args) -> bool {
+        let waits = self.diagnosis.totals.is_none();
+        if waits {
+            self.send_pending_action(|id| PendingAction::Totals { id });
+            self.order.postpone(args);
+            self.statistics.leave_untimed();
+        }
+        waits
+    }
+
+    /// Goes on with the command of an [`PendingAction::Totals`].
+    pub fn complete_totals(&mut self, id: RequestId, totals: Totals, ctx: &mut ClientContext<'_>) {
+        self.diagnosis.totals = Some(Box::new(totals));
+        self.complete_pending_action(id, |_| ());
+        self.process(ctx);
+    }
+
+    /// The totals that the command has waited for, by name.
+    pub(crate) fn totals(&self, diagnosis: &Diagnosis) -> Vec<(&'static str, u64)> {
+        self.diagnosis
+            .totals
+            .as_ref()
+            .map_or_else(Vec::new, |now| now.since(&lock(&diagnosis.reset_at)))
+    }
+}
+
+/// CONFIG RESETSTAT
+pub(crate) fn reset(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if !session.awaits_totals(args)
+        && let Some(now) = session.diagnosis.totals.take()
+    {
+        // Held slots are counted as they are now.
+        *lock(&ctx.node.diagnosis.reset_at) = Totals {
+            held_slots: 0,
+            ..*now
+        };
+        table::with_subcommands().for_each(|spec| spec.counters().reset());
+        command_stats::errors().by_code.clear();
+        session.reply(|writer| writer.ok());
+    }
+    Ok(())
+}

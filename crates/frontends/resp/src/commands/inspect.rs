@@ -1,0 +1,37 @@
+//! What a node would make of a command, for tools that have to know before they send it.
+
+use bytes::Bytes;
+
+use super::{ordered, table};
+use crate::wire::Args;
+
+/// What the table of commands says of a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Inspected {
+    /// There is no such command.
+    Unknown,
+    /// It has too few or too many arguments.
+    Malformed,
+    /// It reads keys.
+    Read,
+    /// It writes the keys at these positions, or whole databases if there are none.
+    Write(Vec<usize>),
+    /// It concerns the connection, the server or ordered keys.
+    Other,
+}
+
+/// Looks a request up. Its words, the first of which is its name, are shorter than 4 GiB together.
+#[must_use]
+pub fn inspect(words: &[Bytes]) -> Inspected {
+    let args = Args::of(words);
+    match words.first().and_then(|_| table::look_up(&args).ok()) {
+        None => Inspected::Unknown,
+        Some(spec) if !spec.arity_fits(words.len()) => Inspected::Malformed,
+        Some(spec) if spec.has_flag("readonly") => Inspected::Read,
+        Some(spec) if ordered::is_ordered(spec) => Inspected::Other,
+        Some(spec) if spec.has_flag("write") && spec.name != "once" => spec
+            .key_places(&args)
+            .map_or(Inspected::Malformed, Inspected::Write),
+        Some(_) => Inspected::Other,
+    }
+}

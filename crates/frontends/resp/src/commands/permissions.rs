@@ -1,0 +1,171 @@
+//! Which rights a command needs.
+
+use quorate_acl::{Channels, Denial, Request, Rights, User};
+use quorate_api::survey_right;
+use quorate_proto::{Subject, Topic, TopicKind};
+
+use super::table::CommandSpec;
+use super::{once, ordered};
+use crate::failure;
+use crate::wire::Args;
+
+pub(crate) enum Refused {
+    /// With the name of the command, the key or the channel.
+    Denied(Denial, Vec<u8>),
+    /// This option of SORT would read keys that the command does not name.
+    SortOption(&'static str),
+}
+
+pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), Refused> {
+    let first_argument = args.iter().nth(1).unwrap_or_default();
+    let mut request = Request {
+        command: spec.name,
+        first_argument,
+        ..Request::default()
+    };
+    let subcommand;
+    match spec.name {
+        _ if spec.has_flag("no_auth") => return Ok(()),
+        // It ends a write that has not run, and tells the answer of one that has.
+        "once" if is(args, 1, "status") => {
+            request.keys = args.iter().skip(4).map(|key| (key, Rights::BOTH)).collect()
+        }
+        "once" => {
+            // ONCE refuses anything else.
+            return once::inner(args).map_or(Ok(()), |(spec, inner)| check(user, spec, &inner));
+        }
+        "publish" | "spublish" | "subscribe" | "ssubscribe" | "psubscribe" => {
+            let most = if spec.name.ends_with("publish") {
+                1
+            } else {
+                usize::MAX
+            };
+            request.channels = Channels {
+                names: args.iter().skip(1).take(most).collect(),
+                are_patterns: spec.name == "psubscribe",
+            };
+        }
+        // One that makes no request is help, or is refused for its syntax.
+        _ if ordered::is_ordered(spec) => {
+            let checked = ordered::body(args).map_or(Ok(()), |body| quorate_api::ordered::judge(user, &body));
+            return checked.map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object));
+        }
+        // Its key specification names channels.
+        "sunsubscribe" => {}
+        "quorate" if is(args, 1, "help") => return Ok(()),
+        // Quorate's client begins with one of these. The other mode selects a database.
+        "quorate" if is(args, 1, "mode") && !is(args, 2, "single") => return Ok(()),
+        "quorate" if is(args, 1, "mode") => (request.command, request.first_argument) = ("select", b"1"),
+        "quorate" if is(args, 1, "reads") => request.command = "readonly",
+        "quorate" if is(args, 1, "atomic") && args.len() == 2 => request.command = "quorate|config",
+        "quorate" if is(args, 1, "atomic") => request.command = "quorate|place",
+        // It reads hashes and makes users, so `+quorate` must not be enough.
+        "quorate" if is(args, 1, "users") => {
+            (request.command, request.first_argument) = ("acl|setuser", b"setuser")
+        }
+        "quorate" if is(args, 1, "hotkeys") || is(args, 1, "slowlog") => {
+            let subject = if is(args, 1, "hotkeys") {
+                Subject::HotKeys
+            } else {
+                Subject::SlowCommands
+            };
+            let (command, argument) = survey_right(subject);
+            (request.command, request.first_argument) = (command, argument.as_bytes());
+        }
+        "quorate" if is(args, 1, "maystop") => {
+            let reserves = args.len() > 2;
+            let (command, argument) = survey_right(Subject::Stop { reserves });
+            (request.command, request.first_argument) = (command, argument.as_bytes());
+        }
+        "quorate" => {
+            subcommand = format!(
+                "quorate|{}",
+                failure::quoted(first_argument, 32)
+                    .to_ascii_lowercase()
+                    .escape_ascii()
+            );
+            request.command = &subcommand;
+        }
+        _ => {
+            let found = spec.each_key(args, |at, flags| {
+                request.keys.push((args.get(at), rights(spec, flags, args)))
+            });
+            // Without the keys that it announces, a command is refused for that.
+            if found.is_none() {
+                request.keys.clear();
+            }
+        }
+    }
+    check_request(user, &request)?;
+    // These read or write every key, and name none.
+    let has_all_keys = match request.command {
+        "quorate|backup" => user.may_read_any_key(&request),
+        "quorate|restore" => user.may_write_any_key(&request),
+        _ => true,
+    };
+    if !has_all_keys {
+        return Err(Refused::Denied(Denial::Key(0), b"*".to_vec()));
+    }
+    match spec
+        .name
+        .starts_with("sort")
+        .then(|| sort_pattern(args))
+        .flatten()
+    {
+        Some(option) if !user.may_read_any_key(&request) => Err(Refused::SortOption(option)),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a user may go on listening to a topic.
+pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
+    let command = match topic.kind {
+        TopicKind::Channel => "subscribe",
+        TopicKind::Pattern => "psubscribe",
+        TopicKind::Sharded => "ssubscribe",
+    };
+    let channels = Channels {
+        names: vec![&topic.name],
+        are_patterns: topic.kind == TopicKind::Pattern,
+    };
+    user.judge(&Request {
+        command,
+        first_argument: &topic.name,
+        keys: Vec::new(),
+        channels,
+    })
+    .is_ok()
+}
+
+fn check_request(user: &User, request: &Request<'_>) -> Result<(), Refused> {
+    quorate_api::judge(user, request).map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object))
+}
+
+fn is(args: &Args, at: usize, word: &str) -> bool {
+    at < args.len() && args.get(at).eq_ignore_ascii_case(word.as_bytes())
+}
+
+fn rights(spec: &CommandSpec, flags: &str, args: &Args) -> Rights {
+    let flags = spec.key_flags.map_or(flags, |of| of(args));
+    Rights {
+        read: flags.contains("access"),
+        write: flags
+            .split(' ')
+            .any(|flag| matches!(flag, "insert" | "update" | "delete")),
+    }
+}
+
+/// The first option of a SORT that reads other keys.
+fn sort_pattern(args: &Args) -> Option<&'static str> {
+    let mut at = 2;
+    while at + 1 < args.len() {
+        at += match &args.get(at).to_ascii_lowercase()[..] {
+            b"get" => return Some("GET"),
+            b"by" if args.get(at + 1).contains(&b'*') => return Some("BY"),
+            b"by" | b"store" => 2,
+            b"limit" => 3,
+            _ => 1,
+        };
+    }
+    None
+}

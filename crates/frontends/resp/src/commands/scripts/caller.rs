@@ -1,0 +1,246 @@
+//! The commands that a script calls, on the thread that runs it: whether it may, and those that the keyspace does not have.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_acl::{Denial, Login, Table};
+use quorate_model_redis::scripts::{ScriptCall, Shard};
+use quorate_model_redis::{KEY_BYTES_MAX, commands, slot_of};
+use quorate_proto::{RedisVersion, Reply, Token};
+
+use crate::command_stats::Counter;
+use crate::commands::permissions::{self, Refused};
+use crate::commands::table::{self, CommandSpec};
+use crate::connection::numbering::Numbering;
+use crate::failure::USE_DATABASE_1;
+use crate::wire::Args;
+
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+
+/// The flags in the first byte of an encoded caller. With the second, the client's id stands before the user's name.
+const IS_SINGLE: u8 = 1;
+const TRACKS: u8 = 2;
+const MAY_CROSS: u8 = 4;
+
+/// Who has sent a script, and what it may do.
+#[derive(Debug)]
+pub struct Caller {
+    numbering: Numbering,
+    /// `None` if the user was deleted meanwhile.
+    login: Option<Login>,
+    is_read_only: bool,
+    /// Whether a script that needs more than its slot goes to the coordinator. Otherwise it gets an error.
+    may_cross: bool,
+    /// If the client tracks what the script reads: its id, and the keys that its node knows of.
+    tracker: Option<(u64, RefCell<BTreeSet<Bytes>>)>,
+}
+
+impl Caller {
+    pub(crate) fn encode(numbering: Numbering, may_cross: bool, tracker: Option<u64>, user: &[u8]) -> Bytes {
+        let flags = u8::from(numbering == Numbering::SINGLE) * IS_SINGLE + u8::from(may_cross) * MAY_CROSS;
+        match tracker {
+            Some(client) => [&[flags | TRACKS][..], &client.to_le_bytes(), user]
+                .concat()
+                .into(),
+            None => [&[flags], user].concat().into(),
+        }
+    }
+
+    /// The caller that a node has encoded.
+    pub fn decode(call: &ScriptCall<'_>, users: &Table, is_read_only: bool) -> Self {
+        let (flags, rest) = call.caller.split_first().unwrap_or((&0, &[]));
+        let (client, user) = match rest.split_first_chunk() {
+            Some((client, user)) if flags & TRACKS != 0 => (Some(u64::from_le_bytes(*client)), user),
+            _ => (None, rest),
+        };
+        Self {
+            numbering: if flags & IS_SINGLE != 0 {
+                Numbering::SINGLE
+            } else {
+                Numbering::CLUSTER
+            },
+            login: users.get(user).map(Login::new),
+            is_read_only,
+            may_cross: flags & MAY_CROSS != 0,
+            tracker: client.map(|client| (client, RefCell::new(call.keys.iter().cloned().collect()))),
+        }
+    }
+
+    /// Runs a command. `None`: the script must be cut off.
+    pub fn call(&self, mut words: Vec<Bytes>, shard: &mut Shard<'_, '_>) -> Option<Reply> {
+        if let [first, command @ ..] = &words[..]
+            && first == quorate_lua::MAY_RUN
+            && !command.is_empty()
+        {
+            return Some(self.may_run(&Args::of(command)));
+        }
+        let args = Args::of(&words);
+        self.numbering.translate(&mut words);
+        let checked = self
+            .check_call(&args)
+            .map(|spec| (spec, self.cross_shard_error(shard, spec, &args, &words)));
+        let spec = match checked {
+            Ok((spec, None)) => spec,
+            Ok((_, Some(_))) if self.may_cross => {
+                shard.leave();
+                return None;
+            }
+            Ok((_, Some(text))) | Err(text) => {
+                if let Ok(spec) = table::look_up(&args) {
+                    spec.counters().add(Counter::Rejected, 1);
+                }
+                return Some(error(&text));
+            }
+        };
+        if let Some((client, known)) = &self.tracker
+            && spec.has_flag("readonly")
+        {
+            spec.each_key(&args, |at, _| {
+                if known.borrow_mut().insert(words[at].clone()) {
+                    shard.tell_read(*client, words[at].clone());
+                }
+            });
+        }
+        let reply = self.run(spec.name, &args, words, shard)?;
+        spec.counters()
+            .ran(matches!(reply.tokens().next(), Some(Token::Error(_))));
+        Some(reply)
+    }
+
+    fn run(
+        &self,
+        name: &str,
+        args: &Args,
+        mut words: Vec<Bytes>,
+        shard: &mut Shard<'_, '_>,
+    ) -> Option<Reply> {
+        match name {
+            "info" => Some(info(args, shard.cluster_version())),
+            "xread" | "xreadgroup"
+                if commands::stream_read(&words).is_some_and(|read| read.block_ms.is_some()) =>
+            {
+                let name = String::from_utf8_lossy(args.get(0));
+                Some(error(&format!(
+                    "ERR {name} command is not allowed with BLOCK option from scripts"
+                )))
+            }
+            _ => {
+                commands::dump::name_restore(&mut words);
+                // In any version of the cluster, since only the effects reach the log.
+                commands::correct(&mut words);
+                shard.call(words)
+            }
+        }
+    }
+
+    fn may_run(&self, args: &Args) -> Reply {
+        match table::look_up(args) {
+            Ok(spec) if spec.arity_fits(args.len()) => {
+                Reply::of(|reply| reply.int(self.check_rights(spec, args).is_ok().into()))
+            }
+            Ok(_) => error("ERR Wrong number of args for redis.acl_check_cmd()"),
+            Err(_) => error("ERR Invalid command passed to redis.acl_check_cmd()"),
+        }
+    }
+
+    fn check_rights(&self, spec: &CommandSpec, args: &Args) -> Result<(), Refused> {
+        match &self.login {
+            Some(login) if login.allows_all() => Ok(()),
+            Some(login) => permissions::check(login.user(), spec, args),
+            None => Err(Refused::Denied(Denial::Command, Vec::new())),
+        }
+    }
+
+    /// The command if the script may call it, and otherwise the error.
+    fn check_call(&self, args: &Args) -> Result<&'static CommandSpec, String> {
+        let spec = table::look_up(args).map_err(|_| "ERR Unknown Redis command called from script")?;
+        if !spec.arity_fits(args.len()) {
+            return Err("ERR Wrong number of args calling Redis command from script".into());
+        }
+        let known = spec.in_shard;
+        if spec.has_flag("noscript") || known.is_none() && spec.name != "info" {
+            return Err(NOT_ALLOWED.into());
+        }
+        self.check_rights(spec, args).map_err(|refused| match refused {
+            Refused::Denied(Denial::Command, _) => {
+                "ERR The user executing the script can't run this command or subcommand"
+            }
+            Refused::Denied(Denial::Channel(_), _) => {
+                "ERR The user executing the script can't publish to the channel mentioned in the command"
+            }
+            Refused::Denied(Denial::Key(_), _) | Refused::SortOption(_) => {
+                "ERR The user executing the script can't access at least one of the keys mentioned in the command arguments"
+            }
+        })?;
+        if self.is_read_only && known.is_some_and(|known| known.writes) {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        let mut checked = Ok(spec);
+        spec.each_key(args, |at, _| {
+            if args.get(at).len() > KEY_BYTES_MAX {
+                checked = Err("ERR the key is longer than 65000 bytes".into());
+            }
+        });
+        checked
+    }
+
+    /// The error for a command that needs more than the script's shard or slot.
+    fn cross_shard_error(
+        &self,
+        shard: &Shard<'_, '_>,
+        spec: &CommandSpec,
+        args: &Args,
+        words: &[Bytes],
+    ) -> Option<String> {
+        let mut has_other_slot = false;
+        if let Some(slot) = shard.only_slot {
+            spec.each_key(args, |at, _| has_other_slot |= slot != slot_of(args.get(at)));
+        }
+        if has_other_slot {
+            return Some(format!(
+                "ERR Script attempted to access keys that do not hash to the same slot as its KEYS. Give them a common \
+                 {{tag}} or, unless in cluster mode, {USE_DATABASE_1}"
+            ));
+        }
+        // Those that have no handler say themselves what they cannot reach.
+        if !(self.may_cross || spec.handler.is_some()) || !shard.is_too_narrow_for(words) {
+            return None;
+        }
+        Some(match spec.name {
+            "flushall" | "select" => NOT_ALLOWED.into(),
+            _ => format!(
+                "{NOT_ALLOWED} in a database that is spread over shards. Unless in cluster mode, {USE_DATABASE_1}"
+            ),
+        })
+    }
+}
+
+fn error(text: &str) -> Reply {
+    Reply::of(|reply| reply.error(text.as_bytes()))
+}
+
+/// INFO. A script need not run on its client's node, so it learns only what holds for all of them.
+fn info(args: &Args, cluster_version: u16) -> Reply {
+    let is_asked = |section: &str| {
+        let names = [section, "default", "all", "everything"];
+        args.len() == 1
+            || args.iter().skip(1).any(|word| {
+                names
+                    .iter()
+                    .any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+            })
+    };
+    let sections = [
+        (
+            "Server",
+            format!("redis_version:{}", RedisVersion::of(cluster_version)),
+        ),
+        ("Memory", "maxmemory_policy:noeviction".into()),
+        ("Persistence", "loading:0".into()),
+        ("Replication", "role:master".into()),
+    ];
+    let asked = sections.iter().filter(|(name, _)| is_asked(name));
+    let texts = Vec::from_iter(asked.map(|(name, line)| format!("# {name}\r\n{line}\r\n")));
+    Reply::of(|reply| reply.bulk(texts.join("\r\n").as_bytes()))
+}

@@ -1,0 +1,186 @@
+//! FCALL and FUNCTION. A function runs like a script; libraries lie in the shard that has the databases from 1 on.
+
+use bytes::Bytes;
+use quorate_model_redis::commands::functions::{
+    ADD_LIBRARIES, REMOVE_LIBRARIES, SHOW_LIBRARIES, TO_EACH_NODE, is_on_libraries,
+};
+use quorate_store::RouteMode;
+
+use super::{eval, kill};
+use crate::commands::data::Prepared;
+use crate::commands::table::CommandSpec;
+use crate::commands::{Handler, commands};
+use crate::connection::reply::Shape;
+use crate::connection::{ClientContext, ClientSession};
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+const TO_ALL: &str = "request_policy:all_shards response_policy:all_succeeded";
+
+commands! {
+    for Handler { group: "scripting", acl: "scripting", feature: Functions, since: "7.0.0" }
+
+    /// Invoke a function
+    "fcall" "function numkeys:int [key...] [arg...]" => eval {
+        arity: -3, flags: "noscript stale skip_monitor no_mandatory_keys movablekeys",
+        keys: &[
+            counted(2, "RW access update")
+                .notes("We cannot tell how the keys will be used so we assume the worst, RW and UPDATE"),
+        ],
+        returns_data: Always, writes: true, may_be_put_off: true, complexity: "Depends on the function.",
+        order: Announces,
+    }
+
+    /// Invoke a read-only function
+    "fcall_ro" "function numkeys:int [key...] [arg...]" => eval {
+        arity: -3, flags: "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
+        keys: &[
+            counted(2, "RO access")
+                .notes("We cannot tell how the keys will be used so we assume the worst, RO and ACCESS"),
+        ],
+        returns_data: Always, may_be_put_off: true, complexity: "Depends on the function.",
+    }
+
+    /// A container for commands on libraries of functions
+    "function" {
+        arity: -2, acl: "", complexity: "Depends on subcommand.",
+    }
+
+    /// Delete a library with its functions
+    "function|delete" "library-name" => eval {
+        arity: 3, flags: "write noscript", tips: TO_ALL, writes: true, is_audited: true, order: Plain,
+        complexity: "O(N), N being the number of its functions",
+    }
+
+    /// Return all libraries as a payload for FUNCTION RESTORE
+    "function|dump" => eval {
+        arity: 2, flags: "noscript", returns_data: Always, complexity: "O(N), N being the size of all libraries",
+    }
+
+    /// Delete all libraries
+    "function|flush" "[async(ASYNC | SYNC)]" => eval {
+        arity: -2, flags: "write noscript", tips: TO_ALL, writes: true, is_audited: true, complexity: "O(1)",
+        order: Plain,
+    }
+
+    /// Show helpful text about the different subcommands
+    "function|help" => help {
+        arity: 2, flags: "loading stale", complexity: "O(1)",
+    }
+
+    /// Kill the function currently in execution
+    "function|kill" => kill {
+        arity: 2, flags: "noscript allow_busy", tips: "request_policy:all_shards response_policy:one_succeeded",
+        is_audited: true, complexity: "O(1)",
+    }
+
+    /// List libraries and their functions
+    "function|list" "[LIBRARYNAME library-name-pattern] [WITHCODE]" => eval {
+        arity: -2, flags: "noscript", tips: "nondeterministic_output_order", returns_data: Always,
+        complexity: "O(N), N being the number of functions",
+    }
+
+    /// Create or replace a library
+    "function|load" "[replace:REPLACE] function-code" => eval {
+        arity: -3, flags: "write denyoom noscript", tips: TO_ALL, writes: true, order: Plain,
+        complexity: "O(N), N being the length of the code",
+    }
+
+    /// Restore libraries from a payload of FUNCTION DUMP
+    "function|restore" "serialized-value [policy(FLUSH | APPEND | REPLACE)]" => eval {
+        arity: -3, flags: "write denyoom noscript", tips: TO_ALL, writes: true, order: Plain,
+        complexity: "O(N), N being the length of the payload",
+    }
+
+    /// Count libraries and functions
+    "function|stats" => eval {
+        arity: 2, flags: "noscript allow_busy",
+        tips: "nondeterministic_output request_policy:all_shards response_policy:special",
+        complexity: "O(N), N being the number of functions",
+    }
+}
+
+/// The name under which a subcommand of FUNCTION goes to the libraries' shard, if it does.
+pub(crate) fn inner_name(spec: &CommandSpec) -> Option<&'static str> {
+    match spec.name.strip_prefix("function|")? {
+        "load" | "restore" => Some(ADD_LIBRARIES),
+        "delete" | "flush" => Some(REMOVE_LIBRARIES),
+        "list" | "dump" | "stats" => Some(SHOW_LIBRARIES),
+        _ => None,
+    }
+}
+
+impl ClientSession {
+    /// `words` begin with the subcommand.
+    pub(crate) fn prepare_for_libraries(
+        &self,
+        name: &'static str,
+        words: impl IntoIterator<Item = Bytes>,
+    ) -> Prepared {
+        // Quorate's own client chooses its mode, and sends the command once.
+        let is_repeated = self.routing.mode() == RouteMode::Redirect && !self.routing.has_chosen_mode();
+        let head = [name, if is_repeated { TO_EACH_NODE } else { "" }].map(Bytes::from);
+        Prepared::own(
+            Vec::new(),
+            head.into_iter().chain(words).collect(),
+            name != SHOW_LIBRARIES,
+        )
+    }
+
+    /// [`ClientSession::run`] for commands among which FCALL and FUNCTION may be.
+    pub(crate) fn run_with_libraries(
+        &mut self,
+        ctx: &mut ClientContext<'_>,
+        all: Vec<Prepared>,
+        watched: Option<Vec<(Bytes, u128)>>,
+    ) -> Handled {
+        if self.is_in_script_shard(ctx.node) {
+            return self.run(ctx, all, watched, Shape::Plain);
+        }
+        let on_libraries = all
+            .iter()
+            .filter(|command| is_on_libraries(command.words()))
+            .count();
+        if on_libraries == 0 {
+            return self.run_with_fetched(ctx, all, watched);
+        }
+        if on_libraries < all.len() || watched.as_ref().is_some_and(|watched| !watched.is_empty()) {
+            return Err(Failure::Fixed(
+                "EXECABORT in a database that is spread over shards or has its own, a transaction with FUNCTION can have no \
+                 other command and no watched key; nothing was run",
+            ));
+        }
+        let selected = self.routing.database();
+        self.routing.select(1);
+        let handled = self.run(ctx, all, watched, Shape::Plain);
+        self.routing.select(selected);
+        handled
+    }
+}
+
+/// FUNCTION HELP
+fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply_help(
+        "FUNCTION",
+        &[
+            ("DELETE <library>", "Delete a library."),
+            ("DUMP", "Return all libraries as a payload for RESTORE."),
+            ("FLUSH [ASYNC|SYNC]", "Delete all libraries."),
+            ("KILL", "The same as SCRIPT KILL."),
+            (
+                "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
+                "List libraries and their functions.",
+            ),
+            (
+                "LOAD [REPLACE] <code>",
+                "Keep a library for the whole cluster; return its name.",
+            ),
+            (
+                "RESTORE <payload> [FLUSH|APPEND|REPLACE]",
+                "Load all libraries of a payload, or none.",
+            ),
+            ("STATS", "Count libraries and functions."),
+        ],
+    );
+    Ok(())
+}

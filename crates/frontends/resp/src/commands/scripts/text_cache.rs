@@ -1,0 +1,148 @@
+//! The texts of scripts for database 0. They lie in the shard that has the other databases, and a script's keys mostly in
+//! another one. So the node fetches the text, and sends it along.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use quorate_model_redis::DATABASES_SLOT;
+use quorate_model_redis::commands::FIND_SCRIPT;
+use quorate_model_redis::scripts::ScriptMode;
+use quorate_proto::{Answer, Run, Token};
+use quorate_store::{ClientOutcome, ReadFrom, Refusal};
+
+use crate::commands::scripts;
+use crate::commands::table::CommandSpec;
+use crate::connection::reply_queue::Entry;
+use crate::connection::{ClientContext, ClientSession, Part};
+use crate::failure;
+use crate::wire::Args;
+
+/// For so long a node goes by what it has fetched, and so may miss a SCRIPT FLUSH on another one.
+const KEPT_US: u64 = 1_000_000;
+const KEPT_BYTES_MAX: usize = 16 << 20;
+
+/// The texts that a node has fetched in the last second.
+#[derive(Clone, Debug, Default)]
+pub struct ScriptTexts(Arc<Mutex<Texts>>);
+
+#[derive(Debug, Default)]
+struct Texts {
+    by_digest: HashMap<Bytes, Bytes>,
+    bytes: usize,
+    until_us: u64,
+}
+
+impl ScriptTexts {
+    fn at(&self, now_us: u64) -> MutexGuard<'_, Texts> {
+        let mut texts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if now_us >= texts.until_us || texts.bytes > KEPT_BYTES_MAX {
+            *texts = Texts {
+                until_us: now_us.saturating_add(KEPT_US),
+                ..Texts::default()
+            };
+        }
+        texts
+    }
+
+    pub(crate) fn clear(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Texts::default();
+    }
+}
+
+/// A request for a text, or one that has it kept.
+#[derive(Debug)]
+pub(crate) struct Fetch {
+    digest: Bytes,
+    /// That of an EVAL, until it is sent to be kept.
+    source: Option<Bytes>,
+    /// The command has its text, so it runs whatever becomes of this.
+    is_eval: bool,
+}
+
+impl ClientSession {
+    /// Finds the text for an EVALSHA, or sees to it that that of an EVAL is kept. Returns whether the command must wait for a
+    /// request.
+    pub(crate) fn fetch_script(
+        &mut self,
+        spec: &CommandSpec,
+        args: &Args,
+        ctx: &mut ClientContext<'_>,
+    ) -> bool {
+        let Ok((digest, source)) = scripts::script_of(spec, args) else {
+            return false;
+        };
+        if let Some(source) = ctx.node.scripts.at(self.executing.now_us).by_digest.get(&digest) {
+            self.executing.found_script = Some(Ok(Some(source.clone())));
+            return false;
+        }
+        let command = vec![Bytes::from_static(FIND_SCRIPT.as_bytes()), digest.clone()];
+        let is_eval = source.is_some();
+        let entry_id = self.replies.push(Entry::Fetch(Box::new(Fetch {
+            digest,
+            source,
+            is_eval,
+        })));
+        self.ask_for_script(entry_id, command, false, ctx);
+        true
+    }
+
+    pub(crate) fn ask_for_script(
+        &self,
+        entry_id: u32,
+        command: Vec<Bytes>,
+        writes: bool,
+        ctx: &mut ClientContext<'_>,
+    ) {
+        let run = Run {
+            keys: Vec::new(),
+            commands: vec![command],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        };
+        let request = Part::to_slot(DATABASES_SLOT, run.into_body(1, writes));
+        self.send(entry_id, request, None, ctx);
+        ctx.forward_last();
+        // A replica that lags would supply the old code of a function, to run on the newest data.
+        if let Some(request) = ctx.requests.last_mut() {
+            request.read_from = ReadFrom::Leader;
+        }
+    }
+
+    pub(crate) fn complete_fetch(
+        &mut self,
+        entry_id: u32,
+        outcome: ClientOutcome,
+        ctx: &mut ClientContext<'_>,
+    ) {
+        let Some(Entry::Fetch(fetch)) = self.replies.get_mut(entry_id) else {
+            return;
+        };
+        let found = match outcome {
+            ClientOutcome::Done(Answer::Reply(reply)) => match (reply.tokens().next(), fetch.source.take()) {
+                // The reply to keeping a text is its digest, which is no script.
+                (Some(Token::Bulk(source)), _) if source != fetch.digest => {
+                    let mut texts = ctx.node.scripts.at(self.executing.now_us);
+                    texts.bytes += source.len() + fetch.digest.len();
+                    texts
+                        .by_digest
+                        .insert(fetch.digest.clone(), Bytes::copy_from_slice(&source));
+                    Ok(Some(source))
+                }
+                (_, Some(source)) => {
+                    let command = scripts::store_command(ScriptMode::Keep, &fetch.digest, Some(&source));
+                    return self.ask_for_script(entry_id, command, true, ctx);
+                }
+                _ => Ok(None),
+            },
+            _ if fetch.is_eval => Ok(None),
+            ClientOutcome::NotApplied(refusal) => Err(failure::not_applied(refusal)),
+            _ => Err(failure::not_applied(Refusal::NoShard)),
+        };
+        self.executing.found_script = Some(found);
+        if let Some(entry) = self.replies.get_mut(entry_id) {
+            *entry = Entry::Vacant;
+        }
+    }
+}

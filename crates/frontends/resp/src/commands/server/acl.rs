@@ -1,0 +1,389 @@
+//! ACL, and the other commands that change users.
+
+use quorate_acl::{CATEGORIES, Change, DEFAULT, Denial, PLACEHOLDER, Rules, Selector, commands_in};
+use quorate_proto::Feature;
+
+use crate::commands::permissions::{self, Refused};
+use crate::commands::{Handler, commands, integer, table};
+use crate::connection::auth::Success;
+use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::failure::{self, Failure, Handled};
+use crate::wire::{Args, Writer};
+
+commands! {
+    for Handler { group: "server" }
+
+    /// A container for commands about users
+    "acl" {
+        arity: -2, since: "6.0.0", complexity: "Depends on subcommand.",
+    }
+
+    /// List the categories, or the commands in one
+    "acl|cat" "[categoryname]" => cat {
+        arity: -2, flags: "noscript loading stale", since: "6.0.0", complexity: "O(1)",
+    }
+
+    /// Delete users, and close their connections
+    "acl|deluser" "username..." => deluser {
+        arity: -3, flags: "admin noscript loading stale",
+        since: "6.0.0", complexity: "O(N), N being the size of all users",
+    }
+
+    /// Tell whether a user may run a command
+    "acl|dryrun" "username command [arg...]" => dryrun {
+        arity: -4, flags: "admin noscript loading stale", since: "7.0.0", complexity: "O(1)",
+    }
+
+    /// Make a random password
+    "acl|genpass" "[bits:int]" => genpass {
+        arity: -2, flags: "noscript loading stale", since: "6.0.0", complexity: "O(1)",
+    }
+
+    /// Get a user's rules
+    "acl|getuser" "username" => getuser {
+        arity: 3, flags: "admin noscript loading stale",
+        since: "6.0.0", complexity: "O(N), N being the number of rules",
+    }
+
+    /// Show helpful text about the different subcommands
+    "acl|help" => help {
+        arity: 2, flags: "loading stale", since: "6.0.0", complexity: "O(1)",
+    }
+
+    /// List all users with their rules
+    "acl|list" => list {
+        arity: 2, flags: "admin noscript loading stale",
+        since: "6.0.0", complexity: "O(N), N being the size of all users",
+    }
+
+    /// Refused: the cluster keeps the users
+    "acl|load" => no_file {
+        arity: 2, flags: "admin noscript loading stale", since: "6.0.0", complexity: "O(1)",
+    }
+
+    /// List the logins and commands that this node has refused
+    "acl|log" "[operation(count:int | RESET)]" => log {
+        arity: -2, flags: "admin noscript loading stale", since: "6.0.0", complexity: "O(N), N being the count",
+    }
+
+    /// Refused: the cluster keeps the users
+    "acl|save" => no_file {
+        arity: 2, flags: "admin noscript loading stale", since: "6.0.0", complexity: "O(1)",
+    }
+
+    /// Make or change a user
+    "acl|setuser" "username [rule...]" => setuser {
+        arity: -3, flags: "admin noscript loading stale",
+        since: "6.0.0", complexity: "O(N), N being the size of all users",
+    }
+
+    /// List the names of all users
+    "acl|users" => users {
+        arity: 2, flags: "admin noscript loading stale",
+        since: "6.0.0", complexity: "O(N), N being the number of users",
+    }
+
+    /// Get the name of the connection's user
+    "acl|whoami" => whoami {
+        arity: 2, flags: "noscript loading stale", since: "6.0.0", complexity: "O(1)",
+    }
+}
+
+const TOKEN_S_MAX: i64 = 7 * 86_400;
+
+fn too_many_arguments(session: &mut ClientSession, args: &Args) -> Handled {
+    session.reply_error(&failure::quoting(
+        "ERR unknown subcommand or wrong number of arguments for '",
+        args.get(1),
+        "'. Try ACL HELP.",
+    ))
+}
+
+fn write_texts<T: AsRef<[u8]>>(texts: impl ExactSizeIterator<Item = T>, writer: &mut Writer<'_>) {
+    writer.array(texts.len());
+    texts.for_each(|text| writer.bulk(text.as_ref()));
+}
+
+fn change(
+    session: &mut ClientSession,
+    change: Result<Change, quorate_acl::ChangeError>,
+    success: Success,
+    ctx: &ClientContext<'_>,
+) -> Handled {
+    if !ctx.node.knows(Feature::Users) {
+        ctx.node.refuse_if_loading()?;
+        return Err(Failure::Fixed(
+            "ERR the cluster cannot keep users yet: a new one can in a moment, and an older one when all nodes are upgraded",
+        ));
+    }
+    match change {
+        Ok(Change::Set(rules)) if !ctx.node.knows(rules.feature()) => {
+            let version = rules.feature().since();
+            let text = format!(
+                "ERR a rule names a command that needs version {version} of the cluster; upgrade all nodes"
+            );
+            return session.reply_error(text.as_bytes());
+        }
+        Ok(mut change) => {
+            let salt = change
+                .names()
+                .first()
+                .and_then(|name| ctx.node.access.users.salt(name));
+            if let Some(rules) = change.rules_mut() {
+                rules.salt = salt;
+            }
+            session.send_change(change, success);
+        }
+        Err(error) => return session.reply_error(error.to_string().as_bytes()),
+    }
+    Ok(())
+}
+
+/// `ACL SETUSER username [rule ...]`
+fn setuser(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    change(
+        session,
+        Rules::new(args.get(2), args.iter().skip(3)).map(Change::Set),
+        Success::Ok,
+        ctx,
+    )
+}
+
+/// `ACL DELUSER username [username ...]`
+fn deluser(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let names = args.iter().skip(2).map(<[u8]>::to_vec).collect();
+    change(session, Ok(Change::Delete(names)), Success::Count, ctx)
+}
+
+/// `CONFIG SET requirepass password`
+pub(crate) fn require_password(
+    session: &mut ClientSession,
+    password: &[u8],
+    ctx: &ClientContext<'_>,
+) -> Handled {
+    let rule = if password.is_empty() {
+        b"nopass".to_vec()
+    } else {
+        [b">", password].concat()
+    };
+    change(
+        session,
+        Rules::new(DEFAULT, [b"resetpass", &rule[..]]).map(Change::Set),
+        Success::Ok,
+        ctx,
+    )
+}
+
+/// `QUORATE TOKEN seconds`: makes a user that may only join nodes, and only for so long.
+pub(crate) fn token(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
+    if args.len() != 3 {
+        return Err(Failure::Arity("quorate|token"));
+    }
+    let seconds = integer(args.get(2))?;
+    if !(1..=TOKEN_S_MAX).contains(&seconds) {
+        return Err(Failure::Fixed("ERR a token lasts from 1 to 604800 seconds"));
+    }
+    if !ctx.node.access.needs_token {
+        return Err(Failure::Fixed(
+            "ERR nodes join without a token, because this one has neither --cluster-secret-file nor --tls-ca",
+        ));
+    }
+    let (name, password) = (
+        format!("join-{}", random_digits(12, ctx)?),
+        random_digits(40, ctx)?,
+    );
+    let words = format!("on +quorate|join >{password}");
+    let rules = Rules::new(name.as_bytes(), words.split(' ').map(str::as_bytes));
+    let token = rules.map(|rules| Change::Token(rules, ctx.wall_ms + seconds as u64 * 1000));
+    change(session, token, Success::Text(format!("{name}.{password}")), ctx)
+}
+
+fn random_digits(count: usize, ctx: &ClientContext<'_>) -> Result<String, Failure> {
+    ctx.node
+        .system
+        .random_digits(count)
+        .ok_or(Failure::Fixed("ERR the system gives no random numbers"))
+}
+
+/// `ACL GENPASS [bits]`
+fn genpass(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let bits = match args.len() {
+        2 => 256,
+        3 => integer(args.get(2))?,
+        _ => return too_many_arguments(session, args),
+    };
+    if !(1..=4096).contains(&bits) {
+        return Err(Failure::Fixed(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096",
+        ));
+    }
+    let password = random_digits((bits as usize).div_ceil(4), ctx)?;
+    session.reply(|writer| writer.bulk(password.as_bytes()));
+    Ok(())
+}
+
+/// `ACL GETUSER username`
+fn getuser(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    fn write_fields(selector: &Selector, writer: &mut Writer<'_>) {
+        for (field, rules) in selector.fields() {
+            writer.bulk(field.as_bytes());
+            writer.bulk(&rules);
+        }
+    }
+    session.reply(|writer| {
+        let Some(user) = ctx.node.access.users.get(args.get(2)) else {
+            return writer.null();
+        };
+        writer.map(6);
+        writer.bulk(b"flags");
+        writer.set(user.flags().len());
+        user.flags().iter().for_each(|flag| writer.bulk(flag.as_bytes()));
+        writer.bulk(b"passwords");
+        write_texts(
+            std::iter::repeat_n(PLACEHOLDER, user.passwords().unwrap_or(0)),
+            writer,
+        );
+        write_fields(&user.selectors()[0], writer);
+        writer.bulk(b"selectors");
+        writer.array(user.selectors().len() - 1);
+        for selector in &user.selectors()[1..] {
+            writer.map(3);
+            write_fields(selector, writer);
+        }
+    });
+    Ok(())
+}
+
+fn list(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply(|writer| write_texts(ctx.node.access.users.users().map(|user| user.describe()), writer));
+    Ok(())
+}
+
+fn users(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply(|writer| write_texts(ctx.node.access.users.users().map(|user| user.name()), writer));
+    Ok(())
+}
+
+fn whoami(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    let name = session.user_name().to_vec();
+    session.reply(|writer| writer.bulk(&name));
+    Ok(())
+}
+
+/// `QUORATE WARNINGS`: what lies open on this node.
+pub(crate) fn warnings(session: &mut ClientSession, ctx: &ClientContext<'_>) -> Handled {
+    let settings = &ctx.node.settings;
+    let all = [
+        &settings.faults[..],
+        &settings.warnings,
+        &ctx.node.access.warnings,
+    ]
+    .concat();
+    session.reply(|writer| write_texts(all.iter(), writer));
+    Ok(())
+}
+
+/// `ACL CAT [category]`
+fn cat(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> Handled {
+    let names = match args.len() {
+        2 => Some(CATEGORIES.to_vec()),
+        3 => std::str::from_utf8(args.get(2)).ok().and_then(commands_in),
+        _ => return too_many_arguments(session, args),
+    };
+    session.reply(|writer| match names {
+        Some(names) => write_texts(names.iter(), writer),
+        None => writer.error(&failure::quoting(
+            "ERR Unknown category '",
+            failure::quoted(args.get(2), 128),
+            "'",
+        )),
+    });
+    Ok(())
+}
+
+/// `ACL LOG [count | RESET]`
+fn log(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> Handled {
+    let most = match args.len() {
+        2 => 10,
+        3 if args.get(2).eq_ignore_ascii_case(b"reset") => {
+            session.audit(args);
+            session.pending_actions().push(PendingAction::ResetLog);
+            return session.reply_ok();
+        }
+        3 => usize::try_from(integer(args.get(2))?).unwrap_or(0),
+        _ => return too_many_arguments(session, args),
+    };
+    session.send_pending_action(|id| PendingAction::Log { id, most });
+    Ok(())
+}
+
+/// `ACL DRYRUN username command [arg ...]`
+fn dryrun(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let Some(user) = ctx.node.access.users.get(args.get(2)) else {
+        return session.reply_error(&failure::quoting("ERR User '", args.get(2), "' not found"));
+    };
+    let args = args.tail(3);
+    let checked = match table::look_up(&args) {
+        Ok(spec) if !spec.arity_fits(args.len()) => return Err(Failure::Arity(spec.name)),
+        Ok(spec) => Some(permissions::check(user, spec, &args)),
+        Err(_) => None,
+    };
+    session.reply(|writer| match checked {
+        None => writer.error(&failure::quoting("ERR Command '", args.get(0), "' not found")),
+        Some(Ok(()) | Err(Refused::SortOption(_))) => writer.ok(),
+        Some(Err(Refused::Denied(denial, name))) => {
+            let (verb, what) = match denial {
+                Denial::Command => ("run", "' command"),
+                Denial::Key(_) => ("access", "' key"),
+                Denial::Channel(_) => ("access", "' channel"),
+            };
+            writer.bulk(&failure::quoting(
+                &format!("This user has no permissions to {verb} the '"),
+                &name,
+                what,
+            ));
+        }
+    });
+    Ok(())
+}
+
+/// ACL LOAD and ACL SAVE. Tools know the first sentence.
+fn no_file(_: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    Err(Failure::Fixed(
+        "ERR This Redis instance is not configured to use an ACL file. The cluster stores each change of users by itself.",
+    ))
+}
+
+fn help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    session.reply_help(
+        "ACL",
+        &[
+            ("CAT [<category>]", "List the categories, or the commands in one."),
+            (
+                "DELUSER <username> [<username> ...]",
+                "Delete users, and close their connections.",
+            ),
+            (
+                "DRYRUN <username> <command> [<arg> ...]",
+                "Tell whether a user may run a command.",
+            ),
+            (
+                "GENPASS [<bits>]",
+                "Make a random password, of 256 bits by default.",
+            ),
+            ("GETUSER <username>", "Return a user's rules."),
+            ("LIST", "List all users with their rules."),
+            (
+                "LOG [<count> | RESET]",
+                "List the logins and commands that this node has refused.",
+            ),
+            (
+                "SETUSER <username> [<rule> ...]",
+                "Make or change a user, on all nodes.",
+            ),
+            ("USERS", "List the names of all users."),
+            ("WHOAMI", "Return the name of the connection's user."),
+        ],
+    );
+    Ok(())
+}

@@ -1,0 +1,334 @@
+//! COMMAND: the table of commands in Redis's form.
+
+pub(crate) mod manual;
+mod syntax;
+
+use quorate_acl::CATEGORIES;
+use quorate_model_redis::commands::spec::{Find, KeySpec};
+use quorate_model_redis::glob_match;
+
+use crate::commands::table::{self, CommandSpec, find};
+use crate::commands::{Handler, commands};
+use crate::connection::{ClientContext, ClientSession};
+use crate::failure::{Failure, Handled};
+use crate::wire::{Args, Writer};
+use syntax::write_arguments;
+
+commands! {
+    for Handler { group: "server", acl: "connection" }
+
+    /// Get array of Redis command details
+    "command" => all {
+        arity: -1, flags: "loading stale", tips: "nondeterministic_output_order",
+        since: "2.8.13", complexity: "O(N), N being the number of commands",
+    }
+
+    /// Get total number of Redis commands
+    "command|count" => count {
+        arity: 2, flags: "loading stale", since: "2.8.13", complexity: "O(1)",
+    }
+
+    /// Get array of specific Redis command documentation
+    "command|docs" "[command-name...]" => docs {
+        arity: -2, flags: "loading stale", tips: "nondeterministic_output_order",
+        since: "7.0.0", complexity: "O(N), N being the number of commands asked for",
+    }
+
+    /// Extract keys given a full Redis command
+    "command|getkeys" => getkeys {
+        arity: -4, flags: "loading stale", since: "2.8.13", complexity: "O(N), N being the number of arguments",
+    }
+
+    /// Show helpful text about the different subcommands
+    "command|help" => help {
+        arity: 2, flags: "loading stale", since: "5.0.0", complexity: "O(1)",
+    }
+
+    /// Get array of specific Redis command details, or all when no argument is given.
+    "command|info" "[command-name...]" => info {
+        arity: -2, flags: "loading stale", tips: "nondeterministic_output_order",
+        since: "2.8.13", complexity: "O(N), N being the number of commands asked for",
+    }
+
+    /// Get an array of Redis command names
+    "command|list" "[FILTERBY filterby(MODULE module-name | ACLCAT category | PATTERN pattern)]" => list {
+        arity: -2, flags: "loading stale", tips: "nondeterministic_output_order",
+        since: "7.0.0", complexity: "O(N), N being the number of commands",
+    }
+}
+
+/// COMMAND
+fn all(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply(write_all);
+    Ok(())
+}
+
+fn write_all(writer: &mut Writer<'_>) {
+    writer.array(table::all().count());
+    table::all().for_each(|spec| write_info(spec, writer));
+}
+
+/// COMMAND COUNT
+fn count(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply(|writer| writer.int(table::all().count() as i64));
+    Ok(())
+}
+
+/// `COMMAND INFO [name ...]`
+fn info(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply(|writer| {
+        if args.len() == 2 {
+            return write_all(writer);
+        }
+        writer.array(args.len() - 2);
+        for name in args.iter().skip(2) {
+            match find(name) {
+                Some(spec) => write_info(spec, writer),
+                None => writer.null(),
+            }
+        }
+    });
+    Ok(())
+}
+
+fn write_info(spec: &CommandSpec, writer: &mut Writer<'_>) {
+    let (first, last, step) = spec.key_range();
+    writer.array(10);
+    writer.bulk(spec.name.as_bytes());
+    writer.int(i64::from(spec.arity));
+    write_flags(spec.flags, writer);
+    writer.int(i64::from(first));
+    writer.int(i64::from(last));
+    writer.int(i64::from(step));
+    writer.set(categories(spec).count());
+    categories(spec).for_each(|category| writer.simple(&format!("@{category}")));
+    writer.set(spec.tips.split_whitespace().count());
+    spec.tips
+        .split_whitespace()
+        .for_each(|tip| writer.bulk(tip.as_bytes()));
+    writer.set(spec.keys.len());
+    spec.keys.iter().for_each(|keys| write_keys(keys, writer));
+    // In RESP3, Redis writes no subcommands as a set, and some as an array.
+    if spec.subcommands.is_empty() {
+        writer.set(0);
+    } else {
+        writer.array(spec.subcommands.len());
+    }
+    spec.subcommands
+        .iter()
+        .for_each(|subcommand| write_info(subcommand, writer));
+}
+
+fn categories(spec: &CommandSpec) -> impl Iterator<Item = &'static str> {
+    CATEGORIES.into_iter().filter(|category| spec.is_in(category))
+}
+
+fn write_flags(flags: &str, writer: &mut Writer<'_>) {
+    writer.set(flags.split_whitespace().count());
+    flags.split_whitespace().for_each(|flag| writer.simple(flag));
+}
+
+/// A key specification.
+fn write_keys(keys: &KeySpec, writer: &mut Writer<'_>) {
+    writer.map(if keys.notes.is_empty() { 3 } else { 4 });
+    if !keys.notes.is_empty() {
+        writer.bulk(b"notes");
+        writer.bulk(keys.notes.as_bytes());
+    }
+    writer.bulk(b"flags");
+    write_flags(keys.flags, writer);
+    let range = |last, step, limit| ("range", [("lastkey", last), ("keystep", step), ("limit", limit)]);
+    let (kind, numbers) = match keys.find {
+        // The last key counts from the first one here.
+        Find::Range { last, step } => range(if last > 0 { last - keys.at } else { last }, step, 0),
+        Find::Behind(_) => range(0, 1, 0),
+        Find::Streams => range(-1, 1, 2),
+        Find::Counted => ("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
+        Find::Unknown(_) => {
+            for part in ["begin_search", "find_keys"] {
+                writer.bulk(part.as_bytes());
+                write_search("unknown", 0, writer);
+            }
+            return;
+        }
+    };
+    write_begin(keys, writer);
+    write_find(kind, &numbers, writer);
+}
+
+/// Where the search for keys begins.
+fn write_begin(keys: &KeySpec, writer: &mut Writer<'_>) {
+    writer.bulk(b"begin_search");
+    let find = if keys.find == Find::Streams {
+        Find::Behind("STREAMS")
+    } else {
+        keys.find
+    };
+    if let Find::Behind(word) = find {
+        write_search("keyword", 2, writer);
+        writer.bulk(b"keyword");
+        writer.bulk(word.as_bytes());
+        writer.bulk(b"startfrom");
+    } else {
+        write_search("index", 1, writer);
+        writer.bulk(b"index");
+    }
+    writer.int(i64::from(keys.at));
+}
+
+/// Where the keys are from there.
+fn write_find(kind: &str, numbers: &[(&str, i32)], writer: &mut Writer<'_>) {
+    writer.bulk(b"find_keys");
+    write_search(kind, numbers.len(), writer);
+    for (name, number) in numbers {
+        writer.bulk(name.as_bytes());
+        writer.int(i64::from(*number));
+    }
+}
+
+/// A kind of search, of which so many fields follow.
+fn write_search(kind: &str, fields: usize, writer: &mut Writer<'_>) {
+    writer.map(2);
+    writer.bulk(b"type");
+    writer.bulk(kind.as_bytes());
+    writer.bulk(b"spec");
+    writer.map(fields);
+}
+
+/// `COMMAND DOCS [name ...]`
+fn docs(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    let named: Vec<&CommandSpec> = if args.len() == 2 {
+        table::all().collect()
+    } else {
+        args.iter().skip(2).filter_map(find).collect()
+    };
+    session.reply(|writer| write_docs(&named, writer));
+    Ok(())
+}
+
+fn write_docs(specs: &[&CommandSpec], writer: &mut Writer<'_>) {
+    writer.map(specs.len());
+    for spec in specs {
+        let arguments = syntax::parse(spec.syntax);
+        writer.bulk(spec.name.as_bytes());
+        writer.map(4 + usize::from(!arguments.is_empty()) + usize::from(!spec.subcommands.is_empty()));
+        for (field, text) in [
+            ("summary", spec.summary),
+            ("since", spec.since),
+            ("group", spec.group),
+            ("complexity", spec.complexity),
+        ] {
+            writer.bulk(field.as_bytes());
+            writer.bulk(text.as_bytes());
+        }
+        if !arguments.is_empty() {
+            writer.bulk(b"arguments");
+            write_arguments(&arguments, writer);
+        }
+        if !spec.subcommands.is_empty() {
+            writer.bulk(b"subcommands");
+            write_docs(&spec.subcommands.iter().collect::<Vec<_>>(), writer);
+        }
+    }
+}
+
+/// `COMMAND LIST [FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)]`
+fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    let all = table::with_subcommands();
+    let matching: Vec<&str> = match args.len() {
+        2 => all.map(|spec| spec.name).collect(),
+        5 if args.get(2).eq_ignore_ascii_case(b"filterby") => {
+            let value = args.get(4);
+            let matches: &dyn Fn(&CommandSpec) -> bool = match args.get(3).to_ascii_lowercase().as_slice() {
+                b"module" => &|_| false,
+                b"aclcat" => {
+                    &|spec| categories(spec).any(|category| category.as_bytes().eq_ignore_ascii_case(value))
+                }
+                b"pattern" => &|spec| glob_match(&value.to_ascii_lowercase(), spec.name.as_bytes()),
+                _ => return Err(Failure::Syntax),
+            };
+            all.filter(|spec| matches(spec)).map(|spec| spec.name).collect()
+        }
+        _ => return Err(Failure::Syntax),
+    };
+    session.reply(|writer| {
+        writer.array(matching.len());
+        matching.iter().for_each(|name| writer.bulk(name.as_bytes()));
+    });
+    Ok(())
+}
+
+/// `COMMAND GETKEYS command [arg ...]`
+fn getkeys(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    if args.len() > 6
+        && args.get(2).eq_ignore_ascii_case(b"once")
+        && args.get(3).eq_ignore_ascii_case(b"status")
+    {
+        let keys: Vec<&[u8]> = args.iter().skip(6).collect();
+        reply_keys(session, &keys);
+        return Ok(());
+    }
+    let inner = inner_request(args);
+    let args = inner.as_ref().unwrap_or(args);
+    let arguments = args.len() - 2;
+    let mut spec = find(args.get(2)).ok_or(Failure::Fixed("ERR Invalid command specified"))?;
+    if !spec.subcommands.is_empty() {
+        let name = [args.get(2), b"|", args.get(3)].concat();
+        spec = find(&name).ok_or(Failure::Fixed("ERR Invalid command specified"))?;
+    }
+    if spec.keys.is_empty() {
+        return Err(Failure::Fixed("ERR The command has no key arguments"));
+    }
+    if !spec.arity_fits(arguments) {
+        return Err(Failure::Fixed(
+            "ERR Invalid number of arguments specified for command",
+        ));
+    }
+    let command = args.tail(2);
+    let places = spec
+        .key_places(&command)
+        .ok_or(Failure::Fixed("ERR Invalid arguments specified for command"))?;
+    let keys: Vec<&[u8]> = places.into_iter().map(|at| command.get(at)).collect();
+    reply_keys(session, &keys);
+    Ok(())
+}
+
+fn reply_keys(session: &mut ClientSession, keys: &[&[u8]]) {
+    session.reply(|writer| {
+        writer.array(keys.len());
+        keys.iter().for_each(|key| writer.bulk(key));
+    });
+}
+
+/// The request for the keys of the command that ONCE runs, if the request is about ONCE: both have the same keys.
+fn inner_request(args: &Args) -> Option<Args> {
+    let is = |at: usize, word: &[u8]| at < args.len() && args.get(at).eq_ignore_ascii_case(word);
+    if !is(2, b"once") {
+        return None;
+    }
+    let command = if is(5, b"ack") { 7 } else { 5 };
+    // The two words before the command take the place of COMMAND GETKEYS.
+    (command < args.len()).then(|| args.tail(command - 2))
+}
+
+/// COMMAND HELP
+fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply_help(
+        "COMMAND",
+        &[
+            ("(no subcommand)", "Return details about all commands."),
+            ("COUNT", "Return the total number of commands in this server."),
+            ("LIST", "Return a list of all commands in this server."),
+            (
+                "INFO [<command-name> ...]",
+                "Return details about commands, by default all.",
+            ),
+            (
+                "DOCS [<command-name> ...]",
+                "Return documentation of commands, by default all.",
+            ),
+            ("GETKEYS <full-command>", "Return the keys from a full command."),
+        ],
+    );
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! CONFIG, for clients that read settings when they start. Quorate itself is configured by flags and a file.
+
+use quorate_model_redis::{DATABASES, KeyEvents, glob_match};
+use quorate_proto::Feature;
+
+use super::acl;
+use crate::commands::diagnosis::totals;
+use crate::commands::{Handler, commands};
+use crate::connection::{ClientContext, ClientSession};
+use crate::failure::{self, Failure, Handled, Text};
+use crate::wire::Args;
+
+commands! {
+    for Handler { group: "server" }
+
+    /// A container for server configuration commands
+    "config" {
+        arity: -2, since: "2.0.0", complexity: "Depends on subcommand.",
+    }
+
+    /// Get the values of configuration parameters
+    "config|get" "parameter(parameter)..." => get {
+        arity: -3, flags: "admin noscript loading stale",
+        since: "2.0.0", complexity: "O(N), N being the number of patterns",
+    }
+
+    /// Show helpful text about the different subcommands
+    "config|help" => help {
+        arity: 2, flags: "loading stale", since: "5.0.0", complexity: "O(1)",
+    }
+
+    /// Reset the stats returned by INFO
+    "config|resetstat" => totals::reset {
+        arity: 2, alone: true, flags: "admin noscript loading stale", since: "2.0.0", complexity: "O(1)",
+    }
+
+    /// Rewrite the configuration file with the in memory configuration
+    "config|rewrite" => rewrite {
+        arity: 2, flags: "admin noscript loading stale", since: "2.8.0", complexity: "O(1)",
+    }
+
+    /// Set configuration parameters to the given values
+    "config|set" "parameter_value(parameter value)..." => set {
+        arity: -4, flags: "admin noscript loading stale",
+        tips: "request_policy:all_nodes response_policy:all_succeeded",
+        since: "2.0.0", complexity: "O(1)",
+    }
+}
+
+/// The settings that clients ask for. Redis's durability settings have the values that come closest to the truth: every
+/// write is on the disks of a majority before it is acknowledged.
+fn settings(ctx: &ClientContext<'_>) -> Vec<(&'static str, String)> {
+    let config = &ctx.node.config;
+    let mut all = vec![
+        ("appendfsync", "always".into()),
+        ("appendonly", "yes".into()),
+        ("bind", String::new()),
+        (
+            "client-query-buffer-limit",
+            config.wire.frame_bytes_max.to_string(),
+        ),
+        (
+            "cluster-enabled",
+            match ctx.node.mode_default {
+                quorate_store::RouteMode::Proxy => "no".into(),
+                quorate_store::RouteMode::Redirect => "yes".into(),
+            },
+        ),
+        ("cluster-require-full-coverage", "no".into()),
+        (
+            "databases",
+            if ctx.node.knows(Feature::Databases) {
+                DATABASES.to_string()
+            } else {
+                "1".into()
+            },
+        ),
+        ("dir", String::new()),
+        ("io-threads", "1".into()),
+        ("lazyfree-lazy-user-flush", "no".into()),
+        ("list-max-listpack-size", "-2".into()),
+        ("maxclients", config.connections_max.to_string()),
+        ("maxmemory", "0".into()),
+        ("maxmemory-policy", "noeviction".into()),
+        ("maxmemory-samples", "5".into()),
+        (
+            "min-replicas-to-write",
+            ctx.node.replicas_of_acknowledged().to_string(),
+        ),
+        ("notify-keyspace-events", ctx.node.key_events.to_string()),
+        ("port", ctx.node.tcp_port.to_string()),
+        ("proto-max-bulk-len", config.wire.argument_bytes_max().to_string()),
+        // Every node accepts writes, whatever role cluster clients see.
+        ("replica-read-only", "no".into()),
+        ("requirepass", String::new()),
+        ("save", String::new()),
+        ("slave-read-only", "no".into()),
+        ("tcp-keepalive", "300".into()),
+        ("timeout", "0".into()),
+        ("tls-port", "0".into()),
+    ];
+    all.extend(
+        ctx.node
+            .diagnosis
+            .settings()
+            .map(|setting| (setting.name, setting.get().to_string())),
+    );
+    all
+}
+
+/// `CONFIG GET parameter [parameter ...]`
+fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let settings = settings(ctx);
+    // The names are in lower case, and patterns match in any case.
+    let patterns: Vec<Vec<u8>> = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase).collect();
+    let asked = |name: &str| {
+        patterns
+            .iter()
+            .any(|pattern| glob_match(pattern, name.as_bytes()))
+    };
+    let found: Vec<_> = settings.iter().filter(|(name, _)| asked(name)).collect();
+    session.reply(|writer| {
+        writer.map(found.len());
+        for (name, value) in &found {
+            writer.bulk(name.as_bytes());
+            writer.bulk(value.as_bytes());
+        }
+    });
+    Ok(())
+}
+
+/// `CONFIG SET parameter value [parameter value ...]`: the settings of the diagnosis can be set, and each by itself
+/// `requirepass` and `notify-keyspace-events`.
+fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if !args.len().is_multiple_of(2) {
+        return Err(Failure::Syntax);
+    }
+    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"requirepass") {
+        return acl::require_password(session, args.get(3), ctx);
+    }
+    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"notify-keyspace-events") && ctx.node.has_queues()
+    {
+        let events = KeyEvents::parse(args.get(3)).ok_or(Failure::Fixed(
+            "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. \
+             Use 'Ag$lshzxeKEtmdn'.",
+        ))?;
+        session.set_key_events(events);
+        return Ok(());
+    }
+    let known = |name: &[u8]| {
+        settings(ctx)
+            .iter()
+            .any(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
+    };
+    let mut names = (2..args.len()).step_by(2).map(|at| args.get(at));
+    let done = match names.find(|name| !known(name)) {
+        Some(name) => Err(failure::quoting(
+            "ERR Unknown option or number of arguments for CONFIG SET - '",
+            name,
+            "'",
+        )),
+        None => set_all(args, ctx),
+    };
+    session.reply(|writer| match done {
+        Ok(()) => writer.ok(),
+        Err(text) => writer.error(&text),
+    });
+    Ok(())
+}
+
+/// Changes all of these settings, or none.
+fn set_all(args: &Args, ctx: &ClientContext<'_>) -> Result<(), Text> {
+    let mut changes = Vec::new();
+    for at in (2..args.len()).step_by(2) {
+        let name = args.get(at);
+        let failed = |why: &str| {
+            failure::quoting(
+                "ERR CONFIG SET failed (possibly related to argument '",
+                name,
+                &format!("') - {why}"),
+            )
+        };
+        let mut all = ctx.node.diagnosis.settings().into_iter();
+        let setting = all.find(|setting| name.eq_ignore_ascii_case(setting.name.as_bytes()));
+        let setting = setting.ok_or_else(|| failed("can't set immutable config"))?;
+        changes.push((
+            setting,
+            setting.parse(args.get(at + 1)).map_err(|why| failed(&why))?,
+        ));
+    }
+    changes
+        .into_iter()
+        .for_each(|(setting, value)| setting.set(value));
+    Ok(())
+}
+
+/// CONFIG REWRITE
+fn rewrite(_: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    Err(Failure::Fixed("ERR The server is running without a config file"))
+}
+
+/// CONFIG HELP
+fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply_help(
+        "CONFIG",
+        &[
+            (
+                "GET <pattern>",
+                "Return parameters matching the glob-like <pattern> and their values.",
+            ),
+            (
+                "SET <directive> <value>",
+                "Set requirepass, notify-keyspace-events, slowlog-* or latency-monitor-threshold.",
+            ),
+            (
+                "RESETSTAT",
+                "Reset the counters of INFO on this node, but not its metrics.",
+            ),
+            ("REWRITE", "Refused: there is no configuration to write back."),
+        ],
+    );
+    Ok(())
+}

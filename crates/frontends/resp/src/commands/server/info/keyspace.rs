@@ -1,0 +1,209 @@
+//! The number of keys, for INFO. Each shard is asked for one page, which has all of its keys if it keeps counts or is
+//! small. Otherwise the rest is estimated from that, because keys lie in the order of their hashes.
+
+use std::collections::BTreeMap;
+
+use quorate_model_redis::{DATABASES, DATABASES_SLOT};
+use quorate_proto::{Answer, Feature, ForwardBody, Query, ScanIn, ScanPosition, Tally};
+use quorate_store::{ClientOutcome, RouteMode, ShardRoute};
+
+use crate::connection::numbering::Numbering;
+use crate::connection::scatter_gather::Gather;
+use crate::connection::{ClientContext, ClientSession, Part};
+use crate::wire::Writer;
+
+/// How many keys all shards together look at, and the least and the most for one of them.
+const KEYS: usize = 16_384;
+const KEYS_PER_SHARD: std::ops::RangeInclusive<usize> = 256..=4096;
+/// How many shards are asked. The others are asked only if these hold nothing.
+const SHARDS: usize = 64;
+/// The same once shards keep counts. There is still a bound, because a question wakes a shard that sleeps.
+const COUNTED_SHARDS: usize = 1024;
+/// The timeout of the requests. Monitoring needs INFO even if shards do not answer.
+const TIMEOUT_MS: u32 = 500;
+
+/// The reply to INFO, until the shards have answered.
+#[derive(Debug)]
+pub(crate) struct Keyspace {
+    text: String,
+    /// Where the line about the keys belongs.
+    at: usize,
+    limit: u32,
+    /// What was asked for, by part.
+    asked: Vec<Asked>,
+    /// Ranges that are asked for only if the others hold nothing.
+    left: Vec<(u16, u16)>,
+    /// The slots of all shards, and of those that have answered.
+    slots: u32,
+    answered: u32,
+    found: Found,
+    /// The databases from 1 on.
+    others: BTreeMap<u8, Found>,
+    numbering: Numbering,
+}
+
+/// What a request asks for.
+#[derive(Clone, Copy, Debug)]
+enum Asked {
+    /// Keys of database 0: the first slot and the slot behind the last one.
+    Slots(u16, u16),
+    /// Keys of another one.
+    Database(u8),
+}
+
+/// Sums over the slots that have answered.
+#[derive(Clone, Copy, PartialEq, Default, Debug)]
+struct Found {
+    keys: f64,
+    expiring: f64,
+    /// Milliseconds until the deadlines.
+    left_ms: f64,
+}
+
+impl Keyspace {
+    /// Asks the shards. The reply is `text`, with the number of keys at `at`.
+    pub(crate) fn ask(session: &mut ClientSession, text: String, at: usize, ctx: &mut ClientContext<'_>) {
+        let slots = |route: &ShardRoute| (route.span.slots().start, route.span.slots().end);
+        let mut asked: Vec<_> = ctx.node.covered(session.routing.mode()).map(slots).collect();
+        if asked.is_empty() {
+            session.reply(|writer| writer.verbatim(&text));
+            return;
+        }
+        let slots = asked.iter().map(|(start, end)| u32::from(end - start)).sum();
+        let most = if ctx.node.knows(Feature::LargeKeys) {
+            COUNTED_SHARDS
+        } else {
+            SHARDS
+        };
+        let left = asked.split_off(asked.len().min(most));
+        let databases = if session.routing.mode() == RouteMode::Proxy && ctx.node.knows(Feature::Databases) {
+            1..DATABASES
+        } else {
+            0..0
+        };
+        let limit = (KEYS / asked.len()).clamp(*KEYS_PER_SHARD.start(), *KEYS_PER_SHARD.end());
+        let keyspace = Keyspace {
+            text,
+            at,
+            limit: limit as u32,
+            asked: asked
+                .into_iter()
+                .map(|(start, end)| Asked::Slots(start, end))
+                .chain(databases.map(Asked::Database))
+                .collect(),
+            left,
+            slots,
+            answered: 0,
+            found: Found::default(),
+            others: BTreeMap::new(),
+            numbering: session.routing.numbering(),
+        };
+        let parts: Vec<Part> = keyspace.asked.iter().map(|asked| keyspace.part(*asked)).collect();
+        let first = ctx.requests.len();
+        session.send_parts(ctx, (0, false, Gather::Info(Box::new(keyspace))), parts);
+        for request in &mut ctx.requests[first..] {
+            request.timeout_ms = request.timeout_ms.min(TIMEOUT_MS);
+        }
+    }
+
+    fn part(&self, asked: Asked) -> Part {
+        let (start, query) = match asked {
+            Asked::Slots(start, end) => {
+                let query = Query::Scan {
+                    from: ScanPosition { slot: start, hash: 0 },
+                    end_slot: end,
+                    limit: self.limit,
+                    pattern: None,
+                    count_only: true,
+                };
+                (start, query)
+            }
+            Asked::Database(database) => {
+                let query = Query::ScanIn(Box::new(ScanIn {
+                    database,
+                    kind: None,
+                    from: ScanPosition::default(),
+                    end_slot: DATABASES_SLOT + 1,
+                    limit: self.limit,
+                    pattern: None,
+                    count_only: true,
+                }));
+                (DATABASES_SLOT, query)
+            }
+        };
+        Part::to_slot(start, ForwardBody::Read(query))
+    }
+
+    /// Takes a shard's answer. Returns the next request, if there is one.
+    pub(crate) fn take(&mut self, part: usize, outcome: ClientOutcome) -> Option<(usize, Part)> {
+        let (start, end) = match self.asked[part] {
+            Asked::Slots(start, end) => (start, end),
+            Asked::Database(_) => (DATABASES_SLOT, DATABASES_SLOT + 1),
+        };
+        if let ClientOutcome::Done(Answer::Page { next, keys, count }) = outcome {
+            let position = |at: ScanPosition| f64::from(at.slot) + f64::from(at.hash) / 2f64.powi(32);
+            let covered = next.map_or(f64::from(end), position) - f64::from(start);
+            let times = f64::from(end - start) / covered.max(f64::MIN_POSITIVE);
+            let tally = keys
+                .first()
+                .and_then(|tally| Tally::decode(tally))
+                .unwrap_or_default();
+            let found = match self.asked[part] {
+                Asked::Slots(..) => {
+                    self.answered += u32::from(end - start);
+                    &mut self.found
+                }
+                Asked::Database(database) => self.others.entry(database).or_default(),
+            };
+            found.keys += count as f64 * times;
+            found.expiring += tally.expiring as f64 * times;
+            found.left_ms += tally.left_ms as f64 * times;
+        }
+        if self.found.keys > 0.0 || matches!(self.asked[part], Asked::Database(_)) {
+            return None;
+        }
+        let (start, end) = self.left.pop()?;
+        self.asked[part] = Asked::Slots(start, end);
+        Some((part, self.part(self.asked[part])))
+    }
+
+    /// Writes the reply. As in Redis, there is no line about a database without keys.
+    pub(crate) fn write(&self, writer: &mut Writer<'_>) {
+        let (before, after) = self.text.split_at(self.at);
+        // Shards that were not asked or did not answer are taken to hold as many keys as the others.
+        let times = f64::from(self.slots) / f64::from(self.answered.max(1));
+        let sharded = std::iter::once((0, &self.found, times));
+        let others = self
+            .others
+            .iter()
+            .map(|(database, found)| (*database, found, 1.0));
+        let lines: BTreeMap<u8, String> = sharded
+            .chain(others)
+            .map(|(database, found, times)| {
+                let shown = self.numbering.shown(database);
+                (shown, found.line(shown, times))
+            })
+            .collect();
+        let lines: String = lines.into_values().collect();
+        writer.verbatim(&format!("{before}{lines}{after}"));
+    }
+}
+
+impl Found {
+    fn line(&self, database: u8, times: f64) -> String {
+        let Found {
+            keys,
+            expiring,
+            left_ms,
+        } = self;
+        if *keys == 0.0 {
+            return String::new();
+        }
+        let average = if *expiring > 0.0 { left_ms / expiring } else { 0.0 };
+        format!(
+            "db{database}:keys={:.0},expires={:.0},avg_ttl={average:.0}\r\n",
+            keys * times,
+            expiring * times
+        )
+    }
+}

@@ -1,0 +1,288 @@
+//! All commands, from the declarations of this crate and of the keyspace, and how a request's command is found.
+
+use std::ops::Deref;
+use std::sync::LazyLock;
+
+use quorate_model_redis::commands;
+use quorate_model_redis::commands::Spec;
+use quorate_model_redis::commands::spec::{Command, Index};
+
+use super::Handler;
+use crate::command_stats::CommandCounters;
+use crate::failure::{self, Failure, Text};
+use crate::latency::{Access, Class};
+use crate::wire::Args;
+
+static FILES: &[&[Command<Handler>]] = &[
+    super::server::acl::COMMANDS,
+    super::blocking::COMMANDS,
+    super::client::COMMANDS,
+    super::client::kill::COMMANDS,
+    super::cluster::COMMANDS,
+    super::server::command_info::COMMANDS,
+    super::server::config::COMMANDS,
+    super::client::basic::COMMANDS,
+    super::data::COMMANDS,
+    super::diagnosis::COMMANDS,
+    super::diagnosis::monitor::COMMANDS,
+    super::diagnosis::slow_log::COMMANDS,
+    super::diagnosis::latency_monitor::COMMANDS,
+    super::scripts::functions::COMMANDS,
+    super::once::COMMANDS,
+    super::ordered::COMMANDS,
+    super::pubsub::COMMANDS,
+    super::admin::COMMANDS,
+    super::data::all_keys::COMMANDS,
+    super::scripts::COMMANDS,
+    super::cluster::sentinel::COMMANDS,
+    super::server::info::COMMANDS,
+    super::tracking::COMMANDS,
+    super::transactions::COMMANDS,
+];
+
+/// A command's declaration, with what follows from it.
+pub(crate) struct CommandSpec {
+    declared: Spec,
+    /// `None` for a command on keys, and for a container that needs a subcommand.
+    pub(crate) handler: Option<Handler>,
+    /// The command of the keyspace that runs it, if only in transactions and scripts. For a subcommand, its container.
+    pub(crate) in_shard: Option<&'static Spec>,
+    /// Sorted by name.
+    pub(crate) subcommands: &'static [CommandSpec],
+    /// Whether it may block its connection.
+    pub(crate) blocks: bool,
+    counters: CommandCounters,
+    class: Option<Class>,
+}
+
+impl Deref for CommandSpec {
+    type Target = Spec;
+
+    #[inline]
+    fn deref(&self) -> &Spec {
+        &self.declared
+    }
+}
+
+impl CommandSpec {
+    fn new(command: &Command<Handler>, all: &[Command<Handler>]) -> Self {
+        let access = if command.has_flag("write") || command.name == "exec" {
+            Access::Write
+        } else if command.has_flag("readonly") {
+            Access::Read
+        } else {
+            Access::Other
+        };
+        Self {
+            declared: command.spec,
+            handler: command.function,
+            in_shard: commands::find(container_of(command).unwrap_or(command.name).as_bytes()),
+            subcommands: Self::within(Some(command.name), all),
+            blocks: command.has_flag("blocking"),
+            counters: CommandCounters::allocate(),
+            class: Class::of(command.group, access),
+        }
+    }
+
+    /// Those that have this container. They are made once, and last as long as the process.
+    fn within(container: Option<&str>, all: &[Command<Handler>]) -> &'static [Self] {
+        let within = all.iter().filter(|command| container_of(command) == container);
+        Vec::from_iter(within.map(|command| Self::new(command, all))).leak()
+    }
+
+    /// Where its calls are counted.
+    #[inline]
+    pub(crate) fn counters(&self) -> CommandCounters {
+        self.counters
+    }
+
+    /// Where its latency is counted.
+    #[inline]
+    pub(crate) fn class(&self) -> Option<Class> {
+        self.class
+    }
+
+    fn subcommand(&self, name: &[u8]) -> Option<&'static Self> {
+        let skip = self.name.len() + 1;
+        self.subcommands
+            .iter()
+            .find(|spec| spec.name.as_bytes()[skip..].eq_ignore_ascii_case(name))
+    }
+}
+
+fn container_of(spec: &Spec) -> Option<&'static str> {
+    spec.name.split_once('|').map(|(container, _)| container)
+}
+
+/// Every command, sorted by name.
+pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
+    static ALL: LazyLock<&[CommandSpec]> = LazyLock::new(|| {
+        let mut all = FILES.concat();
+        all.extend(commands::all().map(|&spec| Command { spec, function: None }));
+        all.sort_unstable_by_key(|command| command.name);
+        CommandSpec::within(None, &all)
+    });
+    ALL.iter()
+}
+
+/// The same, each followed by its subcommands.
+pub(crate) fn with_subcommands() -> impl Iterator<Item = &'static CommandSpec> {
+    all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
+}
+
+/// Finds a command by its name, a subcommand by `container|subcommand`.
+pub(crate) fn find(name: &[u8]) -> Option<&'static CommandSpec> {
+    let mut parts = name.splitn(2, |byte| *byte == b'|');
+    let spec = find_command(parts.next()?)?;
+    parts.next().map_or(Some(spec), |name| spec.subcommand(name))
+}
+
+#[inline]
+fn find_command(name: &[u8]) -> Option<&'static CommandSpec> {
+    static INDEX: LazyLock<Index<&CommandSpec>> =
+        LazyLock::new(|| Index::new(all().map(|spec| (spec.name, spec))));
+    INDEX.get(name)
+}
+
+/// The command of a request, if it exists.
+#[inline]
+pub(crate) fn look_up(args: &Args) -> Result<&'static CommandSpec, Text> {
+    let Some(mut spec) = find_command(args.get(0)) else {
+        return Err(failure::unknown_command(args.get(0), args.iter().skip(1)));
+    };
+    if args.len() > 1 && !spec.subcommands.is_empty() {
+        let subcommand = spec.subcommand(args.get(1));
+        spec = subcommand.ok_or_else(|| failure::unknown_subcommand(spec.name, args.get(1)))?;
+    }
+    Ok(spec)
+}
+
+/// The same if the number of arguments is right, too.
+pub(crate) fn resolve(args: &Args) -> Result<&'static CommandSpec, Text> {
+    let spec = look_up(args)?;
+    if spec.arity_fits(args.len()) {
+        Ok(spec)
+    } else {
+        Err(Failure::Arity(spec.name).to_string().into_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model_redis::commands::spec::Route;
+    use quorate_proto::Feature;
+
+    use super::*;
+
+    #[test]
+    fn the_page_lists_every_command() {
+        let page = include_str!("../../../../../docs/commands.md");
+        let mut groups = std::collections::BTreeMap::<_, Vec<_>>::new();
+        for spec in all() {
+            groups
+                .entry(spec.group)
+                .or_default()
+                .push(spec.name.to_uppercase());
+        }
+        let rows = page
+            .lines()
+            .skip_while(|row| *row != "| commands | difference |")
+            .skip(2);
+        let differing: Vec<&str> = rows
+            .map_while(|row| row.split('|').nth(1))
+            .flat_map(str::split_whitespace)
+            .collect();
+        for (group, mut names) in groups {
+            names.sort_unstable();
+            let (other, alike): (Vec<_>, Vec<_>) = names
+                .into_iter()
+                .partition(|name| differing.contains(&name.as_str()));
+            let row = format!("| {group} | {} | {} |\n", alike.join(" "), other.join(" "));
+            assert!(page.contains(&row), "docs/commands.md lacks\n{row}");
+        }
+    }
+
+    #[test]
+    fn declarations_are_complete() {
+        assert_eq!(
+            with_subcommands().count(),
+            FILES.concat().len() + commands::all().count(),
+            "a subcommand has no container"
+        );
+        for spec in with_subcommands() {
+            let name = spec.name;
+            assert!(
+                spec.arity != 0 && !spec.since.is_empty() && !spec.complexity.is_empty(),
+                "{name}"
+            );
+            assert!(spec.class().is_some(), "{name}: a new family for latencies");
+            assert!(
+                spec.acl
+                    .split_whitespace()
+                    .all(|of| quorate_acl::CATEGORIES.contains(&of)),
+                "{name}"
+            );
+            assert!(
+                spec.handler.is_some()
+                    || spec.in_shard.is_some()
+                    || spec.arity < -1 && !spec.subcommands.is_empty(),
+                "{name} has no function"
+            );
+            // A handler would go to database 0, whichever is selected.
+            let has_keys =
+                spec.key_range().0 > 0 && spec.group != "transactions" && spec.keys[0].flags != "not_key";
+            assert!(
+                !has_keys || spec.handler.is_none(),
+                "{name} belongs to the keyspace"
+            );
+        }
+        for spec in commands::all() {
+            assert!(
+                spec.feature.since() >= Feature::DataTypes.since(),
+                "{} needs a feature",
+                spec.name
+            );
+            // Only a command that is sent whole is checked for its feature.
+            let is_old = spec.feature.since() <= Feature::Queues.since();
+            assert!(is_old || matches!(spec.route, Route::Whole), "{}", spec.name);
+        }
+    }
+
+    #[test]
+    fn rules_know_commands_by_their_declared_categories() {
+        let members = |category| quorate_acl::commands_in(category).unwrap();
+        let known = [members("fast"), members("slow")].concat();
+        assert_eq!(
+            known.len(),
+            366,
+            "stored rules depend on the catalog, so it stays that of Redis 7.0"
+        );
+        for category in quorate_acl::CATEGORIES {
+            let members = members(category);
+            for spec in with_subcommands().filter(|spec| known.contains(&spec.name)) {
+                assert_eq!(
+                    spec.is_in(category),
+                    members.contains(&spec.name),
+                    "{} in {category}",
+                    spec.name
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn commands_are_found_by_their_whole_name_in_any_case() {
+        for spec in with_subcommands() {
+            assert!(std::ptr::eq(
+                find(spec.name.to_uppercase().as_bytes()).unwrap(),
+                spec
+            ));
+            for before in ["?", "\0", "\x01", "\0\0\0\0\0\x01"] {
+                assert!(find([before, spec.name].concat().as_bytes()).is_none());
+            }
+        }
+        assert!(find(b"zrank 2").is_none() && find(commands::FINGERPRINT.as_bytes()).is_none());
+        assert!(find(b"nope").is_none() && find(b"client|nope").is_none() && find(b"").is_none());
+        assert!(find(&[b'a'; 1000]).is_none());
+    }
+}

@@ -1,0 +1,242 @@
+//! Invalidations on their way to a client (E8).
+//!
+//! A reply under way may hold the value from before a change. If the invalidation overtook it, the client would keep that value
+//! for ever. So an invalidation waits for the replies of all commands that had begun when it came.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use quorate_acl::Login;
+use quorate_api::Access;
+use quorate_store::Standing;
+
+use super::{Redirect, TrackingPendingAction};
+use crate::connection::reply_queue::Entry;
+use crate::connection::{ClientSession, PendingAction};
+use crate::wire::{Protocol, Writer};
+
+/// If more than this waits for replies, one invalidation of all keys replaces it.
+const HELD_BYTES_MAX: usize = 1 << 20;
+/// Each shard reports a flush, and the client needs to hear of it once. Later it is told again even if it has read nothing,
+/// because it may have kept a reply that came together with the first invalidation.
+const SAME_CAUSE_US: u64 = 100_000;
+
+/// What a client is to drop from its cache.
+#[derive(Clone, Debug)]
+pub enum Invalidation {
+    /// These keys.
+    Keys(Vec<Bytes>),
+    /// Everything.
+    All,
+}
+
+impl Invalidation {
+    fn bytes(&self) -> usize {
+        let keys = match self {
+            Self::Keys(keys) => &keys[..],
+            Self::All => &[],
+        };
+        size_of::<Self>() + size_of_val(keys) + keys.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    fn write(&self, writer: &mut Writer<'_>, protocol: Protocol) {
+        let mut write = |key: Option<&Bytes>| {
+            let head: &[&[u8]] = match protocol {
+                Protocol::Resp2 => &[b"message", b"__redis__:invalidate"],
+                Protocol::Resp3 => &[b"invalidate"],
+            };
+            writer.push(head.len() + 1);
+            head.iter().for_each(|part| writer.bulk(part));
+            match key {
+                Some(key) => {
+                    writer.array(1);
+                    writer.bulk(key);
+                }
+                None => writer.null(),
+            }
+        };
+        match self {
+            // Outside of BCAST, Redis names one key in each, and a client may count on that.
+            Self::Keys(keys) => keys.iter().map(Some).for_each(write),
+            Self::All => write(None),
+        }
+    }
+}
+
+/// Invalidations that wait, each with the place in the ring whose reply must be out before it.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    queue: VecDeque<(u32, Invalidation)>,
+    bytes: usize,
+    /// See [`ClientSession::invalidate_after_block`].
+    after_block: Option<(u32, Invalidation)>,
+}
+
+impl Held {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn push(&mut self, entry_id: u32, mut invalidation: Invalidation) {
+        if self.bytes > HELD_BYTES_MAX {
+            (self.queue, self.bytes, invalidation) = (VecDeque::new(), 0, Invalidation::All);
+        }
+        self.bytes += invalidation.bytes();
+        self.queue.push_back((entry_id, invalidation));
+    }
+
+    fn pop(&mut self, is_due: impl Fn(u32) -> bool) -> Option<Invalidation> {
+        self.queue.front().filter(|(entry_id, _)| is_due(*entry_id))?;
+        let (_, invalidation) = self.queue.pop_front()?;
+        self.bytes -= invalidation.bytes();
+        Some(invalidation)
+    }
+}
+
+impl ClientSession {
+    /// Whether it is not to hear of its own writes.
+    #[must_use]
+    pub fn skips_own_writes(&self) -> bool {
+        self.tracking_options().is_some_and(|options| options.noloop)
+    }
+
+    /// These keys have changed; `None`: any may have. Returns false as [`ClientSession::deliver`] does.
+    #[must_use]
+    pub fn invalidate(&mut self, keys: Option<&[Bytes]>, access: &Access) -> bool {
+        let Some(invalidation) = self.choose_invalidation(keys, access) else {
+            return true;
+        };
+        if self.is_backlogged() {
+            return false;
+        }
+        self.hold_invalidation(invalidation);
+        self.release_invalidations();
+        self.output.end_reply();
+        true
+    }
+
+    /// Keeps it until the commands that have begun have their replies.
+    pub(super) fn hold_invalidation(&mut self, invalidation: Invalidation) {
+        if let Some(tracking) = &mut self.tracking {
+            tracking
+                .held
+                .push(self.replies.next().wrapping_sub(1), invalidation);
+        }
+    }
+
+    /// What the client is told of a change, if anything.
+    pub(super) fn choose_invalidation(
+        &mut self,
+        keys: Option<&[Bytes]>,
+        access: &Access,
+    ) -> Option<Invalidation> {
+        let tracking = self.tracking.as_mut()?;
+        let options = tracking.options.as_ref()?;
+        // A slice would keep all that came with the name in memory.
+        let copy = |key: &Bytes| Bytes::copy_from_slice(key);
+        let Some(keys) = keys else {
+            let now_us = self.executing.now_us;
+            if tracking
+                .dropped_us
+                .is_some_and(|at_us| now_us < at_us + SAME_CAUSE_US)
+            {
+                return None;
+            }
+            tracking.dropped_us = (!options.bcast).then_some(now_us);
+            return Some(Invalidation::All);
+        };
+        if !options.bcast {
+            return Some(Invalidation::Keys(keys.iter().map(copy).collect()));
+        }
+        let mut keys = keys.iter().filter(|key| options.has_prefix_of(key)).peekable();
+        keys.peek()?;
+        let login = self.login_state.login.as_ref()?;
+        let before = tracking.login.replace(login.clone());
+        // The cache may hold keys that the user may not hear of any more.
+        if before.as_ref().map(Login::user) != Some(login.user()) || access.standing != Standing::Current {
+            return Some(Invalidation::All);
+        }
+        let keys: Vec<_> = keys
+            .filter(|key| login.user().may_read_key(key))
+            .map(copy)
+            .collect();
+        (!keys.is_empty()).then_some(Invalidation::Keys(keys))
+    }
+
+    /// A command may block for ever, so invalidations pass it. Instead, what it has read is invalidated right after its reply.
+    pub(super) fn invalidate_after_block(&mut self, entry_id: u32, keys: Vec<Bytes>) {
+        if let Some(tracking) = self.tracking.as_mut().filter(|_| !keys.is_empty()) {
+            tracking.held.after_block = Some((entry_id, Invalidation::Keys(keys)));
+        }
+    }
+
+    /// Sends the invalidations that wait no longer. It is called after each reply, before any part of the next is out.
+    #[cold]
+    pub(crate) fn release_invalidations(&mut self) {
+        // The output of a session that has ended may stop within a reply.
+        while !self.ended()
+            && let Some(tracking) = &mut self.tracking
+        {
+            let is_blocked = matches!(self.replies.head(), Some(Entry::Blocked(_)));
+            let invalidation = match tracking
+                .held
+                .after_block
+                .take_if(|(entry_id, _)| !self.replies.has(*entry_id))
+            {
+                Some((_, invalidation)) => Some(invalidation),
+                None => tracking
+                    .held
+                    .pop(|entry_id| is_blocked || !self.replies.has(entry_id)),
+            };
+            let Some(invalidation) = invalidation else { return };
+            if let Some(to) = tracking.redirect {
+                let connection = self.identity.id();
+                self.pending_actions()
+                    .push(PendingAction::Tracking(TrackingPendingAction::Pass {
+                        connection,
+                        to,
+                        invalidation,
+                    }));
+            } else if self.protocol == Protocol::Resp3 {
+                invalidation.write(&mut Writer::new(self.output.tail(), self.protocol), self.protocol);
+            }
+        }
+    }
+
+    /// How others redirect to this client, while it is served.
+    #[must_use]
+    pub fn as_target(&self) -> Option<Redirect> {
+        (self.is_logged_in() && !self.ended()).then(|| Redirect {
+            client: self.identity.number(),
+            connection: self.identity.id(),
+        })
+    }
+
+    /// Takes an invalidation of another client. Returns false as [`ClientSession::deliver`] does.
+    #[must_use]
+    pub fn take_redirected(&mut self, invalidation: &Invalidation) -> bool {
+        let protocol = self.protocol;
+        let can_take = protocol == Protocol::Resp3 || self.is_in_subscriber_mode();
+        !can_take || self.push(|writer| invalidation.write(writer, protocol))
+    }
+
+    /// An invalidation has not reached the client that it was redirected to. Returns false as [`ClientSession::deliver`] does.
+    #[must_use]
+    pub fn break_redirect(&mut self, to: Redirect) -> bool {
+        let Some(tracking) = self
+            .tracking
+            .as_mut()
+            .filter(|tracking| tracking.redirect == Some(to))
+        else {
+            return true;
+        };
+        tracking.is_redirect_broken = true;
+        self.protocol == Protocol::Resp2
+            || self.ended()
+            || self.push(|writer| {
+                writer.push(2);
+                writer.bulk(b"tracking-redir-broken");
+                writer.int(to.client.cast_signed());
+            })
+    }
+}

@@ -1,0 +1,63 @@
+//! What a client is told with the reply to its own write over slots (E8).
+//!
+//! The coordinator replies one commit before the shards apply the write and report its keys. Until then the client would read the
+//! old values from its cache. So its session invalidates all that the write may change, which is more than it does change.
+
+use bytes::Bytes;
+use quorate_model_redis::commands;
+use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
+use quorate_proto::{ForwardBody, Op, Run, Work};
+use quorate_store::RequestId;
+
+use super::Invalidation;
+use crate::connection::{ClientContext, ClientSession};
+
+/// A write of more keys drops the whole cache.
+const KEYS_MAX: usize = 1024;
+
+impl ClientSession {
+    /// Takes note of a request that was just made, or has come back from its slot.
+    #[cold]
+    pub(crate) fn invalidate_own_write(&mut self, id: RequestId, ctx: &ClientContext<'_>) {
+        if !self.tracks() || self.skips_own_writes() {
+            return;
+        }
+        let sent = ctx.requests.iter().rfind(|request| request.id == id);
+        let Some(request) = sent.or_else(|| self.pipeline.held_request(id)) else {
+            return;
+        };
+        let changed = match &request.body {
+            ForwardBody::Write(Op::CrossShard(cross_shard)) => match &cross_shard.work {
+                Work::Run { run, .. } => changed_by(run),
+                work => Some(Invalidation::Keys(work.keys().cloned().collect())),
+            },
+            ForwardBody::Write(Op::Run(run)) if self.pipeline.is_known_to_leave(request) => changed_by(run),
+            _ => None,
+        };
+        let keys: Option<&[Bytes]> = match &changed {
+            None => return,
+            Some(Invalidation::Keys(keys)) if keys.len() <= KEYS_MAX => Some(keys),
+            Some(_) => None,
+        };
+        if let Some(invalidation) = self.choose_invalidation(keys, &ctx.node.access) {
+            self.hold_invalidation(invalidation);
+        }
+    }
+}
+
+fn changed_by(run: &Run) -> Option<Invalidation> {
+    let mut writes = false;
+    for command in &run.commands {
+        match (
+            ScriptCall::of(command),
+            command.first().and_then(|name| commands::find(name)),
+        ) {
+            // It need not declare its keys.
+            (Some(call), _) if call.mode == ScriptMode::Run => return Some(Invalidation::All),
+            (None, Some(spec)) if spec.replaces_databases => return Some(Invalidation::All),
+            (None, Some(spec)) => writes |= spec.writes,
+            _ => {}
+        }
+    }
+    writes.then(|| Invalidation::Keys(run.keys.clone()))
+}

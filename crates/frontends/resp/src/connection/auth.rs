@@ -1,0 +1,239 @@
+//! Who a connection is, and the check before each command.
+
+use std::sync::Arc;
+
+use quorate_acl::{Change, Digest, Login, SlowHash};
+use quorate_api::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusal};
+use quorate_store::{RequestId, Standing};
+
+use super::input::Stage;
+use super::{ClientContext, ClientSession, PendingAction};
+use crate::commands::permissions::{self, Refused};
+use crate::commands::table::CommandSpec;
+use crate::commands::{client, once};
+use crate::failure::Text;
+use crate::wire::Args;
+
+/// The reply to a change of users that succeeds.
+#[derive(Debug, Default)]
+pub(crate) enum Success {
+    #[default]
+    Ok,
+    /// How many of the named users there were.
+    Count,
+    Text(String),
+}
+
+/// A session's part in all this.
+#[derive(Debug, Default)]
+pub(crate) struct LoginState {
+    pub(crate) login: Option<Login>,
+    /// A command waits until the users are confirmed.
+    pub(crate) is_held: bool,
+    /// The hash for the login that waits, which is run again with it.
+    pub(crate) hash: Option<SlowHash>,
+    success: Success,
+}
+
+impl ClientSession {
+    /// Logs a new connection in as the default user, if that needs no password.
+    pub fn greet(&mut self, access: &Access) {
+        if self.login_state.login.is_none() && access.standing == Standing::Current && !self.ended() {
+            self.login_state.login = Login::without_password(&access.users);
+        }
+    }
+
+    /// Whether the connection has a user.
+    #[must_use]
+    pub fn is_logged_in(&self) -> bool {
+        self.login_state.login.is_some()
+    }
+
+    /// The driver calls this whenever the node's [`Access`] has changed. Returns whether the session has work now.
+    pub fn users_changed(&mut self, access: &Access) -> bool {
+        if let Some(before) = self.login_state.login.take() {
+            self.login_state.login = before.under(&access.users);
+            match &self.login_state.login {
+                Some(now) if now.user() == before.user() => {}
+                Some(_) if self.may_subscribe() => self.recheck_at_exec(),
+                _ => {
+                    self.order.drop_waiting();
+                    self.input.reach(Stage::EndedByServer);
+                }
+            }
+        }
+        std::mem::take(&mut self.login_state.is_held) || self.ended()
+    }
+
+    /// Goes on with a login. `None`: the node will not hash its password.
+    pub fn complete_login(&mut self, id: RequestId, hash: Option<SlowHash>, ctx: &mut ClientContext<'_>) {
+        self.login_state.hash = hash;
+        if hash.is_none() {
+            self.order.drop_waiting();
+        }
+        self.complete_pending_action(id, |writer| {
+            if hash.is_none() {
+                writer.error(Denied::TooManyLogins.to_string().as_bytes());
+            }
+        });
+        self.process(ctx);
+    }
+
+    /// Replies to a change of users: with how many of the named ones there were, or an error.
+    pub fn complete_change(
+        &mut self,
+        id: RequestId,
+        changed: Result<usize, String>,
+        ctx: &mut ClientContext<'_>,
+    ) {
+        let success = std::mem::take(&mut self.login_state.success);
+        self.complete_pending_action(id, |writer| match (changed, success) {
+            (Err(text), _) => writer.error(text.as_bytes()),
+            (Ok(_), Success::Ok) => writer.ok(),
+            (Ok(found), Success::Count) => writer.int(found as i64),
+            (Ok(_), Success::Text(text)) => writer.bulk(text.as_bytes()),
+        });
+        self.process(ctx);
+    }
+
+    pub(crate) fn send_change(&mut self, change: Change, success: Success) {
+        let by = self.who();
+        self.login_state.success = success;
+        self.send_pending_action(|id| PendingAction::Change { id, change, by });
+    }
+
+    /// Logs in, and returns true. Otherwise the command has its reply, or is run again when the password is hashed.
+    pub(crate) fn log_in(
+        &mut self,
+        name: &[u8],
+        password: &[u8],
+        args: &Args,
+        ctx: &ClientContext<'_>,
+    ) -> bool {
+        match ctx
+            .node
+            .access
+            .log_in(name, self.login_state.hash.take(), ctx.wall_ms)
+        {
+            Attempt::Accepted(login) => {
+                self.login_state.login = Some(login);
+                return true;
+            }
+            Attempt::NeedsHash => {
+                let host = self
+                    .peer()
+                    .rsplit_once(':')
+                    .map_or("", |(host, _)| host)
+                    .to_owned();
+                let (user, password) = (name.to_vec(), Digest::of(password));
+                self.send_pending_action(|id| PendingAction::Login {
+                    id,
+                    host,
+                    user,
+                    password,
+                });
+                self.order.postpone(args);
+            }
+            Attempt::Rejected => {
+                self.note_refusal("auth", args.get(0), name, args, ctx);
+                self.reply(|writer| writer.error(Denied::WrongPassword.to_string().as_bytes()));
+            }
+        }
+        false
+    }
+
+    /// Whether a command may run now. Otherwise it has its reply, or waits.
+    #[inline]
+    pub(crate) fn admit(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
+        let is_free = self.login_state.login.as_ref().is_some_and(Login::allows_all);
+        is_free && ctx.node.access.standing == Standing::Current || self.examine(spec, args, ctx)
+    }
+
+    fn examine(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
+        let refused = match ctx.node.access.admission() {
+            Ok(Admission::Later) => {
+                self.order.postpone(args);
+                self.login_state.is_held = true;
+                return false;
+            }
+            Err(_) if spec.has_flag("write") => {
+                Err(format!("NOTAPPLIED {CUT_OFF}; the write was not applied").into())
+            }
+            Err(denied) if !spec.sets_context || !self.is_logged_in() => Err(denied.to_string().into()),
+            _ => self.check_permissions(spec, args, ctx),
+        };
+        let Err(text) = refused else { return true };
+        self.fail_transaction();
+        if spec.name == "once" && once::is_of_exec(args) {
+            self.end_transaction();
+        }
+        let text = self.malformed(args, text);
+        self.reply(|writer| writer.error(&text));
+        false
+    }
+
+    /// The error reply, if the connection's user may not run a command.
+    pub(crate) fn check_permissions(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: &Args,
+        ctx: &ClientContext<'_>,
+    ) -> Result<(), Text> {
+        // It is refused to everybody, in its own words.
+        if spec.name == "debug" {
+            return Ok(());
+        }
+        let Some(login) = &self.login_state.login else {
+            return if spec.has_flag("no_auth") {
+                Ok(())
+            } else {
+                Err(Denied::NoLogin.to_string().into())
+            };
+        };
+        let forbidden = match permissions::check(login.user(), spec, args) {
+            Ok(()) => return Ok(()),
+            Err(Refused::SortOption(option)) => {
+                return Err(format!(
+                    "ERR {option} option of SORT denied due to insufficient ACL permissions."
+                )
+                .into());
+            }
+            Err(Refused::Denied(denial, object)) => Forbidden { denial, object },
+        };
+        let user = Arc::clone(login.user());
+        self.note_refusal(forbidden.reason(), &forbidden.object, user.name(), args, ctx);
+        Err(Denied::Forbidden(forbidden).to_string().into())
+    }
+
+    fn note_refusal(
+        &mut self,
+        reason: &'static str,
+        object: &[u8],
+        user: &[u8],
+        args: &Args,
+        ctx: &ClientContext<'_>,
+    ) {
+        let context = if self.transaction.is_some() {
+            "multi"
+        } else {
+            "toplevel"
+        };
+        let client = client::describe(self, Some(args), ctx);
+        let refusal = Refusal::new(reason, context, [object, user, client.trim_end().as_bytes()]);
+        self.pending_actions.push(PendingAction::Refused {
+            refusal,
+            peer: self.peer().to_owned(),
+        });
+    }
+
+    pub(crate) fn user_name(&self) -> &[u8] {
+        self.login_state
+            .login
+            .as_ref()
+            .map_or(quorate_acl::DEFAULT, |login| login.user().name())
+    }
+
+    pub(crate) fn who(&self) -> String {
+        quorate_api::who(self.user_name(), self.peer())
+    }
+}

@@ -1,0 +1,184 @@
+//! Turns the store's outcomes into replies.
+//!
+//! Outcomes arrive in any order. Each is stored in its request's entry of the reply queue, and finished entries move from the
+//! head of the queue to the output, so that replies leave in the order of their commands.
+
+use quorate_proto::Answer;
+use quorate_store::{ClientOutcome, RequestId};
+
+use super::reply::{Shape, long};
+use super::reply_queue::Entry;
+use super::{ClientContext, ClientSession};
+use crate::commands::transactions;
+use crate::failure;
+use crate::wire::{Protocol, Writer, encoded};
+
+impl ClientSession {
+    /// Takes the outcome of a request; one of an unknown request is ignored. Continues to parse if that had stopped
+    /// because too much was under way.
+    pub fn complete(&mut self, id: RequestId, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
+        if self
+            .pipeline
+            .complete(&mut self.replies, id.0 as u32, &outcome, ctx.requests)
+        {
+            self.take_outcome(id, outcome, ctx);
+        } else {
+            self.invalidate_own_write(id, ctx);
+        }
+        self.take_refusals(ctx);
+        self.advance(ctx);
+    }
+
+    /// Ends the requests that the pipeline does not let go.
+    #[inline]
+    pub(crate) fn take_refusals(&mut self, ctx: &mut ClientContext<'_>) {
+        while let Some((id, refusal)) = self.pipeline.next_refused() {
+            self.take_outcome(id, ClientOutcome::NotApplied(refusal), ctx);
+            self.drain();
+        }
+    }
+
+    #[inline(always)]
+    fn take_outcome(&mut self, id: RequestId, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
+        let entry_id = id.0 as u32;
+        self.count_transaction(entry_id, &outcome);
+        let bytes = self.flow.learn_reply_size(&outcome);
+        self.flow.forget_deferred(id);
+        match self.replies.get_mut(entry_id) {
+            Some(&mut Entry::Single {
+                shape,
+                protocol,
+                slot,
+                write,
+            }) => {
+                match outcome {
+                    ClientOutcome::Done(Answer::Part { tokens, rest }) => {
+                        self.take_part(entry_id, protocol, tokens, rest);
+                    }
+                    outcome => self.complete_single(entry_id, (shape, protocol, slot, write), outcome, ctx),
+                }
+                self.replies.add_bytes(entry_id, bytes);
+            }
+            Some(Entry::Long(long)) => {
+                let protocol = long.protocol;
+                match outcome {
+                    ClientOutcome::Done(Answer::Part { tokens, rest }) => {
+                        self.take_part(entry_id, protocol, tokens, rest);
+                    }
+                    _ => self.abort_reply(),
+                }
+            }
+            Some(Entry::Group(_)) => {
+                self.replies.add_bytes(entry_id, bytes);
+                self.complete_part(entry_id, 0, outcome, ctx);
+            }
+            Some(&mut Entry::Member { group, part }) => {
+                if let Some(entry) = self.replies.get_mut(entry_id) {
+                    *entry = Entry::Vacant;
+                }
+                self.replies.add_bytes(group, bytes);
+                self.complete_part(group, part as usize, outcome, ctx);
+            }
+            Some(Entry::Blocked(_)) => self.complete_blocked(outcome, ctx),
+            Some(Entry::FunctionCodes) => self.complete_function_codes(entry_id, outcome),
+            Some(Entry::Fetch(_)) => self.complete_fetch(entry_id, outcome, ctx),
+            Some(Entry::Node(_)) => self.complete_confirmation(id, ctx),
+            None => self.complete_wait(entry_id, outcome, ctx),
+            Some(Entry::Answered { .. } | Entry::Encoded(_) | Entry::Vacant) => {}
+        }
+    }
+
+    /// Moves finished replies to the output, and continues to parse if that has made room.
+    pub(crate) fn advance(&mut self, ctx: &mut ClientContext<'_>) {
+        self.drain();
+        self.ask_rest(ctx);
+        if self.can_resume_parsing() {
+            self.process(ctx);
+        }
+    }
+
+    /// Moves the finished replies at the head of the ring to the output.
+    pub(crate) fn drain(&mut self) {
+        while let Some(head) = self.replies.head_mut() {
+            let start = self.output.len();
+            match head {
+                Entry::Single { .. }
+                | Entry::Node(_)
+                | Entry::Member { .. }
+                | Entry::Blocked(_)
+                | Entry::FunctionCodes
+                | Entry::Fetch(_) => return,
+                Entry::Group(group) if !group.finished() => return,
+                Entry::Long(_) => {
+                    if !self.begin_slices() {
+                        return;
+                    }
+                }
+                Entry::Group(group) => {
+                    if let Some(unwritten) = group.take_long() {
+                        *head = unwritten.into_entry(group.protocol, None);
+                        continue;
+                    }
+                    group.write(&mut Writer::new(self.output.tail(), group.protocol));
+                }
+                Entry::Answered {
+                    shape,
+                    protocol,
+                    answer,
+                } => {
+                    let answer = std::mem::replace(answer, Answer::Nil);
+                    shape.put(answer, *protocol, &mut self.output);
+                }
+                Entry::Encoded(reply) => self.output.tail().extend_from_slice(reply),
+                Entry::Vacant => {}
+            }
+            self.pop_replied(start);
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn complete_single(
+        &mut self,
+        entry_id: u32,
+        (shape, protocol, slot, write): (Shape, Protocol, u16, bool),
+        outcome: ClientOutcome,
+        ctx: &ClientContext<'_>,
+    ) {
+        let text = match outcome {
+            ClientOutcome::Done(answer) => {
+                match shape {
+                    Shape::Watched => self.watched.answered(&answer),
+                    Shape::Selecting(database) if transactions::has_run(&answer) => {
+                        self.routing.select(database)
+                    }
+                    _ => {}
+                }
+                let answer = shape.resolve_time(answer, ctx.wall_ms);
+                if matches!(answer, Answer::Reply(_) | Answer::Ordered(_))
+                    && answer.bytes() > long::SLICE_BYTES
+                {
+                    self.take_long(entry_id, shape, protocol, answer);
+                } else if self.replies.is_head(entry_id) {
+                    let start = self.output.len();
+                    shape.put(answer, protocol, &mut self.output);
+                    self.pop_replied(start);
+                } else if let Some(entry) = self.replies.get_mut(entry_id) {
+                    *entry = Entry::Answered {
+                        shape,
+                        protocol,
+                        answer,
+                    };
+                }
+                return;
+            }
+            ClientOutcome::Redirect { leader } => ctx.node.moved_error(slot, leader, write),
+            ClientOutcome::NotApplied(refusal) if write => failure::not_applied(refusal),
+            ClientOutcome::NotApplied(refusal) => failure::not_read(refusal),
+            ClientOutcome::Unknown(reason) if write => failure::unknown(reason),
+            ClientOutcome::Unknown(reason) => failure::unavailable(failure::unknown_reason(reason)),
+        };
+        if let Some(entry) = self.replies.get_mut(entry_id) {
+            *entry = Entry::Encoded(encoded(protocol, |writer| writer.error(&text)));
+        }
+    }
+}

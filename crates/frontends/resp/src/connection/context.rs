@@ -1,0 +1,278 @@
+//! What a session works with: the node's knowledge, and the queues that the session fills.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_api::Access;
+use quorate_model_redis::KeyEvents;
+use quorate_proto::Feature;
+use quorate_random::scatter;
+use quorate_storage::{ClusterId, StoreId};
+use quorate_store::{ClientRequest, FastPath, RequestId, RouteMode, ShardRoute};
+
+use super::numbering::Numbering;
+use super::pipeline::PipelineOrder;
+use crate::commands::cluster::leader_changes::Leaders;
+use crate::commands::cluster::sentinel::Sentinel;
+use crate::commands::diagnosis::Diagnosis;
+use crate::commands::scripts::text_cache::ScriptTexts;
+use crate::failure::{self, Failure, Handled, Text};
+use crate::system::System;
+use crate::wire::Limits;
+
+/// What a session works with during one call.
+#[derive(Debug)]
+pub struct ClientContext<'a> {
+    /// What the node knows.
+    pub node: &'a NodeView,
+    /// The wall clock, in milliseconds since the Unix epoch.
+    pub wall_ms: u64,
+    /// Requests for the store are pushed here, in the order in which they must take effect.
+    pub requests: &'a mut Vec<ClientRequest>,
+    /// Commands about the node itself are pushed here.
+    pub node_commands: &'a mut Vec<NodeCommand>,
+    /// The store, if the driver lets the session call it.
+    pub fast_path: Option<&'a mut (dyn FastPath + 'static)>,
+}
+
+impl ClientContext<'_> {
+    /// Has the last request forwarded even in cluster mode, because clients send its command to any node. Returns it.
+    pub(crate) fn forward_last(&mut self) -> Option<&mut ClientRequest> {
+        let request = self.requests.last_mut()?;
+        request.mode = RouteMode::Proxy;
+        Some(request)
+    }
+}
+
+/// A `QUORATE` command that the session leaves to the node. The reply comes through
+/// [`ClientSession::complete_node_command`](super::ClientSession::complete_node_command).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NodeCommand {
+    /// Identifies the command in the reply.
+    pub id: RequestId,
+    /// All arguments, of which `QUORATE` is the first.
+    pub args: Vec<Bytes>,
+}
+
+/// What the node knows of itself and of the cluster.
+#[derive(Clone, Debug)]
+pub struct NodeView {
+    /// This node's store.
+    pub store: StoreId,
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The mode of new connections.
+    pub mode_default: RouteMode,
+    /// How new connections count databases.
+    pub numbering: Numbering,
+    /// The shard of each range of slots and its stores, sorted by slot, without overlaps.
+    pub routes: Vec<ShardRoute>,
+    /// The shards of the other key spaces, whole and ordered.
+    pub regions: Vec<ShardRoute>,
+    /// How the leaders of the routes have changed.
+    pub leaders: Leaders,
+    /// Every store of the cluster, sorted by id.
+    pub stores: Vec<StoreInfo>,
+    /// Gauges for INFO.
+    pub stats: NodeStats,
+    /// Limits for clients.
+    pub config: ClientLimits,
+    /// What is wrong with the settings.
+    pub settings: Findings,
+    /// Who may do what.
+    pub access: Access,
+    /// The value of `notify-keyspace-events`.
+    pub key_events: KeyEvents,
+    /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots go through the coordinator.
+    pub is_atomic: bool,
+    /// Scripts for database 0.
+    pub scripts: ScriptTexts,
+    /// What Sentinel's commands answer.
+    pub sentinel: Arc<Sentinel>,
+    /// Slow commands, hot keys and the like.
+    pub diagnosis: Arc<Diagnosis>,
+    /// Random. Ids of sessions are derived from it.
+    pub secret: u128,
+    /// Quorate's version.
+    pub version: &'static str,
+    /// The version that the cluster has switched to.
+    pub cluster_version: u16,
+    /// The operating system.
+    pub system: &'static dyn System,
+    /// The process id.
+    pub pid: u32,
+    /// The port that clients connect to.
+    pub tcp_port: u16,
+}
+
+/// What is wrong with the settings, a line each.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Findings {
+    /// Connected nodes differ in their numbering of databases, or in their timing.
+    pub faults: Vec<String>,
+    /// They differ in something else, or a setting has no effect.
+    pub warnings: Vec<String>,
+}
+
+/// A store of the cluster and its advertised addresses.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StoreInfo {
+    /// The store.
+    pub id: StoreId,
+    /// Host name or address for clients.
+    pub client_host: String,
+    /// Port for clients.
+    pub client_port: u16,
+    /// Port for other nodes.
+    pub peer_port: u16,
+    /// Port for HTTP.
+    pub http_port: u16,
+    /// Whether this node is connected to it.
+    pub up: bool,
+    /// Whether that connection leads through a third node, because the direct link is cut.
+    pub is_relayed: bool,
+}
+
+/// Gauges of the node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct NodeStats {
+    /// Seconds since the process started.
+    pub uptime_s: u64,
+    /// Client connections now.
+    pub connections: u64,
+    /// Those of them that a command blocks.
+    pub blocked_clients: u64,
+    /// Those that track keys.
+    pub tracking_clients: u64,
+    /// Recent commands per second.
+    pub commands_per_s: u64,
+    /// Bytes recently received from clients per second.
+    pub client_bytes_in_per_s: u64,
+    /// Bytes recently sent to clients per second.
+    pub client_bytes_out_per_s: u64,
+    /// Resident memory in bytes; 0 if not known.
+    pub memory_bytes: u64,
+    /// Replicas that each shard of the cluster should have. `None` until the controller has reported it.
+    pub replicas_wanted: Option<u8>,
+    /// Whether the store is new and expects the newest version of the cluster, because it has met no older node.
+    pub awaits_version: bool,
+}
+
+/// Limits for clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClientLimits {
+    /// Longest request and longest argument.
+    pub wire: Limits,
+    /// Most requests under way on one connection.
+    pub pipeline_depth_max: usize,
+    /// How far they keep their order across slots.
+    pub pipeline_order: PipelineOrder,
+    /// No further command of a connection runs while more bytes of its replies wait to be sent.
+    pub output_bytes_max: usize,
+    /// Bytes that a connection may hold if its client sends without reading replies.
+    pub pipeline_bytes_max: usize,
+    /// Milliseconds within which a request must be answered.
+    pub request_timeout_ms: u32,
+    /// Most client connections.
+    pub connections_max: u64,
+}
+
+impl Default for ClientLimits {
+    fn default() -> Self {
+        ClientLimits {
+            wire: Limits::default(),
+            pipeline_depth_max: 1024,
+            pipeline_order: PipelineOrder::default(),
+            output_bytes_max: 1 << 20,
+            pipeline_bytes_max: 512 << 20,
+            request_timeout_ms: 5_000,
+            connections_max: 10_000,
+        }
+    }
+}
+
+impl NodeView {
+    /// Fails with LOADING while a new node waits for the cluster's version. Called before refusing a command that the version
+    /// lacks: a new cluster gets the newest version in a moment, so that refusal would be misleading.
+    pub(crate) fn refuse_if_loading(&self) -> Handled {
+        if self.stats.awaits_version {
+            return Err(Failure::Loading);
+        }
+        Ok(())
+    }
+
+    /// The error reply for a failure. CROSSSLOT becomes LOADING on a new node, which will soon run cross-shard commands.
+    pub(crate) fn error_text(&self, failure: Failure) -> Text {
+        let is_early = failure == Failure::CrossSlotExplained && self.stats.awaits_version;
+        let failure = if is_early { Failure::Loading } else { failure };
+        failure.to_string().into_bytes()
+    }
+
+    /// The error `MOVED`, if the leader's address is known.
+    pub(crate) fn moved_error(&self, slot: u16, leader: StoreId, write: bool) -> Text {
+        match self.store_info(leader) {
+            Some(store) => format!("MOVED {slot} {}:{}", store.client_host, store.client_port).into_bytes(),
+            None if write => {
+                format!("NOTAPPLIED the address of store {leader} is not known; the write was not applied")
+                    .into_bytes()
+            }
+            None => failure::unavailable(format_args!("the address of store {leader} is not known")),
+        }
+    }
+
+    /// The store with this id.
+    #[must_use]
+    pub fn store_info(&self, id: StoreId) -> Option<&StoreInfo> {
+        self.stores.iter().find(|store| store.id == id)
+    }
+
+    /// The route of a slot.
+    #[must_use]
+    pub fn route_of(&self, slot: u16) -> Option<&ShardRoute> {
+        self.routes
+            .iter()
+            .find(|route| route.span.slots().contains(&slot))
+    }
+
+    /// Whether the cluster has switched to a feature.
+    #[inline]
+    pub fn knows(&self, feature: Feature) -> bool {
+        feature.since() <= self.cluster_version
+    }
+
+    /// Whether it has scripts, blocking commands and publish/subscribe.
+    pub(crate) fn has_queues(&self) -> bool {
+        self.knows(Feature::Queues)
+    }
+
+    /// The routes that commands on all keys cover: every shard in proxy mode, and in cluster mode those that this node
+    /// leads, because cluster clients ask every node and combine the answers.
+    pub(crate) fn covered(&self, mode: RouteMode) -> impl Iterator<Item = &ShardRoute> {
+        let all = mode == RouteMode::Proxy;
+        self.routes
+            .iter()
+            .filter(move |route| all || route.leader == Some(self.store))
+    }
+
+    /// A store's name in the Redis Cluster protocol: 40 hexadecimal digits.
+    #[must_use]
+    pub fn cluster_node_id(&self, store: StoreId) -> String {
+        // The cluster's id is folded to 64 bits. The finalizer of SplitMix64 spreads both ids over all digits, because
+        // clients show only the first few.
+        let folded = (self.cluster.0 as u64) ^ (self.cluster.0 >> 64) as u64;
+        let mixed =
+            |salt: u64| scatter(folded ^ store.0.wrapping_add(salt).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        format!("{:016x}{:016x}{:08x}", mixed(1), mixed(2), mixed(3) as u32)
+    }
+
+    /// How many other replicas certainly have every acknowledged write: a majority of the voters, without the one that
+    /// answers. The smallest number of all shards.
+    #[must_use]
+    pub fn replicas_of_acknowledged(&self) -> usize {
+        self.routes
+            .iter()
+            .map(|route| route.stores.len() / 2)
+            .min()
+            .unwrap_or(0)
+    }
+}

@@ -1,0 +1,198 @@
+//! The command loop: parses the input, decides whether each command is refused, postponed, queued for EXEC or run, and calls
+//! its handler.
+
+use quorate_proto::Feature;
+
+use super::input::Stage;
+use super::{ClientContext, ClientSession, sending};
+use crate::commands::table::{self, CommandSpec};
+use crate::commands::{data, once};
+use crate::failure::{Failure, Handled};
+use crate::wire::Args;
+
+/// The most requests that one call of [`ClientSession::process`] makes. Answers that come at once are taken between two
+/// calls.
+pub(crate) const REQUESTS_PER_CALL: usize = 16;
+
+/// The most commands that it runs. Those that take the fast path make no request, and other clients must get their turn.
+const COMMANDS_PER_CALL: usize = 128;
+
+impl ClientSession {
+    /// Parses and runs the commands that have arrived, as far as the limits allow.
+    pub fn process(&mut self, ctx: &mut ClientContext<'_>) {
+        self.flow.follow(ctx.node.config);
+        self.resume_woken(ctx);
+        if self.has_slice() {
+            self.write_next_slice();
+        }
+        self.ask_rest(ctx);
+        let enough = ctx.requests.len() + REQUESTS_PER_CALL;
+        for commands in 0.. {
+            let must_log_in = !self.is_logged_in() && {
+                self.greet(&ctx.node.access);
+                !ctx.node.access.users.default_user().is_open()
+            };
+            self.input.restrict(must_log_in);
+            if self.must_stop(ctx.requests.len() >= enough || commands >= COMMANDS_PER_CALL) {
+                if self.input.has_reached(Stage::HungUp) {
+                    self.notice_hang_up(ctx);
+                }
+                return;
+            }
+            if let Some(args) = self.order.resume() {
+                self.execute(args, ctx);
+                self.diagnosis.totals.take_if(|_| !self.order.has_waiting());
+                self.login_state.hash.take_if(|_| !self.order.has_waiting());
+                self.executing.found_script.take_if(|_| !self.order.has_waiting());
+                continue;
+            }
+            if self.ended() {
+                return;
+            }
+            match self.input.next(&ctx.node.config.wire) {
+                Ok(None) => return,
+                Ok(Some(args)) => {
+                    self.replies.muting.next_command();
+                    self.execute(args, ctx);
+                    self.executing.found_script = None;
+                }
+                Err(error) => {
+                    self.fail_transaction();
+                    self.replies.muting.next_command();
+                    let reply_start = self.reply_start();
+                    self.reply(|writer| writer.error(&error.to_line()));
+                    self.count_error_at(reply_start.output);
+                    self.mute(reply_start);
+                    if error.ends() {
+                        self.input.reach(Stage::EndedByServer);
+                    }
+                }
+            }
+        }
+    }
+
+    #[inline]
+    fn execute(&mut self, args: Args, ctx: &mut ClientContext<'_>) {
+        let (reply_start, sent) = (self.reply_start(), ctx.requests.len());
+        self.attempt(&args, ctx);
+        self.count(&args, reply_start, ctx);
+        self.mute(reply_start);
+        self.output.end_reply();
+        let frame = self.input.recycle(args);
+        self.time(reply_start.entry_id, frame);
+        if ctx.requests.len() > sent {
+            self.pipeline
+                .follow(self.pipeline_order(ctx), self.allows_cross_shard(ctx));
+            self.pipeline.admit(&mut self.replies, ctx.requests, sent);
+        }
+        self.take_refusals(ctx);
+    }
+
+    /// Refuses a command, lets it wait, queues it or dispatches it.
+    fn attempt(&mut self, args: &Args, ctx: &mut ClientContext<'_>) {
+        let spec = table::resolve(args).map_err(|text| self.malformed(args, text));
+        self.statistics
+            .note(spec.as_ref().map_or("NULL", |spec| spec.name), ctx.wall_ms);
+        if let Ok(spec) = spec
+            && !self.admit(spec, args, ctx)
+        {
+            return;
+        }
+        if let Ok(spec) = spec
+            && (self.is_in_subscriber_mode() && self.refuse_in_subscriber_mode(spec)
+                || !self.slots_to_validate.is_empty() && self.awaits_validation(spec, args, ctx)
+                || spec.may_be_put_off && self.postpone(spec, args, ctx))
+        {
+            return;
+        }
+        if self.queue(spec.as_ref().copied(), args, ctx) {
+            return;
+        }
+        if spec.as_ref().is_ok_and(|spec| spec.alone) {
+            if !self.replies.is_empty() {
+                self.order.postpone(args);
+                return;
+            }
+            self.order.run_alone();
+        }
+        let (entry_id, sent) = (self.replies.next(), ctx.requests.len());
+        let bytes = args.wire_bytes() + self.queued_bytes();
+        let outcome = match spec {
+            Ok(spec) => self
+                .dispatch(spec, args, ctx)
+                .map_err(|failure| ctx.node.error_text(failure)),
+            Err(text) => Err(text),
+        };
+        sending::allow_time(&mut ctx.requests[sent..], bytes);
+        self.replies.add_bytes(entry_id, args.wire_bytes());
+        if let Err(text) = outcome {
+            self.reply(|writer| writer.error(&text));
+        }
+        self.audit_executed();
+    }
+
+    /// Lets a command wait for what another shard must do first. Returns whether it waits.
+    fn postpone(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
+        if self.is_in_script_shard(ctx.node)
+            || !ctx.node.has_queues()
+            || self.executing.found_script.is_some()
+        {
+            return false;
+        }
+        let inner = (spec.name == "once").then(|| once::inner(args)).flatten();
+        let (spec, command) = inner.as_ref().map_or((spec, args), |(spec, args)| (*spec, args));
+        let waits = match spec.name {
+            "publish" | "spublish" if self.transaction.is_none() => self
+                .order
+                .publish_waits(self.replies.next(), self.replies.is_empty()),
+            "fcall" | "fcall_ro" if self.transaction.is_none() => {
+                self.fetch_functions([command.bytes(1)].into(), ctx)
+            }
+            "exec" => self.fetch_functions(self.queued_functions(), ctx),
+            name => name.starts_with("eval") && self.fetch_script(spec, command, ctx),
+        };
+        if waits {
+            self.order.postpone(args);
+        }
+        waits
+    }
+
+    /// Runs a command.
+    pub(crate) fn dispatch(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: &Args,
+        ctx: &mut ClientContext<'_>,
+    ) -> Handled {
+        self.statistics.begin(spec.counters(), spec.class());
+        self.expect_reply_of(spec, args, ctx.wall_ms);
+        if spec.is_audited {
+            self.audit(args);
+        } else if self.audits.is_queued {
+            self.audit_transaction(spec.name);
+        }
+        if self.routing.database() > 0 && !ctx.node.knows(Feature::Databases) && !spec.has_flag("loading") {
+            return Err(Failure::Fixed(
+                "LOADING the cluster does not have this database yet: a new one gets it in a moment, and an older one when \
+                 all nodes are upgraded",
+            ));
+        }
+        if self.tracking.is_some() {
+            return self.run_tracked(spec, args, ctx);
+        }
+        self.run_handler(spec, args, ctx)
+    }
+
+    #[inline]
+    pub(crate) fn run_handler(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: &Args,
+        ctx: &mut ClientContext<'_>,
+    ) -> Handled {
+        match spec.handler {
+            Some(handler) => handler(self, args, ctx),
+            None => data::send(self, spec, args, ctx),
+        }
+    }
+}

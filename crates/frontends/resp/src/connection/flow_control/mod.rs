@@ -1,0 +1,256 @@
+//! Limits how much a session reads and has under way, so that its memory stays bounded whatever its client does.
+//!
+//! Most clients send a whole pipeline before they read a reply. If the session stopped reading while replies wait, both
+//! would wait for ever. So it runs no more commands while too many replies wait, but it reads the client's input ahead,
+//! up to a limit that the driver sets ([`ClientSession::wants_input`]).
+
+mod deferred;
+
+use std::collections::VecDeque;
+
+use quorate_model_redis::commands::Spec;
+use quorate_store::{ClientOutcome, RequestId};
+
+use super::ClientSession;
+use super::context::ClientLimits;
+use super::input::Stage;
+use super::output::Output;
+use crate::wire::Args;
+
+/// The expected size of all replies under way on one connection, at most. One reply is always allowed.
+const REPLY_BYTES_EXPECTED_MAX: usize = 8 << 20;
+/// The expected size of a reply on a new connection. A few commands run at once, and soon all if their replies are
+/// small.
+const REPLY_BYTES_INITIAL: usize = REPLY_BYTES_EXPECTED_MAX / 4;
+/// The memory of all commands under way on one connection, and of answers that wait for earlier replies, at most. One
+/// command is always allowed.
+const UNDER_WAY_BYTES_MAX: usize = 16 << 20;
+/// The least that is expected of a write which replies with stored data. Unlike a read it cannot be deferred when its reply
+/// turns out long, so only 128 are under way.
+const WRITE_REPLY_BYTES_MIN: usize = REPLY_BYTES_EXPECTED_MAX / 128;
+
+/// Why parsing stopped before the end of the input.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stop {
+    /// Too much is under way or unsent.
+    Full,
+    /// The driver is to take the requests.
+    Paused,
+}
+
+#[derive(Debug)]
+pub(crate) struct FlowControl {
+    limits: ClientLimits,
+    stop: Option<Stop>,
+    /// The expected size of a reply: that of the largest recent one. It falls with each smaller reply.
+    reply_bytes: usize,
+    /// Whether a reply had that size. Otherwise it is only an assumption.
+    is_reply_size_known: bool,
+    /// In the order of the ring. No command is parsed until they are answered.
+    deferred: VecDeque<deferred::DeferredRead>,
+}
+
+impl Default for FlowControl {
+    fn default() -> Self {
+        Self {
+            limits: ClientLimits::default(),
+            stop: None,
+            reply_bytes: REPLY_BYTES_INITIAL,
+            is_reply_size_known: false,
+            deferred: VecDeque::new(),
+        }
+    }
+}
+
+impl FlowControl {
+    pub(crate) fn follow(&mut self, limits: ClientLimits) {
+        self.limits = limits;
+    }
+
+    /// Adapts the expected size of a reply to this one, and returns its size. A new connection learns fast that its
+    /// replies are small. One that has had large replies forgets them slowly.
+    pub(crate) fn learn_reply_size(&mut self, outcome: &ClientOutcome) -> usize {
+        let bytes = match outcome {
+            ClientOutcome::Done(answer) => answer.bytes(),
+            ClientOutcome::Redirect { .. } | ClientOutcome::NotApplied(_) | ClientOutcome::Unknown(_) => 0,
+        };
+        if bytes >= self.reply_bytes {
+            self.reply_bytes = bytes;
+            self.is_reply_size_known = true;
+        } else {
+            self.reply_bytes -= self.reply_bytes / if self.is_reply_size_known { 16 } else { 2 };
+            self.reply_bytes = self.reply_bytes.max(bytes);
+        }
+        bytes
+    }
+
+    /// A request has its outcome.
+    pub(crate) fn forget_deferred(&mut self, id: RequestId) {
+        if let Some(at) = self.deferred.iter().position(|deferred| deferred.read.id == id) {
+            self.deferred.remove(at);
+        }
+    }
+
+    pub(crate) fn forget_all_deferred(&mut self) {
+        self.deferred.clear();
+    }
+}
+
+impl ClientSession {
+    /// Takes input from the client. The driver calls [`ClientSession::process`] next.
+    pub fn receive(&mut self, bytes: &[u8]) {
+        if let Some(codes) = &mut self.function_codes {
+            codes.is_outdated = true;
+        }
+        self.pipeline.input_arrived(&self.replies);
+        self.input.push(bytes, self.stopped());
+    }
+
+    /// Whether input that was read ahead can be parsed now.
+    #[must_use]
+    #[inline]
+    pub fn can_release_ahead(&self) -> bool {
+        !self.ended() && !self.stopped() && self.input.has_ahead()
+    }
+
+    /// Passes about `bytes_max` bytes of the input that was read ahead on to the parser. Returns whether there were
+    /// any. The driver then calls [`ClientSession::process`].
+    pub fn release_ahead(&mut self, bytes_max: usize) -> bool {
+        self.can_release_ahead() && self.input.release(bytes_max)
+    }
+
+    /// Whether commands can run: not while too much is under way or unsent, and not after the end of the input.
+    #[must_use]
+    #[inline]
+    pub fn can_run(&self) -> bool {
+        !self.ended() && !self.full() || self.can_ask_rest() || self.resumable().is_some()
+    }
+
+    /// Whether the driver should read more: if commands can run, or if the session holds less than `held_max` bytes.
+    /// The driver passes 0 unless replies wait for the client to read, because everything else continues without the
+    /// client.
+    #[must_use]
+    #[inline]
+    pub fn wants_input(&self, held_max: usize) -> bool {
+        let runs = !self.stopped() && !self.full() && !self.input.has_ahead();
+        !self.ended() && (runs || self.held() < held_max)
+    }
+
+    /// Bytes in memory for this connection.
+    #[must_use]
+    #[inline]
+    pub fn held(&self) -> usize {
+        self.input.bytes()
+            + self.replies.bytes()
+            + self.output.len()
+            + self.queued_bytes()
+            + self.subscriptions.bytes()
+            + self.tracking.as_ref().map_or(0, |tracking| tracking.bytes())
+    }
+
+    /// Whether [`ClientSession::process`] may find something to do.
+    #[must_use]
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.input.buffer().is_empty()
+            || self.stopped()
+            || self.has_slice()
+            || self.can_ask_rest()
+            || self.resumable().is_some()
+    }
+
+    /// Whether further input is ignored: after QUIT, a refusal, or bytes that are not a request.
+    #[must_use]
+    #[inline]
+    pub fn ended(&self) -> bool {
+        self.input.has_reached(Stage::Ended)
+    }
+
+    /// Whether input has arrived that has not run, even if it is only a part of a command.
+    #[must_use]
+    #[inline]
+    pub fn has_unrun_input(&self) -> bool {
+        !self.input.is_empty()
+    }
+
+    /// Whether commands wait for their turn, and would be lost with the session. A client may send and go without reading.
+    #[must_use]
+    pub fn has_unsent(&self) -> bool {
+        self.pipeline.has_unsent() || self.order.has_waiting() || self.order.is_sending()
+    }
+
+    /// Whether parsing stopped before the end of the input.
+    pub(crate) fn stopped(&self) -> bool {
+        self.flow.stop.is_some()
+    }
+
+    /// Whether [`ClientSession::process`] has stopped early. After any call, the driver then takes the requests,
+    /// returns the outcomes that are there already, and calls it again.
+    #[must_use]
+    #[inline]
+    pub fn paused(&self) -> bool {
+        self.flow.stop == Some(Stop::Paused) || self.has_slice()
+    }
+
+    /// The limits at the last call of [`ClientSession::process`].
+    #[must_use]
+    #[inline]
+    pub fn limits(&self) -> &ClientLimits {
+        &self.flow.limits
+    }
+
+    /// Whether parsing stops before the next command. Remembers why.
+    pub(crate) fn must_stop(&mut self, has_enough_requests: bool) -> bool {
+        self.flow.stop = if self.full() {
+            Some(Stop::Full)
+        } else {
+            (has_enough_requests && !self.input.buffer().is_empty()).then_some(Stop::Paused)
+        };
+        self.stopped()
+    }
+
+    /// Whether parsing had stopped for lack of room, and half of the places are free. If it continued after every reply,
+    /// requests would come one by one.
+    pub(crate) fn can_resume_parsing(&self) -> bool {
+        self.flow.stop == Some(Stop::Full)
+            && !self.order.is_sending()
+            && (self.replies.is_empty()
+                || !self.order.is_one_at_a_time()
+                    && self.replies.len() <= self.flow.limits.pipeline_depth_max / 2)
+    }
+
+    fn full(&self) -> bool {
+        self.replies.len() >= self.flow.limits.pipeline_depth_max
+            || self.replies.len() * self.flow.reply_bytes >= REPLY_BYTES_EXPECTED_MAX
+            || self.replies.bytes() >= UNDER_WAY_BYTES_MAX
+            || self.output.len() > self.flow.limits.output_bytes_max
+            || self.order.is_sending()
+            || !self.flow.deferred.is_empty()
+            || self.login_state.is_held
+            || self.input.is_restricted() && self.output.len() > crate::wire::UNAUTHENTICATED_BYTES_MAX
+            || self.order.is_one_at_a_time() && !self.replies.is_empty()
+    }
+
+    /// Raises the expected size of a reply if this command is a write that may reply with stored data.
+    pub(crate) fn expect_reply_of(&mut self, spec: &Spec, args: &Args, wall_ms: u64) {
+        if spec.returns_data.holds(args, wall_ms) {
+            self.flow.reply_bytes = self.flow.reply_bytes.max(WRITE_REPLY_BYTES_MIN);
+        }
+    }
+
+    /// Frees the buffers if the session is idle.
+    pub fn free_buffers(&mut self) {
+        if self.idle() && !self.has_unrun_input() {
+            self.input.free_buffers();
+            self.output = Output::default();
+            self.replies.shrink();
+            self.pipeline.free_buffers();
+            self.flow.deferred.shrink_to_fit();
+        }
+    }
+
+    /// Ends the input.
+    pub fn end(&mut self) {
+        self.input.reach(Stage::Ended);
+    }
+}

@@ -1,0 +1,80 @@
+//! What tells a connection from others: its numbers, its address, and what its client calls itself.
+
+use std::hash::Hasher as _;
+
+use bytes::Bytes;
+use siphasher::sip128::{Hasher128 as _, SipHasher24};
+
+/// A text that a client gives of itself.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Label {
+    Name,
+    Library,
+    LibraryVersion,
+}
+
+#[derive(Debug)]
+pub(crate) struct Identity {
+    id: u32,
+    number: u64,
+    peer: String,
+    created_ms: u64,
+    labels: [Bytes; 3],
+    /// How often [`Identity::next_random`] was called.
+    randoms_drawn: u64,
+}
+
+impl Identity {
+    pub(crate) fn new(id: u32, peer: String, created_ms: u64) -> Self {
+        Self {
+            id,
+            number: u64::from(id),
+            peer,
+            created_ms,
+            labels: Default::default(),
+            randoms_drawn: 0,
+        }
+    }
+
+    /// The number by which the driver finds the connection.
+    pub(crate) fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// The answer to CLIENT ID.
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub(crate) fn renumber(&mut self, number: u64) {
+        self.number = number;
+    }
+
+    pub(crate) fn peer(&self) -> &str {
+        &self.peer
+    }
+
+    pub(crate) fn created_ms(&self) -> u64 {
+        self.created_ms
+    }
+
+    /// Empty if the client has given none.
+    pub(crate) fn label(&self, label: Label) -> &Bytes {
+        &self.labels[label as usize]
+    }
+
+    /// The text is copied, because a slice would keep the input buffer in memory as long as the connection.
+    pub(crate) fn set_label(&mut self, label: Label, text: &[u8]) {
+        self.labels[label as usize] = Bytes::copy_from_slice(text);
+    }
+
+    /// A fresh number, which cannot be guessed without the node's secret.
+    pub(crate) fn next_random(&mut self, secret: u128) -> u128 {
+        self.randoms_drawn += 1;
+        let mut hasher = SipHasher24::new_with_key(&secret.to_le_bytes());
+        for word in [self.number, self.created_ms, self.randoms_drawn] {
+            hasher.write_u64(word);
+        }
+        hasher.finish128().as_u128()
+    }
+}

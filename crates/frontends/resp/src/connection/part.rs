@@ -1,0 +1,35 @@
+//! A request before the session has given it an id, a timeout and a routing mode.
+
+use quorate_proto::ForwardBody;
+use quorate_storage::ShardId;
+use quorate_store::Target;
+
+use crate::wire::Args;
+
+/// A request of a group.
+pub(crate) struct Part {
+    pub(crate) target: Target,
+    pub(crate) body: ForwardBody,
+}
+
+impl Part {
+    /// A request for the shard that has this slot.
+    #[inline]
+    pub(crate) fn to_slot(slot: u16, body: ForwardBody) -> Self {
+        Self {
+            target: Target::Slot(slot),
+            body,
+        }
+    }
+
+    /// A request for a shard, by its id.
+    pub(crate) fn to_shard(shard: ShardId, body: ForwardBody) -> Self {
+        Self {
+            target: Target::Shard(shard),
+            body,
+        }
+    }
+}
+
+/// Makes the part at a position from the arguments.
+pub(crate) type MakePart = fn(&Args, usize) -> Part;

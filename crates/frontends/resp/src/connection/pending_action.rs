@@ -1,0 +1,109 @@
+//! Work that a session cannot do by itself, and asks its driver (the server's event loop) to do.
+//!
+//! Examples are hashing a password, listing the clients of all nodes and registering a subscription. The session appends a
+//! [`PendingAction`] to a list that the driver empties after every call. If the action has a reply, the driver passes it back
+//! through one of the session's `complete_*` methods, and no later command of the connection runs before that.
+
+use quorate_acl::{Change, Digest};
+use quorate_api::Refusal;
+use quorate_model_redis::KeyEvents;
+use quorate_proto::{ClientsQuery, Topic};
+use quorate_store::RequestId;
+
+use super::context::NodeCommand;
+use super::reply_queue::Entry;
+use super::{ClientContext, ClientSession};
+use crate::commands::tracking::TrackingPendingAction;
+use crate::wire::{Args, RespValue, Writer, encoded};
+
+/// What a session leaves to its node.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "the variants explain their fields")]
+pub enum PendingAction {
+    /// Hash a password that came from `host`, and call [`ClientSession::complete_login`].
+    Login {
+        id: RequestId,
+        host: String,
+        user: Vec<u8>,
+        password: Digest,
+    },
+    /// Change the users, and call [`ClientSession::complete_change`]. `by` is for the audit.
+    Change {
+        id: RequestId,
+        change: Change,
+        by: String,
+    },
+    /// Note that the client at `peer` was refused.
+    Refused { refusal: Refusal, peer: String },
+    /// Reply with the newest refusals, by [`ClientSession::complete_pending_action`].
+    Log { id: RequestId, most: usize },
+    /// Forget them.
+    ResetLog,
+    /// Put a question to the sessions of this node or of all, by [`ClientSession::answer`]. Reply by
+    /// [`reply_about_clients`](super::reply_about_clients), or with the survey.
+    Clients {
+        id: RequestId,
+        query: ClientsQuery,
+        is_for_all_nodes: bool,
+    },
+    /// Call [`ClientSession::complete_totals`] with those of all workers.
+    Totals { id: RequestId },
+    /// A connection's subscription begins or ends.
+    Subscription {
+        connection: u32,
+        topic: Topic,
+        is_on: bool,
+    },
+    /// Reply by [`describe_audience`](super::describe_audience).
+    Audience { id: RequestId, args: Args },
+    /// Set `notify-keyspace-events`, and go on as for `Confirm`.
+    KeyEvents { id: RequestId, events: KeyEvents },
+    /// Give the store an `Input::Confirm`, and its outcome to [`ClientSession::complete`].
+    Confirm { id: RequestId },
+    /// For a client that tracks keys.
+    Tracking(TrackingPendingAction),
+}
+
+impl ClientSession {
+    /// What the session leaves to the node. The driver takes it out after every call.
+    pub fn pending_actions(&mut self) -> &mut Vec<PendingAction> {
+        &mut self.pending_actions
+    }
+
+    /// Replies to the command of a pending action. The driver calls [`ClientSession::process`] afterwards.
+    pub fn complete_pending_action(&mut self, id: RequestId, write: impl FnOnce(&mut Writer<'_>)) {
+        if let Some(entry) = self.replies.get_mut(id.0 as u32)
+            && let Entry::Node(protocol) = *entry
+        {
+            let reply = encoded(protocol, write);
+            let bytes = reply.len();
+            *entry = Entry::Encoded(reply);
+            self.replies.add_bytes(id.0 as u32, bytes);
+            self.drain();
+        }
+    }
+
+    /// Leaves the reply to the node. No later command runs before it.
+    pub(crate) fn send_pending_action(&mut self, pending_action: impl FnOnce(RequestId) -> PendingAction) {
+        let entry_id = self.replies.push(Entry::Node(self.protocol));
+        self.pending_actions
+            .push(pending_action(self.request_id(entry_id)));
+        self.order.run_alone();
+    }
+
+    /// Takes the node's reply to a [`NodeCommand`]. The driver calls [`ClientSession::process`] afterwards, because
+    /// later commands may have waited for this one.
+    pub fn complete_node_command(&mut self, id: RequestId, value: RespValue) {
+        self.complete_pending_action(id, |writer| value.write(writer));
+    }
+
+    /// Leaves a command to the node.
+    pub(crate) fn send_to_node(&mut self, ctx: &mut ClientContext<'_>, args: &Args) {
+        let entry_id = self.replies.push(Entry::Node(self.protocol));
+        let args = (0..args.len()).map(|index| args.bytes(index)).collect();
+        ctx.node_commands.push(NodeCommand {
+            id: self.request_id(entry_id),
+            args,
+        });
+    }
+}

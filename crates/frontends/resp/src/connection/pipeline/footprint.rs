@@ -1,0 +1,198 @@
+//! Which requests of a connection must wait for which.
+
+use quorate_model_redis::commands;
+use quorate_model_redis::commands::announcer_number;
+use quorate_model_redis::cross_shard::home_slot;
+use quorate_model_redis::scripts::ScriptCall;
+use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, Work};
+use quorate_store::{ClientRequest, Target};
+
+/// How far the commands of a pipeline keep their order across slots. A command that goes through the coordinator always
+/// does, and so does a script that may use undeclared keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum PipelineOrder {
+    /// Only within each slot.
+    Slot,
+    /// Also, what announces work follows the writes before it, and scripts keep their place.
+    #[default]
+    Work,
+    /// All of them.
+    Full,
+}
+
+/// Stands for the slot of requests that have none. No two of them count as being in the same slot.
+const NO_SLOT: u16 = u16::MAX;
+
+/// What later requests need to know of one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Footprint {
+    pub(super) slot: u16,
+    /// For a script or a transaction at the coordinator, the slot of its first key.
+    home: u16,
+    pub(super) writes: bool,
+    /// It has a script that may turn out to need other slots.
+    pub(super) may_leave_slot: bool,
+    /// The texts of its scripts show that they use only their declared keys. Only the order `Slot` finds that out.
+    pub(super) uses_declared_keys: bool,
+    role: Role,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Role {
+    Plain,
+    /// A part of an MGET or an EXISTS.
+    OptimisticRead,
+    /// The wait of a blocking pop, which writes when it is woken.
+    Pop,
+    /// The command that has this [`announcer_number`], or its wait if it blocks.
+    Announces(u8),
+    /// A script or a transaction, which may do anything.
+    Program,
+}
+
+impl Footprint {
+    pub(crate) const ANY_WRITE: Self = Self {
+        slot: NO_SLOT,
+        home: NO_SLOT,
+        writes: true,
+        may_leave_slot: false,
+        uses_declared_keys: false,
+        role: Role::Plain,
+    };
+
+    #[inline]
+    pub(crate) fn of_plain_write(slot: u16) -> Self {
+        Self {
+            slot,
+            ..Self::ANY_WRITE
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn of(request: &ClientRequest, allows_cross_shard: bool) -> Self {
+        let mut home = NO_SLOT;
+        let (role, may_leave_slot) = match &request.body {
+            ForwardBody::Read(Query::OptimisticRead(_)) => (Role::OptimisticRead, false),
+            // The write of a blocking command follows its wait without passing the pipeline, so the wait stands for it.
+            ForwardBody::Read(Query::Wait(wait)) => (role_of_wait(&wait.run), false),
+            ForwardBody::Write(Op::Run(run)) => (role_of(run), allows_cross_shard && has_script(run)),
+            ForwardBody::Write(Op::RunIn(run_in)) => (role_of(&run_in.run), false),
+            ForwardBody::Write(Op::CrossShard(cross_shard)) => match &cross_shard.work {
+                Work::Run { run, .. } => {
+                    let role = role_of(run);
+                    if role == Role::Program && !run.keys.is_empty() {
+                        home = home_slot(&cross_shard.work);
+                    }
+                    (role, false)
+                }
+                _ => (Role::Plain, false),
+            },
+            _ => (Role::Plain, false),
+        };
+        Self {
+            slot: match request.target {
+                Target::Slot(slot) => slot,
+                Target::Shard(_) | Target::Key { .. } => NO_SLOT,
+            },
+            writes: matches!(request.body, ForwardBody::Write(_)),
+            may_leave_slot,
+            uses_declared_keys: false,
+            home,
+            role,
+        }
+    }
+
+    /// Whether it may use any slot.
+    #[inline]
+    pub(super) fn is_barrier(self) -> bool {
+        self.slot == COORDINATOR_SLOT || self.may_leave_slot
+    }
+
+    /// Whether it waits only for barriers, unless the order is full.
+    #[inline]
+    pub(super) fn is_plain(self) -> bool {
+        matches!(self.role, Role::Plain | Role::OptimisticRead | Role::Pop) && self.slot != COORDINATOR_SLOT
+    }
+
+    /// Whether they differ at most in their slots.
+    pub(super) fn is_like(self, other: Self) -> bool {
+        other
+            == Self {
+                slot: other.slot,
+                ..self
+            }
+    }
+
+    fn shares_slot(self, other: Self) -> bool {
+        match (self.slot, other.slot) {
+            (COORDINATOR_SLOT, COORDINATOR_SLOT) => self.home == other.home && self.home != NO_SLOT,
+            (slot, other) => slot == other && slot != NO_SLOT,
+        }
+    }
+
+    /// Whether it must not be sent while an earlier one is under way.
+    pub(super) fn follows(self, earlier: Self, order: PipelineOrder) -> bool {
+        if self.shares_slot(earlier) {
+            // Q3: a shard sends back only scripts.
+            return earlier.may_leave_slot && !self.may_leave_slot;
+        }
+        if [self.slot, earlier.slot] == [COORDINATOR_SLOT; 2] {
+            // The coordinator keeps their order, but would run this one if a shard of the earlier one is down.
+            return self.builds_on(earlier, order);
+        }
+        // Q2
+        let is_cross_shard = [self.slot, earlier.slot].contains(&COORDINATOR_SLOT);
+        is_cross_shard
+            || match order {
+                // Q5
+                PipelineOrder::Slot => earlier.may_leave_slot && !earlier.uses_declared_keys,
+                PipelineOrder::Work => {
+                    self.may_leave_slot || earlier.may_leave_slot || self.builds_on(earlier, order)
+                }
+                PipelineOrder::Full => {
+                    (self.role, earlier.role) != (Role::OptimisticRead, Role::OptimisticRead)
+                }
+            }
+    }
+
+    /// Q1: whether it must not take effect without an earlier write on another slot.
+    pub(super) fn builds_on(self, earlier: Self, order: PipelineOrder) -> bool {
+        let announces = match (order, self.role) {
+            (PipelineOrder::Full, Role::Pop | Role::Announces(_)) => true,
+            (PipelineOrder::Full, _) => self.writes,
+            (PipelineOrder::Slot, _) | (_, Role::Plain | Role::OptimisticRead | Role::Pop) => false,
+            (_, Role::Announces(_)) => self.role != earlier.role,
+            (_, Role::Program) => true,
+        };
+        announces && earlier.writes && !self.shares_slot(earlier)
+    }
+}
+
+fn has_script(run: &Run) -> bool {
+    run.commands
+        .iter()
+        .any(|command| ScriptCall::of(command).is_some())
+}
+
+fn role_of_wait(run: &Run) -> Role {
+    let name = run.commands.first().and_then(|command| command.first());
+    match role_of(run) {
+        Role::Plain
+            if name
+                .and_then(|name| commands::find(name))
+                .is_some_and(|spec| spec.writes) =>
+        {
+            Role::Pop
+        }
+        role => role,
+    }
+}
+
+fn role_of(run: &Run) -> Role {
+    if run.is_transaction || has_script(run) {
+        return Role::Program;
+    }
+    let name = run.commands.first().and_then(|command| command.first());
+    name.and_then(|name| announcer_number(name))
+        .map_or(Role::Plain, Role::Announces)
+}

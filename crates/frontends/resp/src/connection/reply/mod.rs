@@ -1,0 +1,141 @@
+//! Turns the answer to a request into a reply.
+
+pub(crate) mod listing;
+pub(crate) mod long;
+pub(crate) mod muting;
+pub(crate) mod ordered;
+
+use quorate_api::Listing;
+use quorate_model_redis::commands::Form;
+use quorate_proto::Answer;
+
+use super::output::Output;
+use crate::wire::{Protocol, Writer};
+
+/// How the answer to a request becomes a command's reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Shape {
+    /// The answer as it is: OK, null, a number, a string or an error.
+    Plain,
+    /// 1 if the write was done, 0 if its condition failed (SETNX).
+    Flag,
+    /// The key's type: string, or none if the key does not exist (TYPE).
+    Type,
+    /// A deadline in seconds (EXPIRETIME).
+    DeadlineS,
+    /// The time until the deadline, in milliseconds (PTTL).
+    RemainingMs,
+    /// The time until the deadline, in seconds (TTL).
+    RemainingS,
+    /// A string, which is empty if the key does not exist (GETRANGE).
+    BulkOrEmpty,
+    /// A list from the controller (QUORATE MAP, REGISTRY and the like).
+    Controller(Listing),
+    /// OK. The session keeps the marks of the keys (WATCH).
+    Watched,
+    /// The marks of the keys (WATCHMARK).
+    Marks,
+    /// As `Plain`. If the transaction has run, it has selected this database.
+    Selecting(u8),
+    /// A page of ordered keys whose rest lies below it (REV).
+    Descending,
+    /// As `Plain`, but an answer about ordered keys in its wire form (QUORATE BACKUP ORDERED).
+    Encoded,
+}
+
+impl From<Form> for Shape {
+    #[inline]
+    fn from(form: Form) -> Self {
+        match form {
+            Form::Plain => Self::Plain,
+            Form::Flag => Self::Flag,
+            Form::Type => Self::Type,
+            Form::BulkOrEmpty => Self::BulkOrEmpty,
+            Form::DeadlineS => Self::DeadlineS,
+            Form::RemainingMs => Self::RemainingMs,
+            Form::RemainingS => Self::RemainingS,
+        }
+    }
+}
+
+impl Shape {
+    /// Turns a deadline into the number that is replied, as of now. The reply may then wait for earlier ones.
+    pub(crate) fn resolve_time(self, answer: Answer, wall_ms: u64) -> Answer {
+        let Answer::Int(deadline_ms) = answer else {
+            return answer;
+        };
+        // Without a key or a deadline the answer is negative, and is replied as it is.
+        if deadline_ms < 0 {
+            return answer;
+        }
+        let remaining_ms = deadline_ms.saturating_sub_unsigned(wall_ms).max(0);
+        Answer::Int(match self {
+            Shape::DeadlineS => rounded_s(deadline_ms),
+            Shape::RemainingMs => remaining_ms,
+            Shape::RemainingS => rounded_s(remaining_ms),
+            Shape::Plain
+            | Shape::Flag
+            | Shape::Type
+            | Shape::BulkOrEmpty
+            | Shape::Controller(_)
+            | Shape::Watched
+            | Shape::Selecting(_)
+            | Shape::Descending
+            | Shape::Encoded
+            | Shape::Marks => deadline_ms,
+        })
+    }
+
+    /// Writes an answer after [`Shape::resolve_time`]. Large values are not copied.
+    pub(crate) fn put(self, answer: Answer, protocol: Protocol, output: &mut Output) {
+        match answer {
+            Answer::Bulk(value)
+                if matches!(self, Shape::Plain | Shape::BulkOrEmpty) && Output::shares(value.len()) =>
+            {
+                output.bulk(value);
+            }
+            answer => self.write(&answer, &mut Writer::new(output.tail(), protocol)),
+        }
+    }
+
+    /// Writes an answer after [`Shape::resolve_time`].
+    pub(crate) fn write(self, answer: &Answer, writer: &mut Writer<'_>) {
+        match (self, answer) {
+            (_, Answer::Error(error)) => writer.error(error.to_string().as_bytes()),
+            (Shape::Flag, Answer::Ok) => writer.int(1),
+            (Shape::Flag, Answer::Nil) => writer.int(0),
+            (Shape::Type, Answer::Int(exists)) => writer.simple(if *exists == 0 { "none" } else { "string" }),
+            (Shape::BulkOrEmpty, Answer::Nil) => writer.bulk(b""),
+            (Shape::Controller(listing), Answer::Bulk(bytes)) => {
+                listing::write_answer(listing, bytes, writer)
+            }
+            (_, Answer::Ordered(answer)) => ordered::write(answer, self, writer),
+            (_, Answer::Ok) => writer.ok(),
+            (_, Answer::Nil) => writer.null(),
+            (_, Answer::Int(number)) => writer.int(*number),
+            (_, Answer::Bulk(bytes)) => writer.bulk(bytes),
+            (Shape::Marks, Answer::Reply(_)) => {
+                let marks = quorate_model_redis::watches::numbers(answer);
+                writer.array(marks.len());
+                for mark in marks {
+                    writer.bulk(format!("{mark:032x}").as_bytes());
+                }
+            }
+            (Shape::Watched, Answer::Reply(_)) => writer.ok(),
+            (_, Answer::Reply(reply)) => writer.reply(reply),
+            (_, Answer::Page { .. } | Answer::Part { .. } | Answer::NeverRuns | Answer::ReadIndex(_)) => {
+                debug_assert!(
+                    false,
+                    "pages belong to walks, parts to long replies, settled writes to ONCE STATUS"
+                );
+                writer.error(b"ERR internal error: unexpected answer");
+            }
+        }
+    }
+}
+
+/// Seconds, rounded as in Redis. For the largest values the sum exceeds the signed range. Redis then has the result of
+/// unsigned numbers, and so has this.
+fn rounded_s(ms: i64) -> i64 {
+    ((ms.max(0) as u64 + 500) / 1000) as i64
+}

@@ -1,0 +1,338 @@
+//! Commands of several requests: combines their answers into one reply.
+
+use bytes::Bytes;
+use quorate_proto::{Answer, CommandError, Reply, Session, Token, UnknownReason};
+use quorate_store::ClientOutcome;
+
+use super::part::MakePart;
+use super::reply::Shape;
+use super::reply::long::{Piece, SLICE_BYTES, Unwritten};
+use super::{ClientContext, Part};
+use crate::commands::admin::add_replicas::AddReplicas;
+use crate::commands::cluster::leader_changes::LEADERS_CHANGED;
+use crate::commands::data::key_scan::{KeyScan, Next};
+use crate::commands::data::validated_read::ValidatedRead;
+use crate::commands::once::Statuses;
+use crate::commands::scripts::NOT_BUSY;
+use crate::commands::server::info::Keyspace;
+use crate::failure::{self, Text};
+use crate::wire::{Args, Protocol, Writer};
+
+/// How the answers are combined.
+#[derive(Debug)]
+pub(crate) enum Gather {
+    /// OK once all are done (MSET, FLUSHALL).
+    AllOk,
+    /// The sum of the answers (DEL, EXISTS).
+    Sum(i64),
+    /// OK if the sum is not 0 (SCRIPT KILL).
+    Killed(i64),
+    /// An array in the order of the parts (MGET).
+    Array(Vec<Answer>),
+    /// One answer with the marks of all keys, which is replied in this shape (WATCH).
+    Marks(Vec<Answer>, Shape),
+    /// A state and an answer for each key (ONCE STATUS). `None` if the shard has forgotten the write.
+    Statuses(Statuses),
+    /// A walk over keys, a request at a time (SCAN, KEYS, DBSIZE).
+    KeyScan(KeyScan),
+    /// OK once the shard's leader has accepted the change (QUORATE REPLICA ADD, MOVE). The change waits here until the
+    /// controller has answered, and is `None` afterwards.
+    AddReplicas(Option<Box<AddReplicas>>),
+    /// The text of INFO, with the number of keys that the shards report.
+    Info(Box<Keyspace>),
+}
+
+/// Parts that were not sent yet. A command on very many keys sends them a window at a time.
+#[derive(Debug)]
+pub(crate) struct Unsent {
+    pub(crate) args: Args,
+    pub(crate) next: usize,
+    pub(crate) parts: usize,
+    pub(crate) make: MakePart,
+}
+
+impl Unsent {
+    pub(crate) fn take(&mut self) -> Option<(usize, Part)> {
+        let part = self.next;
+        if part >= self.parts {
+            return None;
+        }
+        self.next += 1;
+        Some((part, (self.make)(&self.args, part)))
+    }
+}
+
+/// Why a part failed. A later variant is worse, and replaces an earlier one.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum PartFailure {
+    /// Certainly not applied.
+    Refused,
+    /// Another store leads.
+    Redirected,
+    /// May or may not be applied.
+    Unknown,
+}
+
+/// The state of a command of several requests.
+#[derive(Debug)]
+pub(crate) struct Group {
+    pub(crate) protocol: Protocol,
+    /// The slot of the first key, for MOVED.
+    pub(crate) slot: u16,
+    pub(crate) write: bool,
+    /// The identity of the whole command (S5), if it came with ONCE.
+    pub(crate) once: Option<Session>,
+    /// It fails if the leaders of shards change once more after this.
+    pub(crate) leaders_changed_ms: Option<u64>,
+    /// Requests under way.
+    pub(crate) pending: u32,
+    pub(crate) gather: Gather,
+    pub(crate) unsent: Option<Unsent>,
+    /// Set if the parts must be of one moment.
+    pub(crate) validated_read: Option<Box<ValidatedRead>>,
+    /// The worst failure of a part, why only some keys were written, and the error reply.
+    failure: Option<(PartFailure, &'static str, Bytes)>,
+    /// How many parts succeeded.
+    done: u32,
+}
+
+impl Group {
+    pub(crate) fn new(protocol: Protocol, slot: u16, write: bool, gather: Gather) -> Self {
+        Group {
+            protocol,
+            slot,
+            write,
+            once: None,
+            leaders_changed_ms: None,
+            pending: 0,
+            gather,
+            unsent: None,
+            validated_read: None,
+            failure: None,
+            done: 0,
+        }
+    }
+
+    /// The identity of a part (S5).
+    pub(crate) fn identity_of_part(&self, part: usize) -> Option<Session> {
+        self.once.map(|session| Session {
+            position: part as u32,
+            ..session
+        })
+    }
+
+    pub(crate) fn finished(&self) -> bool {
+        self.pending == 0
+            && self
+                .unsent
+                .as_ref()
+                .is_none_or(|unsent| unsent.next >= unsent.parts)
+    }
+
+    /// Whether each of its requests reads one key.
+    pub(crate) fn reads_keys(&self) -> bool {
+        matches!(self.gather, Gather::Array(_) | Gather::Sum(_))
+            && self
+                .validated_read
+                .as_deref()
+                .is_none_or(ValidatedRead::is_reading)
+    }
+
+    fn has_succeeded(&self) -> bool {
+        self.finished() && self.failure.is_none()
+    }
+
+    /// What is still to be asked once all parts are answered.
+    pub(crate) fn follow_up_requests(&mut self) -> Vec<Part> {
+        let is_due = self.has_succeeded();
+        self.validated_read
+            .as_deref_mut()
+            .filter(|_| is_due)
+            .map_or_else(Vec::new, ValidatedRead::next)
+    }
+
+    /// The answer, if the group has ended with one such as a single request has.
+    pub(crate) fn whole_answer(&mut self) -> Option<(Shape, Answer)> {
+        match &self.gather {
+            _ if !self.has_succeeded() => None,
+            Gather::Marks(answers, shape) => {
+                let marks = Reply::of(|marks| {
+                    for answer in answers {
+                        if let Answer::Reply(mark) = answer {
+                            marks.reply(mark);
+                        }
+                    }
+                });
+                Some((*shape, Answer::Reply(marks)))
+            }
+            _ => Some((Shape::Plain, self.validated_read.as_mut()?.answer.take()?)),
+        }
+    }
+
+    /// Takes the outcome of a part. Returns the request that follows from it, with its position.
+    pub(crate) fn take(
+        &mut self,
+        part: usize,
+        outcome: ClientOutcome,
+        ctx: &ClientContext<'_>,
+    ) -> Option<(usize, Part)> {
+        self.pending -= 1;
+        if self
+            .leaders_changed_ms
+            .is_some_and(|ms| ms != ctx.node.leaders.changed_ms)
+        {
+            self.fail(
+                PartFailure::Refused,
+                "the leaders of shards have changed",
+                LEADERS_CHANGED.to_string().into_bytes(),
+            );
+            if !self.write {
+                return None;
+            }
+        }
+        if let Gather::KeyScan(key_scan) = &mut self.gather {
+            match key_scan.take(outcome, ctx) {
+                Next::Request(part) => return Some((0, part)),
+                Next::Done => {}
+                Next::Failed(text) => self.failure = Some((PartFailure::Refused, "", Bytes::from(text))),
+            }
+            return None;
+        }
+        if let Gather::Info(info) = &mut self.gather {
+            return info.take(part, outcome);
+        }
+        if let Gather::AddReplicas(change) = &mut self.gather
+            && let Some(change) = change.take()
+        {
+            return match change.into_request(&outcome) {
+                Ok(part) => Some((0, part)),
+                Err(text) => {
+                    self.fail(PartFailure::Refused, "", text);
+                    None
+                }
+            };
+        }
+        if let Gather::Statuses(statuses) = &mut self.gather
+            && let ClientOutcome::Done(_) | ClientOutcome::Unknown(UnknownReason::Forgotten) = &outcome
+        {
+            let further = statuses.take(part, outcome);
+            return further.or_else(|| self.unsent.as_mut()?.take());
+        }
+        let outcome = match (&mut self.validated_read, outcome) {
+            (Some(validated_read), ClientOutcome::Done(answer)) => match validated_read.take(part, answer) {
+                Some(found) => ClientOutcome::Done(found),
+                None => return self.unsent.as_mut().and_then(Unsent::take),
+            },
+            (_, outcome) => outcome,
+        };
+        match outcome {
+            // MGET has nothing for a key of another type.
+            ClientOutcome::Done(Answer::Error(CommandError::WrongType))
+                if matches!(self.gather, Gather::Array(_)) =>
+            {
+                self.done += 1;
+            }
+            ClientOutcome::Done(Answer::Reply(reply)) if matches!(self.gather, Gather::AllOk) => {
+                match reply.tokens().next() {
+                    Some(Token::Error(text)) => {
+                        self.fail(PartFailure::Refused, "a shard has refused", text.to_vec())
+                    }
+                    _ => self.done += 1,
+                }
+            }
+            ClientOutcome::Done(Answer::Error(error)) => {
+                self.fail(
+                    PartFailure::Refused,
+                    "a key was refused",
+                    error.to_string().into_bytes(),
+                );
+            }
+            ClientOutcome::Done(answer) => {
+                self.done += 1;
+                match (&mut self.gather, answer) {
+                    (Gather::Sum(sum) | Gather::Killed(sum), Answer::Int(number)) => *sum += number,
+                    (Gather::Array(answers) | Gather::Marks(answers, _), answer) => answers[part] = answer,
+                    _ => {}
+                }
+            }
+            ClientOutcome::Redirect { leader } => {
+                let text = ctx.node.moved_error(self.slot, leader, self.write);
+                self.fail(PartFailure::Redirected, "another store leads the shard", text);
+            }
+            ClientOutcome::NotApplied(refusal) if self.write => {
+                self.fail(
+                    PartFailure::Refused,
+                    "a write was not applied",
+                    failure::not_applied(refusal),
+                );
+            }
+            ClientOutcome::Unknown(reason) if self.write => {
+                self.fail(PartFailure::Unknown, "", failure::unknown(reason));
+            }
+            ClientOutcome::NotApplied(refusal) => {
+                self.fail(PartFailure::Refused, "", failure::not_read(refusal))
+            }
+            ClientOutcome::Unknown(reason) => {
+                self.fail(
+                    PartFailure::Refused,
+                    "",
+                    failure::unavailable(failure::unknown_reason(reason)),
+                );
+            }
+        }
+        self.unsent.as_mut().and_then(Unsent::take)
+    }
+
+    /// Keeps the first failure, unless a later one is worse.
+    fn fail(&mut self, kind: PartFailure, reason: &'static str, text: Text) {
+        if self.failure.as_ref().is_none_or(|(known, ..)| *known < kind) {
+            self.failure = Some((kind, reason, Bytes::from(text)));
+        }
+    }
+
+    /// Takes the reply out, if it is to be written in slices.
+    pub(crate) fn take_long(&mut self) -> Option<Unwritten> {
+        match &mut self.gather {
+            _ if self.failure.is_some() => None,
+            Gather::Array(answers)
+                if answers.len() > SLICE_BYTES / 8
+                    || answers.iter().map(Answer::bytes).sum::<usize>() > SLICE_BYTES =>
+            {
+                let array = Piece::Array(answers.len());
+                Some(Unwritten::of(
+                    array,
+                    std::mem::take(answers).into_iter().map(Piece::Answer),
+                ))
+            }
+            Gather::KeyScan(key_scan) => key_scan.take_long(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn write(&self, writer: &mut Writer<'_>) {
+        if let Some((kind, reason, text)) = &self.failure {
+            // After "not applied" or MOVED the client may send the command again, as if nothing of it had happened.
+            if self.write && self.done > 0 && *kind != PartFailure::Unknown {
+                writer.error(&failure::partial(reason));
+            } else {
+                writer.error(text);
+            }
+            return;
+        }
+        match &self.gather {
+            Gather::Killed(0) => writer.error(NOT_BUSY.as_bytes()),
+            Gather::AllOk | Gather::AddReplicas(_) | Gather::Killed(_) => writer.ok(),
+            Gather::Sum(sum) => writer.int(*sum),
+            Gather::Array(answers) => {
+                writer.array(answers.len());
+                for answer in answers {
+                    Shape::Plain.write(answer, writer);
+                }
+            }
+            Gather::Marks(..) => unreachable!("marks become a whole answer"),
+            Gather::Statuses(statuses) => statuses.write(writer),
+            Gather::KeyScan(key_scan) => key_scan.write(writer),
+            Gather::Info(info) => info.write(writer),
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! A client's session: it parses commands, makes requests of the store, and replies in the order of the commands.
+//!
+//! [`ClientSession`] holds the state of one connection, but no socket. The driver passes it the input
+//! ([`ClientSession::receive`]), calls [`ClientSession::process`], hands the requests that this made to the store,
+//! returns every outcome through [`ClientSession::complete`], and sends what gathers in [`ClientSession::output`].
+//! `flow` limits how much is in memory.
+//!
+//! Commands of one connection take effect in order, slot by slot: their requests name the connection as their stream,
+//! and the store keeps the order of a stream (its `ordering_queues`). A command on all keys (FLUSHALL, SCAN, DBSIZE) runs alone
+//! on its connection: it waits for all commands before it, and those after it wait for it.
+//!
+//! `pipeline` keeps the order across slots. Commands on keys of several slots go to the coordinator, except those of `multi`.
+//! Commands on all keys are walks (`walk`), which continue in [`ClientSession::complete`].
+//!
+//! Commands on keys are declared in the keyspace, and `data` sends them. Each other family has a file with its declarations
+//! and their functions; `table` gathers all. `failure` and `docs/commands.md` say how outcomes become error replies.
+
+use bytes::{Bytes, BytesMut};
+use quorate_proto::Session;
+use quorate_store::{RequestId, RouteMode};
+
+use super::flow_control::FlowControl;
+use super::identity::Identity;
+use super::input::{Input, Stage};
+use super::numbering::Numbering;
+use super::order::Order;
+use super::output::Output;
+use super::reply_queue::{Entry, ReplyQueue};
+use super::routing::Routing;
+use super::{PendingAction, audit, auth, pipeline, statistics};
+use crate::commands::data::validated_read;
+use crate::commands::scripts::function_code;
+use crate::commands::transactions::{Transaction, Watched};
+use crate::commands::{blocking, diagnosis, pubsub, tracking};
+use crate::failure::{Handled, Text};
+use crate::latency::Answered;
+use crate::wire::{Protocol, Writer, encoded};
+
+/// One client connection, without its socket.
+///
+/// Invariants: replies leave in the order of their commands. A request id is not used again until the numbers wrap
+/// around, after 2^32 requests of the connection.
+///
+/// Memory stays bounded if a client requests much and reads nothing: no command runs while more than `output_bytes_max`
+/// wait to be sent, or while the replies under way are expected to exceed 8 MiB, judged by the size of earlier replies.
+#[derive(Debug)]
+pub struct ClientSession {
+    pub(crate) identity: Identity,
+    pub(crate) protocol: Protocol,
+    pub(crate) routing: Routing,
+    pub(crate) input: Input,
+    pub(crate) order: Order,
+    pub(crate) pipeline: pipeline::Pipeline,
+    pub(crate) slots_to_validate: validated_read::SlotsToValidate,
+    pub(crate) flow: FlowControl,
+    pub(crate) replies: ReplyQueue,
+    pub(crate) output: Output,
+    pub(crate) executing: Executing,
+    /// Between MULTI and EXEC.
+    pub(crate) transaction: Option<Transaction>,
+    pub(crate) watched: Watched,
+    pub(crate) function_codes: Option<Box<function_code::FunctionCodes>>,
+    pub(crate) blocking: Option<Box<blocking::Blocking>>,
+    pub(crate) subscriptions: pubsub::Subscriptions,
+    /// From CLIENT TRACKING ON on.
+    pub(crate) tracking: Option<Box<tracking::Tracking>>,
+    pub(crate) login_state: auth::LoginState,
+    /// Work for the driver, which empties this after every call.
+    pub(crate) pending_actions: Vec<PendingAction>,
+    pub(crate) audits: audit::Audits,
+    pub(crate) statistics: statistics::Statistics,
+    pub(crate) diagnosis: diagnosis::DiagnosisState,
+}
+
+/// What the command that is being executed has beside its arguments.
+#[derive(Debug, Default)]
+pub(crate) struct Executing {
+    /// The driver's monotonic clock.
+    pub(crate) now_us: u64,
+    /// Its identity, if it came with ONCE.
+    pub(crate) once: Option<Session>,
+    /// The database of the keys that an EXEC watches, unless it is the selected one.
+    pub(crate) watched_in: Option<u8>,
+    /// In database 0, the text of its script if there is one, or why that or the code of its functions is not known.
+    pub(crate) found_script: Option<Result<Option<Bytes>, Text>>,
+}
+
+impl ClientSession {
+    /// A session for a connection that was just accepted. `id` is the upper half of every [`RequestId`] of the session,
+    /// by which the driver finds the connection. It is also the answer to CLIENT ID, unless the session gets a
+    /// [number](ClientSession::with_number).
+    #[must_use]
+    pub fn new(id: u32, peer_addr: String, mode: RouteMode, created_ms: u64) -> Self {
+        ClientSession {
+            identity: Identity::new(id, peer_addr, created_ms),
+            protocol: Protocol::Resp2,
+            routing: Routing::new(mode, created_ms),
+            input: Input::default(),
+            order: Order::default(),
+            pipeline: pipeline::Pipeline::default(),
+            slots_to_validate: validated_read::SlotsToValidate::default(),
+            flow: FlowControl::default(),
+            replies: ReplyQueue::default(),
+            output: Output::default(),
+            executing: Executing::default(),
+            transaction: None,
+            watched: Watched::default(),
+            function_codes: None,
+            blocking: None,
+            subscriptions: pubsub::Subscriptions::default(),
+            tracking: None,
+            login_state: auth::LoginState::default(),
+            pending_actions: Vec::new(),
+            audits: audit::Audits::default(),
+            statistics: statistics::Statistics::default(),
+            diagnosis: diagnosis::DiagnosisState::default(),
+        }
+    }
+
+    /// Sets the answer to CLIENT ID. It must be greater than those of all earlier connections.
+    #[must_use]
+    pub fn with_number(mut self, number: u64) -> Self {
+        self.identity.renumber(number);
+        self.diagnosis.seed(number);
+        self
+    }
+
+    /// Sets how the connection counts databases, and selects the first one.
+    #[must_use]
+    pub fn with_numbering(mut self, numbering: Numbering) -> Self {
+        self.routing.reset(self.routing.mode(), numbering);
+        self
+    }
+
+    /// Sets the driver's monotonic clock, at which the next commands begin.
+    #[inline]
+    pub fn set_time(&mut self, now_us: u64) {
+        self.executing.now_us = now_us;
+    }
+
+    /// Tells the client why it is not served, and ends the session.
+    pub fn refuse(&mut self, why: &str) {
+        self.reply(|writer| writer.error(why.as_bytes()));
+        self.input.reach(Stage::EndedByServer);
+    }
+
+    /// The address of the client.
+    #[must_use]
+    pub fn peer(&self) -> &str {
+        self.identity.peer()
+    }
+
+    /// How it counts databases.
+    #[must_use]
+    pub fn numbering(&self) -> Numbering {
+        self.routing.numbering()
+    }
+
+    /// The connection that made a request.
+    #[must_use]
+    pub fn connection_of(id: RequestId) -> u32 {
+        (id.0 >> 32) as u32
+    }
+
+    /// The input that is parsed next.
+    #[must_use]
+    pub fn input(&self) -> &BytesMut {
+        self.input.buffer()
+    }
+
+    /// Encoded replies. The driver removes from the front what it has sent. If that makes [`ClientSession::can_run`]
+    /// true again, it calls [`ClientSession::process`].
+    pub fn output(&mut self) -> &mut Output {
+        &mut self.output
+    }
+
+    /// Whether the connection is to be closed as soon as the output is sent.
+    #[must_use]
+    pub fn closing(&self) -> bool {
+        self.ended() && self.replies.is_empty()
+    }
+
+    /// Whether the server has ended the session, so that the client may not know yet that its input is ignored.
+    #[must_use]
+    pub fn ended_by_server(&self) -> bool {
+        self.input.has_reached(Stage::EndedByServer)
+    }
+
+    /// Whether nothing is under way and nothing waits to be run or sent.
+    #[must_use]
+    pub fn idle(&self) -> bool {
+        self.replies.is_empty() && self.output.is_empty() && !self.stopped() && !self.can_release_ahead()
+    }
+
+    /// Whether every command that has arrived, even in part, has its reply in the output.
+    #[must_use]
+    pub fn has_answered(&self) -> bool {
+        self.replies.is_empty() && !self.order.has_waiting() && !self.has_unrun_input()
+    }
+
+    /// The commands whose replies have become ready, for the node's latencies.
+    #[inline]
+    pub fn answered(&mut self) -> &mut Answered {
+        &mut self.replies.answered
+    }
+
+    /// Replies at once, or as soon as the replies before it are out.
+    pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
+        if self.replies.is_empty() {
+            write(&mut Writer::new(self.output.tail(), self.protocol));
+        } else {
+            let reply = encoded(self.protocol, write);
+            let bytes = reply.len();
+            let number = self.replies.push(Entry::Encoded(reply));
+            self.replies.add_bytes(number, bytes);
+        }
+    }
+
+    /// Replies OK. Returns what a handler returns after it has replied.
+    pub(crate) fn reply_ok(&mut self) -> Handled {
+        self.reply(|writer| writer.ok());
+        Ok(())
+    }
+
+    /// Replies with an error whose text is not fixed. Returns what a handler returns after it has replied.
+    pub(crate) fn reply_error(&mut self, text: &[u8]) -> Handled {
+        self.reply(|writer| writer.error(text));
+        Ok(())
+    }
+}

@@ -1,0 +1,224 @@
+//! Counts each command once: as rejected, or as a call, which may fail. What decides is the reply that the client gets.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_proto::{Answer, Token};
+use quorate_store::ClientOutcome;
+
+use super::reply::long::SLICE_BYTES;
+use super::reply_queue::Entry;
+use super::{ClientContext, ClientSession};
+use crate::command_stats::{CommandCounters, Counter, count_error};
+use crate::commands::table;
+use crate::latency::{Begun, Call, Class};
+use crate::wire::Args;
+
+/// A session's part in this.
+#[derive(Debug, Default)]
+pub(crate) struct Statistics {
+    /// The name of the last command, and the wall clock when it came.
+    last: Option<(&'static str, u64)>,
+    /// Of the command that is being executed. Those of ONCE are those of its write.
+    current: Option<CommandCounters>,
+    /// Where its duration is counted, if it is.
+    timed: Option<(Class, CommandCounters)>,
+    /// Commands since [`ClientSession::take_commands`].
+    commands: u64,
+    /// Of the commands since MULTI. They count when they have run.
+    queued: Vec<CommandCounters>,
+    /// The same of the transactions under way, by their places.
+    sent: BTreeMap<u32, Vec<CommandCounters>>,
+}
+
+/// Counts the errors in a transaction's long reply while that is written. It has the commands whose replies are still to come.
+pub(crate) struct Failures(std::vec::IntoIter<CommandCounters>);
+
+impl Failures {
+    pub(crate) fn note(&mut self, token: &Token, depth: usize) {
+        let command = if depth == 1 { self.0.next() } else { None };
+        if let (Token::Error(text), 1..) = (token, depth) {
+            count_error(text);
+            if let Some(counters) = command {
+                counters.add(Counter::Failed, 1);
+            }
+        }
+    }
+}
+
+impl Statistics {
+    /// Counts the commands of the transaction at this place, if there is one. Its reply is long.
+    pub(crate) fn take_transaction(&mut self, entry_id: u32) -> Option<Failures> {
+        let commands = self.sent.remove(&entry_id)?;
+        self.commands += commands.len() as u64;
+        commands.iter().for_each(|counters| counters.ran(false));
+        Some(Failures(commands.into_iter()))
+    }
+
+    /// A command has come, whether it runs or not.
+    pub(crate) fn note(&mut self, name: &'static str, wall_ms: u64) {
+        self.last = Some((name, wall_ms));
+    }
+
+    pub(crate) fn last(&self) -> Option<(&'static str, u64)> {
+        self.last
+    }
+
+    /// A command runs.
+    pub(crate) fn begin(&mut self, counters: CommandCounters, class: Option<Class>) {
+        (self.current, self.timed) = (Some(counters), class.zip(Some(counters)));
+    }
+
+    pub(crate) fn leave_untimed(&mut self) {
+        self.timed = None;
+    }
+
+    /// How many commands there are since MULTI.
+    pub(crate) fn queued(&self) -> usize {
+        self.queued.len()
+    }
+}
+
+/// Where the next reply begins.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplyStart {
+    pub(crate) entry_id: u32,
+    pub(crate) output: usize,
+}
+
+impl ClientSession {
+    #[inline]
+    pub(crate) fn reply_start(&self) -> ReplyStart {
+        ReplyStart {
+            entry_id: self.replies.next(),
+            output: self.output.len(),
+        }
+    }
+
+    /// How many commands were executed since the last call, for the node's counters.
+    #[inline]
+    pub fn take_commands(&mut self) -> u64 {
+        std::mem::take(&mut self.statistics.commands)
+    }
+
+    /// Times the command that was just dispatched, until its place is gone.
+    #[inline]
+    pub(crate) fn time(&mut self, entry_id: u32, frame: Bytes) {
+        if let Some((class, counters)) = self.statistics.timed.take() {
+            let begun = Begun {
+                class,
+                counters,
+                at_us: self.executing.now_us,
+            };
+            self.replies.time(
+                entry_id,
+                Call {
+                    begun,
+                    connection: self.identity.id(),
+                    frame,
+                },
+            );
+        }
+    }
+
+    /// Counts the reply that was written from `start` on, if it is an error. Returns whether it is.
+    #[inline]
+    pub(crate) fn count_error_at(&self, start: usize) -> bool {
+        let [b'-', text @ ..] = self.output.since(start) else {
+            return false;
+        };
+        count_error(text);
+        true
+    }
+
+    /// Counts the command that was just executed.
+    #[inline]
+    pub(crate) fn count(&mut self, args: &Args, reply_start: ReplyStart, ctx: &ClientContext<'_>) {
+        match self.statistics.current.take() {
+            // A login, for example, is dispatched again when its password is hashed.
+            Some(_) if self.order.has_waiting() => {}
+            Some(counters) => {
+                self.count_call(counters, reply_start);
+                self.observe(args, ctx);
+            }
+            None => self.count_not_run(args, reply_start, ctx),
+        }
+        self.follow_transaction(reply_start);
+    }
+
+    /// Counts a command that has not run: it was refused or queued, or is tried again later.
+    fn count_not_run(&mut self, args: &Args, reply_start: ReplyStart, ctx: &ClientContext<'_>) {
+        let is_refused = match self.replies.get_mut(reply_start.entry_id) {
+            Some(entry) => matches!(entry, Entry::Encoded(reply) if reply.starts_with(b"-")),
+            None => self.count_error_at(reply_start.output),
+        };
+        let Ok(spec) = table::look_up(args) else { return };
+        if is_refused {
+            spec.counters().add(Counter::Rejected, 1);
+        } else if !self.order.has_waiting() && self.keeps_commands() {
+            self.statistics.queued.push(spec.counters());
+            self.observe(args, ctx);
+        }
+    }
+
+    /// Counts a command that was dispatched.
+    #[inline]
+    fn count_call(&mut self, counters: CommandCounters, reply_start: ReplyStart) {
+        self.statistics.commands += 1;
+        let is_answered = !self.replies.count(reply_start.entry_id, counters);
+        counters.ran(is_answered && self.count_error_at(reply_start.output));
+    }
+
+    /// Keeps the commands of a transaction that has just been sent, and forgets those of one that has ended otherwise.
+    #[inline]
+    fn follow_transaction(&mut self, reply_start: ReplyStart) {
+        if !self.statistics.queued.is_empty() && self.transaction.is_none() {
+            let queued = std::mem::take(&mut self.statistics.queued);
+            if matches!(
+                self.replies.get_mut(reply_start.entry_id),
+                Some(Entry::Single { .. })
+            ) {
+                self.statistics.sent.insert(reply_start.entry_id, queued);
+            }
+        }
+    }
+
+    /// Counts the commands of a transaction, if this is the outcome of one and is short.
+    #[inline]
+    pub(crate) fn count_transaction(&mut self, entry_id: u32, outcome: &ClientOutcome) {
+        if !self.statistics.sent.is_empty()
+            && !matches!(outcome, ClientOutcome::Done(Answer::Reply(reply)) if reply.as_bytes().len() > SLICE_BYTES)
+            && let Some(commands) = self.statistics.sent.remove(&entry_id)
+            && let ClientOutcome::Done(Answer::Reply(reply)) = outcome
+        {
+            for (counters, has_failed) in commands.into_iter().zip(reply.errors()) {
+                self.statistics.commands += 1;
+                counters.ran(has_failed);
+            }
+            for token in reply.tokens().skip(1) {
+                if let Token::Error(text) = token {
+                    count_error(&text);
+                }
+            }
+        }
+    }
+
+    /// Frees the oldest place, whose reply was written from `start` on.
+    #[inline]
+    pub(crate) fn pop_replied(&mut self, start: usize) {
+        self.audit_replied(start);
+        let has_failed = self.count_error_at(start);
+        if self.replies.muting.take(self.replies.first()) {
+            self.output.truncate(start);
+        }
+        if let Some(counters) = self.replies.pop()
+            && has_failed
+        {
+            counters.add(Counter::Failed, 1);
+        }
+        if self.tracking.is_some() {
+            self.release_invalidations();
+        }
+        self.output.end_reply();
+    }
+}

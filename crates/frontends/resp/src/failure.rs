@@ -1,0 +1,125 @@
+//! Error replies, in the words that clients know.
+
+use quorate_api::arguments::Invalid;
+use quorate_store::RouteMode;
+
+pub(crate) use quorate_store::error_replies::not_applied;
+pub(crate) use quorate_store::error_replies::not_read;
+pub(crate) use quorate_store::error_replies::unavailable;
+pub(crate) use quorate_store::error_replies::unknown;
+pub(crate) use quorate_store::error_replies::unknown_reason;
+
+/// What helps a client that needs keys of several slots together. It is true of either numbering.
+pub(crate) const USE_DATABASE_1: &str =
+    "end the URL in /1 (SELECT 1): that database keeps all its keys together";
+
+/// An error reply. Client libraries look at its first word, the code.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("ERR syntax error")]
+    Syntax,
+    #[error("ERR value is not an integer or out of range")]
+    NotAnInteger,
+    #[error("ERR wrong number of arguments for '{0}' command")]
+    Arity(&'static str),
+    #[error("CROSSSLOT Keys in request don't hash to the same slot")]
+    CrossSlot,
+    /// The same for clients that do not know of slots.
+    #[error(
+        "CROSSSLOT Keys in request don't hash to the same slot; nothing was run. Give them a common {{tag}}, or {USE_DATABASE_1}"
+    )]
+    CrossSlotExplained,
+    #[error("LOADING the new cluster takes this command as soon as all its first nodes have connected")]
+    Loading,
+    /// The whole text, code included.
+    #[error("{0}")]
+    Fixed(&'static str),
+}
+
+impl Failure {
+    /// Cluster clients have no other database, and get Redis's words alone.
+    pub(crate) fn cross_slot(mode: RouteMode) -> Self {
+        match mode {
+            RouteMode::Proxy => Self::CrossSlotExplained,
+            RouteMode::Redirect => Self::CrossSlot,
+        }
+    }
+}
+
+impl From<Invalid> for Failure {
+    fn from(invalid: Invalid) -> Self {
+        Self::Fixed(invalid.0)
+    }
+}
+
+/// The text of an error reply.
+pub(crate) type Text = Vec<u8>;
+
+/// The most bytes of a client's input that an error quotes, as in Redis.
+const QUOTED_BYTES_MAX: usize = 128;
+
+/// The beginning of a client's input. It ends at a zero byte, as with C's `%.128s`.
+pub(crate) fn quoted(bytes: &[u8], bytes_max: usize) -> &[u8] {
+    let bytes = &bytes[..bytes.len().min(bytes_max)];
+    bytes.split(|byte| *byte == 0).next().unwrap_or_default()
+}
+
+/// The longest quotation of an option. Redis has no limit here, so that a client can get megabytes back.
+const OPTION_BYTES_MAX: usize = 1024;
+
+/// An error that quotes an unknown option.
+pub(crate) fn quoting(before: &str, bytes: &[u8], after: &str) -> Text {
+    [
+        before.as_bytes(),
+        quoted(bytes, OPTION_BYTES_MAX),
+        after.as_bytes(),
+    ]
+    .concat()
+}
+
+/// Redis's reply to an unknown command.
+pub(crate) fn unknown_command<'a>(name: &[u8], args: impl Iterator<Item = &'a [u8]>) -> Text {
+    let mut quotes: Text = Vec::new();
+    for arg in args {
+        if quotes.len() >= QUOTED_BYTES_MAX {
+            break;
+        }
+        let capacity = QUOTED_BYTES_MAX - quotes.len();
+        quotes.push(b'\'');
+        quotes.extend_from_slice(quoted(arg, capacity));
+        quotes.extend_from_slice(b"' ");
+    }
+    let mut text = quoting(
+        "ERR unknown command '",
+        quoted(name, QUOTED_BYTES_MAX),
+        "', with args beginning with: ",
+    );
+    text.extend_from_slice(&quotes);
+    text
+}
+
+/// Redis's reply to an unknown subcommand.
+pub(crate) fn unknown_subcommand(container: &str, subcommand: &[u8]) -> Text {
+    quoting(
+        "ERR unknown subcommand '",
+        quoted(subcommand, QUOTED_BYTES_MAX),
+        &format!("'. Try {} HELP.", container.to_ascii_uppercase()),
+    )
+}
+
+/// Redis's reply to a subcommand with more arguments than it takes.
+pub(crate) fn malformed_subcommand(container: &str, subcommand: &[u8]) -> Text {
+    quoting(
+        "ERR unknown subcommand or wrong number of arguments for '",
+        subcommand,
+        &format!("'. Try {} HELP.", container.to_ascii_uppercase()),
+    )
+}
+
+/// The error for a write of several keys, of which some were written and at least one was not.
+pub(crate) fn partial(reason: &str) -> Text {
+    format!("UNKNOWN {reason}; some of the keys were written and some were not").into_bytes()
+}
+
+/// What a command's handler returns. On success it has replied, or a request will. An error is the reply.
+pub(crate) type Handled = Result<(), Failure>;
