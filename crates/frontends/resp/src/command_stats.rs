@@ -1,4 +1,4 @@
-//! What INFO reports of commands and errors, counted by all threads of the process.
+//! Process-wide counters of commands and error replies, for INFO commandstats, errorstats and latencystats.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,13 +7,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::histogram::{BUCKETS, Histogram};
 
-/// Commands and subcommands.
+/// The most commands and subcommands that can have counters.
 const COMMANDS_MAX: usize = 512;
-/// Threads count apart, so that workers do not fight for the cache line of GET.
+/// Each thread counts in a stripe of its own, so that workers do not contend for the cache line of GET.
 const STRIPES: usize = 32;
-/// A command's counters are its [`Counter`]s, and behind them the buckets of its durations.
+/// A command has one counter for each [`Counter`], followed by the buckets of its latency histogram.
 const COUNTERS: usize = 4;
-/// Scripts can make up codes. Further and longer ones count as ERR.
+/// Limits on the number and length of error codes, because scripts can invent them. Codes beyond the limits count as
+/// ERR.
 const CODES_MAX: usize = 128;
 const CODE_BYTES_MAX: usize = 32;
 
@@ -24,9 +25,9 @@ static COUNTS: [[[AtomicU64; COUNTERS + BUCKETS]; COMMANDS_MAX]; STRIPES] =
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Counter {
     Calls,
-    /// From the beginning of each call until its reply was ready.
+    /// The total time from the beginning of each call until its reply was ready.
     Microseconds,
-    /// It was refused before it could run, and is not among the calls.
+    /// Commands that were refused before they could run. They are not among the calls.
     Rejected,
     /// Calls whose reply was an error.
     Failed,
@@ -37,7 +38,7 @@ pub(crate) enum Counter {
 pub(crate) struct CommandCounters(u16);
 
 impl CommandCounters {
-    /// Counters that no other command has.
+    /// Allocates counters for one more command.
     pub(crate) fn allocate() -> Self {
         static ALLOCATED: AtomicU16 = AtomicU16::new(0);
         let number = ALLOCATED.fetch_add(1, Relaxed);
@@ -48,7 +49,7 @@ impl CommandCounters {
         Self(number)
     }
 
-    /// Small, and that of no other command.
+    /// A small index that is unique to the command.
     pub(crate) fn number(self) -> usize {
         self.0.into()
     }
@@ -65,7 +66,7 @@ impl CommandCounters {
         self.of_thread()[counter as usize].fetch_add(count, Relaxed);
     }
 
-    /// Counts a duration, which lies in this bucket, so many times.
+    /// Records `times` calls that took `us` each. `bucket` is the histogram bucket of that duration.
     #[inline]
     pub(crate) fn took(self, us: u64, bucket: usize, times: u64) {
         let counts = self.of_thread();
@@ -92,7 +93,7 @@ impl CommandCounters {
             .sum()
     }
 
-    /// `None` if no call was timed.
+    /// The command's latency histogram. `None` if no call was timed.
     pub(crate) fn durations(self) -> Option<Histogram> {
         let all = (self.get(Counter::Calls) > 0).then(|| Histogram {
             counts: std::array::from_fn(|bucket| self.sum(COUNTERS + bucket)),
@@ -103,14 +104,14 @@ impl CommandCounters {
 
     pub(crate) fn reset(self) {
         let counts = COUNTS.iter().flat_map(|stripe| &stripe[self.number()]);
-        // Pages that were never written take no memory.
+        // Skip the zeros, because memory pages that were never written are not resident.
         counts
             .filter(|count| count.load(Relaxed) > 0)
             .for_each(|count| count.store(0, Relaxed));
     }
 }
 
-/// The error replies.
+/// Counts of error replies.
 pub(crate) struct Errors {
     total: u64,
     /// By their first word, since CONFIG RESETSTAT.

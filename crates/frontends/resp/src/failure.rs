@@ -1,4 +1,7 @@
-//! Error replies, in the words that clients know.
+//! Error replies, in Redis's wording where Redis has the same error.
+//!
+//! Errors about the outcome of a request (NOTAPPLIED, UNKNOWN and so on) come from the store; `docs/commands.md` lists
+//! them.
 
 use quorate_api::arguments::Invalid;
 use quorate_store::RouteMode;
@@ -9,7 +12,7 @@ pub(crate) use quorate_store::error_replies::unavailable;
 pub(crate) use quorate_store::error_replies::unknown;
 pub(crate) use quorate_store::error_replies::unknown_reason;
 
-/// What helps a client that needs keys of several slots together. It is true of either numbering.
+/// Advice for a client that needs keys of several slots together. It holds for both ways of numbering databases.
 pub(crate) const USE_DATABASE_1: &str =
     "end the URL in /1 (SELECT 1): that database keeps all its keys together";
 
@@ -24,20 +27,20 @@ pub(crate) enum Failure {
     Arity(&'static str),
     #[error("CROSSSLOT Keys in request don't hash to the same slot")]
     CrossSlot,
-    /// The same for clients that do not know of slots.
+    /// CROSSSLOT with advice, for clients that do not know about slots.
     #[error(
         "CROSSSLOT Keys in request don't hash to the same slot; nothing was run. Give them a common {{tag}}, or {USE_DATABASE_1}"
     )]
     CrossSlotExplained,
     #[error("LOADING the new cluster takes this command as soon as all its first nodes have connected")]
     Loading,
-    /// The whole text, code included.
+    /// Any other error: the whole text, including the code.
     #[error("{0}")]
     Fixed(&'static str),
 }
 
 impl Failure {
-    /// Cluster clients have no other database, and get Redis's words alone.
+    /// The CROSSSLOT error for a mode. Cluster clients cannot select another database, so they get no advice.
     pub(crate) fn cross_slot(mode: RouteMode) -> Self {
         match mode {
             RouteMode::Proxy => Self::CrossSlotExplained,
@@ -58,16 +61,16 @@ pub(crate) type Text = Vec<u8>;
 /// The most bytes of a client's input that an error quotes, as in Redis.
 const QUOTED_BYTES_MAX: usize = 128;
 
-/// The beginning of a client's input. It ends at a zero byte, as with C's `%.128s`.
+/// The part of a client's input that an error quotes. It ends at a zero byte, as with C's `%.128s`.
 pub(crate) fn quoted(bytes: &[u8], bytes_max: usize) -> &[u8] {
     let bytes = &bytes[..bytes.len().min(bytes_max)];
     bytes.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-/// The longest quotation of an option. Redis has no limit here, so that a client can get megabytes back.
+/// The most bytes of an option that an error quotes. Redis has no limit here, and may send megabytes back.
 const OPTION_BYTES_MAX: usize = 1024;
 
-/// An error that quotes an unknown option.
+/// An error that quotes a part of the client's input.
 pub(crate) fn quoting(before: &str, bytes: &[u8], after: &str) -> Text {
     [
         before.as_bytes(),
@@ -121,5 +124,6 @@ pub(crate) fn partial(reason: &str) -> Text {
     format!("UNKNOWN {reason}; some of the keys were written and some were not").into_bytes()
 }
 
-/// What a command's handler returns. On success it has replied, or a request will. An error is the reply.
+/// What a command's handler returns. `Ok`: it has replied, or has made a request that will. `Err`: the error is the
+/// reply.
 pub(crate) type Handled = Result<(), Failure>;

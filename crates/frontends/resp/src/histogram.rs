@@ -1,6 +1,6 @@
-//! Counts durations in fixed buckets.
+//! A latency histogram with fixed buckets, as Prometheus exports them.
 
-/// The upper bounds of the buckets, inclusive. One more bucket takes all that is longer.
+/// The inclusive upper bounds of the buckets. One more bucket takes all longer durations.
 pub const BOUNDS_US: [u64; 17] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
@@ -11,7 +11,7 @@ pub const BUCKETS: usize = BOUNDS_US.len() + 1;
 /// Durations since the process started, or of a period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Histogram {
-    /// Each duration is in one bucket only.
+    /// The number of durations in each bucket; not cumulative.
     pub counts: [u64; BUCKETS],
     /// The sum of all durations.
     pub sum_us: u64,
@@ -24,7 +24,7 @@ impl Histogram {
         BOUNDS_US.partition_point(|bound| *bound < us)
     }
 
-    /// Counts a duration so many times. Returns its bucket.
+    /// Records a duration `times` times. Returns its bucket.
     #[inline]
     pub fn record(&mut self, us: u64, times: u64) -> usize {
         let bucket = Self::bucket(us);
@@ -38,7 +38,7 @@ impl Histogram {
         self.counts.iter().sum()
     }
 
-    /// The durations of both.
+    /// The sum of both histograms.
     pub fn plus(self, other: &Self) -> Self {
         self.combined(other, u64::saturating_add)
     }

@@ -1,8 +1,8 @@
-//! How long commands take, by family.
+//! Measures how long commands take, by command group.
 //!
-//! No clock is read for a command. It begins at the time of the turn that takes it up. When its reply is ready it is
-//! noted as [`Answered`], and it ends at the reactor's next reading of the clock. Until then the bytes in which it came
-//! are kept, without a copy, in case it turns out slow.
+//! To keep commands cheap, no clock is read for a single one. A command begins at the time of the event loop iteration
+//! that parses it. When its reply is ready it is recorded as [`Answered`], and it ends at the event loop's next reading
+//! of the clock. Until then its request bytes are kept, without a copy, in case it has to go to the slow log.
 
 use bytes::Bytes;
 
@@ -29,9 +29,9 @@ const FAMILIES: [&str; 16] = [
     "transactions",
 ];
 const ACCESSES: [&str; 3] = ["read", "write", "other"];
-/// A session keeps room for so many answered commands.
+/// The capacity that an idle session keeps for answered commands.
 const CALLS_KEPT: usize = 16;
-/// See [`Throttle`].
+/// How many calls of one command [`Throttle`] lets into the slow log each second.
 const SLOW_PER_SECOND: u32 = 10;
 
 /// What a command does to keys.
@@ -80,7 +80,7 @@ pub(crate) struct Call {
 /// A command for the slow log.
 #[derive(Clone, Copy, Debug)]
 pub struct Slow<'a> {
-    /// The connection that has sent it.
+    /// The id of the connection that sent the command.
     pub connection: u32,
     pub(crate) frame: &'a Bytes,
     pub(crate) took_us: u64,
@@ -104,7 +104,7 @@ impl Answered {
         self.calls.is_empty()
     }
 
-    /// Takes those of a session.
+    /// Moves all commands from `other` here.
     #[inline]
     pub fn take(&mut self, other: &mut Self) {
         if !other.calls.is_empty() {
@@ -112,12 +112,13 @@ impl Answered {
         }
     }
 
-    /// Gives back the memory that a burst has taken.
+    /// Frees the memory that a burst of commands has taken.
     pub fn free_buffer(&mut self) {
         self.calls.shrink_to(CALLS_KEPT);
     }
 
-    /// Counts all as ended at `now_us`, and logs those that took `slow_us` and pass the throttle. Returns the longest duration.
+    /// Records all commands as ended at `now_us`, and logs those that took at least `slow_us` and pass the throttle.
+    /// Returns the longest duration.
     #[inline]
     pub fn end(
         &mut self,
@@ -127,7 +128,7 @@ impl Answered {
         mut log: impl FnMut(Slow<'_>),
     ) -> u64 {
         let mut longest_us = 0;
-        // Equal ones in a row, as in a pipeline, are counted together.
+        // Consecutive calls of one command with the same start, as in a pipeline, are recorded together.
         for run in self.calls.chunk_by(|one, next| one.begun == next.begun) {
             let Begun {
                 class,
@@ -139,7 +140,7 @@ impl Answered {
             counters.took(took_us, bucket, times);
             longest_us = longest_us.max(took_us);
             if took_us >= slow_us {
-                // Who sets the threshold to 0 wants every command.
+                // A threshold of 0 asks for every command, so it bypasses the throttle.
                 for call in run
                     .iter()
                     .take_while(|_| slow_us == 0 || throttle.admits(counters, took_us, now_us))
@@ -157,12 +158,15 @@ impl Answered {
     }
 }
 
-/// One long command, or an overload, makes thousands slow. Logging all would add to the load, and push the culprit out of the
-/// log. So of each command only a few pass in a second, and further ones only if they took twice as long as those.
+/// Rate-limits the slow log.
+///
+/// One long command, or an overload, makes thousands of others slow. Logging them all would add to the load, and push
+/// the culprit out of the log. So only a few calls of each command pass per second, and further ones only if they took
+/// twice as long as those.
 #[derive(Debug, Default)]
 pub struct Throttle {
     until_us: u64,
-    /// By the number of the command: how many have passed in this second, and the longest of them.
+    /// By command index: how many calls have passed in this second, and the longest duration among them.
     passed: Vec<(u32, u64)>,
 }
 
@@ -189,8 +193,8 @@ impl Throttle {
 pub struct Latencies([[Histogram; ACCESSES.len()]; FAMILIES.len()]);
 
 impl Latencies {
-    /// Family, access and histogram. Those without a command are left out, except for strings: a query of a node that
-    /// was never used should find zero.
+    /// Each histogram with its family and access. Empty ones are left out, except for reads and writes of strings, so
+    /// that a query on an unused node finds zero instead of nothing.
     pub fn used(&self) -> impl Iterator<Item = (&'static str, &'static str, &Histogram)> {
         let all = FAMILIES.into_iter().zip(&self.0).flat_map(|(family, of)| {
             let accesses = ACCESSES.into_iter().zip(of);
@@ -199,14 +203,14 @@ impl Latencies {
         all.filter(|(family, access, of)| of.count() > 0 || *family == "string" && *access != "other")
     }
 
-    /// Adds those of another worker.
+    /// Adds the histograms of another worker.
     pub fn add(&mut self, other: &Self) {
         for (own, other) in self.0.iter_mut().flatten().zip(other.0.iter().flatten()) {
             *own = own.plus(other);
         }
     }
 
-    /// Of all families together.
+    /// The histogram of one kind of access, summed over all families.
     pub fn of(&self, access: Access) -> Histogram {
         let each = self.0.iter().map(|of| &of[access as usize]);
         each.fold(Histogram::default(), Histogram::plus)

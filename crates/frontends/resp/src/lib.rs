@@ -1,11 +1,15 @@
-//! The front end for Redis's clients: bytes come in, requests for the store go out, and their outcomes become replies.
+//! The server's front end for Redis clients: bytes come in, requests for the store go out, and their outcomes become
+//! replies.
 //!
-//! It opens no socket or file and reads no clock. `quorate-server` drives it, and so do tests, with a store in memory.
+//! The crate opens no socket and reads no clock. A driver does that and calls a [`ClientSession`] for each connection:
+//! `quorate-server` in production, and the simulator and tests with a store in memory.
 //!
-//! | module | duty |
+//! | module | purpose |
 //! | --- | --- |
 //! | [`wire`] | RESP2 and RESP3: parses requests and encodes replies |
-//! | [`client`] | a client's session: runs commands and replies in their order |
+//! | `connection` | what every command goes through: login, ordering, backpressure, requests, replies |
+//! | `commands` | the command table, and the handlers by family |
+//! | `failure` | error replies |
 //! | [`latency`], [`histogram`], `command_stats` | how often commands run, and how long they take |
 //! | [`system`] | what a few commands need from the operating system, which the driver provides |
 

@@ -1,11 +1,11 @@
-//! What a node would make of a command, for tools that have to know before they send it.
+//! Classifies a command without running it, for tools such as the importer that must know its keys before they send it.
 
 use bytes::Bytes;
 
 use super::{ordered, table};
 use crate::wire::Args;
 
-/// What the table of commands says of a request.
+/// The kind of a command, according to the command table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Inspected {
     /// There is no such command.
@@ -20,7 +20,7 @@ pub enum Inspected {
     Other,
 }
 
-/// Looks a request up. Its words, the first of which is its name, are shorter than 4 GiB together.
+/// Classifies a command. Its words, of which the first is its name, must be shorter than 4 GiB together.
 #[must_use]
 pub fn inspect(words: &[Bytes]) -> Inspected {
     let args = Args::of(words);

@@ -1,4 +1,24 @@
-//! Numbers in arguments.
+//! The Redis commands that a session understands, and Quorate's own.
+//!
+//! Each file declares its commands with the `commands!` macro, next to their handlers, and `table` collects the
+//! declarations. A handler either replies at once, or makes requests through the session (see `connection`). A family
+//! of commands that keeps state per connection, such as transactions, has that state in its own module.
+//!
+//! | module | commands |
+//! | --- | --- |
+//! | `data`, `blocking` | commands on keys, which the Redis model executes in the shards |
+//! | `transactions` | MULTI, EXEC, WATCH |
+//! | `pubsub`, `tracking` | subscriptions, and client-side caching |
+//! | `scripts` | EVAL, SCRIPT, FCALL, FUNCTION |
+//! | `once` | exactly-once writes |
+//! | `ordered` | RAW and TXN, on the ordered key spaces |
+//! | `client` | CLIENT, HELLO, AUTH, SELECT, PING |
+//! | `server` | INFO, CONFIG, COMMAND, ACL |
+//! | `cluster` | CLUSTER and SENTINEL: how clients discover nodes |
+//! | `diagnosis` | SLOWLOG, LATENCY, MONITOR |
+//! | `admin` | QUORATE: placement, backups, recovery |
+//!
+//! `permissions` says which ACL permissions a command needs, and `inspect` classifies commands for tools.
 
 pub(crate) mod admin;
 pub(crate) mod blocking;

@@ -1,4 +1,6 @@
-//! Which rights a command needs.
+//! Maps a command and its arguments to the ACL permissions that it needs: the command, its keys and its channels.
+//!
+//! Quorate's own commands need the permission of the closest Redis command, or one named after their subcommand.
 
 use quorate_acl::{Channels, Denial, Request, Rights, User};
 use quorate_api::survey_right;
@@ -10,7 +12,7 @@ use crate::failure;
 use crate::wire::Args;
 
 pub(crate) enum Refused {
-    /// With the name of the command, the key or the channel.
+    /// A missing permission, with the name of the command, key or channel.
     Denied(Denial, Vec<u8>),
     /// This option of SORT would read keys that the command does not name.
     SortOption(&'static str),
@@ -26,12 +28,13 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
     let subcommand;
     match spec.name {
         _ if spec.has_flag("no_auth") => return Ok(()),
-        // It ends a write that has not run, and tells the answer of one that has.
+        // ONCE STATUS fences a write that has not run, and reveals the answer of one that has. So it needs read and
+        // write access.
         "once" if is(args, 1, "status") => {
             request.keys = args.iter().skip(4).map(|key| (key, Rights::BOTH)).collect()
         }
         "once" => {
-            // ONCE refuses anything else.
+            // If there is no well-formed inner command, ONCE itself refuses the request or needs no permission.
             return once::inner(args).map_or(Ok(()), |(spec, inner)| check(user, spec, &inner));
         }
         "publish" | "spublish" | "subscribe" | "ssubscribe" | "psubscribe" => {
@@ -45,21 +48,22 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
                 are_patterns: spec.name == "psubscribe",
             };
         }
-        // One that makes no request is help, or is refused for its syntax.
+        // A command that does not parse into a request is HELP, or will be refused for its syntax.
         _ if ordered::is_ordered(spec) => {
             let checked = ordered::body(args).map_or(Ok(()), |body| quorate_api::ordered::judge(user, &body));
             return checked.map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object));
         }
-        // Its key specification names channels.
+        // Its key specification names channels, not keys.
         "sunsubscribe" => {}
         "quorate" if is(args, 1, "help") => return Ok(()),
-        // Quorate's client begins with one of these. The other mode selects a database.
+        // Quorate's client sets its mode on every connection, so that needs no permission. But `single` selects a
+        // database.
         "quorate" if is(args, 1, "mode") && !is(args, 2, "single") => return Ok(()),
         "quorate" if is(args, 1, "mode") => (request.command, request.first_argument) = ("select", b"1"),
         "quorate" if is(args, 1, "reads") => request.command = "readonly",
         "quorate" if is(args, 1, "atomic") && args.len() == 2 => request.command = "quorate|config",
         "quorate" if is(args, 1, "atomic") => request.command = "quorate|place",
-        // It reads hashes and makes users, so `+quorate` must not be enough.
+        // QUORATE USERS reads password hashes and creates users, so `+quorate` must not be enough.
         "quorate" if is(args, 1, "users") => {
             (request.command, request.first_argument) = ("acl|setuser", b"setuser")
         }
@@ -90,14 +94,14 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
             let found = spec.each_key(args, |at, flags| {
                 request.keys.push((args.get(at), rights(spec, flags, args)))
             });
-            // Without the keys that it announces, a command is refused for that.
+            // A command that lacks the keys that it announces will be refused as malformed.
             if found.is_none() {
                 request.keys.clear();
             }
         }
     }
     check_request(user, &request)?;
-    // These read or write every key, and name none.
+    // Backup and restore read or write every key without naming any.
     let has_all_keys = match request.command {
         "quorate|backup" => user.may_read_any_key(&request),
         "quorate|restore" => user.may_write_any_key(&request),
@@ -117,7 +121,7 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
     }
 }
 
-/// Whether a user may go on listening to a topic.
+/// Whether a user may stay subscribed to a topic.
 pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
     let command = match topic.kind {
         TopicKind::Channel => "subscribe",

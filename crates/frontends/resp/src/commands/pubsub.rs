@@ -1,4 +1,8 @@
-//! Subscribing, and the messages that a subscriber gets. PUBLISH is a write like any other.
+//! Publish/subscribe: a connection's subscriptions, and the delivery of messages to it (rules E).
+//!
+//! PUBLISH is not here: it is a write that goes through a shard's log like any other. A topic is a channel, a pattern
+//! or a sharded channel. SUBSCRIBE is confirmed only when the cluster knows of the subscription, and a subscriber that
+//! might miss a message is disconnected.
 
 use std::collections::BTreeMap;
 
@@ -93,26 +97,27 @@ commands! {
     }
 }
 
-/// A subscriber is cut off when a message comes while more than this waits to be sent to it.
+/// A subscriber is disconnected if a message arrives while more than this many bytes wait to be sent to it.
 pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 
-/// The memory of a subscription besides its name, on this node and on each other one.
+/// The estimated memory of a subscription without its name, on this node and on each other one.
 const SUBSCRIPTION_BYTES: usize = 512;
 
-/// The longest pattern. Trying it on a channel may take as many steps as the product of their lengths.
+/// The longest pattern. Matching it against a channel may take as many steps as the product of their lengths.
 const PATTERN_BYTES_MAX: usize = 1024;
 
 /// What a connection subscribes to.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
-    /// With the wall clock at which it began.
+    /// Each topic with the wall clock at which its subscription began.
     topics: BTreeMap<Topic, u64>,
     patterns: usize,
     sharded: usize,
     bytes: usize,
-    /// The place in the ring that no message may overtake: that of an earlier one, or of a confirmation.
+    /// The entry of the reply queue that no message may overtake: an earlier message, or the confirmation of a
+    /// subscription.
     barrier: Option<u32>,
-    /// The replies of a SUBSCRIBE wait behind the place of its pending action.
+    /// The replies of a SUBSCRIBE wait in the reply queue, after the entry of its pending action.
     is_confirming: bool,
     /// A change of `notify-keyspace-events` waits for its confirmation.
     is_setting_events: bool,
@@ -135,7 +140,7 @@ impl Subscriptions {
         }
     }
 
-    /// Counts a topic that has come or gone.
+    /// Updates the counts for a topic that was added (`by` is 1) or removed (-1).
     fn change(&mut self, topic: &Topic, by: isize) {
         self.bytes = self
             .bytes
@@ -151,24 +156,24 @@ impl Subscriptions {
 /// A message for the subscribers of a topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Message<'a> {
-    /// What they subscribe to.
+    /// The channel or pattern that the subscribers have subscribed to.
     pub topic: &'a Topic,
-    /// Its channel.
+    /// The channel to which the message was published.
     pub channel: &'a [u8],
     /// The message.
     pub payload: &'a [u8],
-    /// It may be older than a subscription that began after this time.
+    /// The message may predate any subscription that began after this wall clock time.
     pub until_ms: u64,
 }
 
 impl ClientSession {
-    /// The topics to which it subscribes.
+    /// The topics to which the connection subscribes.
     pub fn topics(&self) -> impl Iterator<Item = &Topic> {
         self.subscriptions.topics.keys()
     }
 
-    /// Adds a message to the output. Returns false if too much waits there, or if it [may be too
-    /// old](ClientSession::may_be_too_old): the driver then closes the connection.
+    /// Adds a message to the output. Returns false if the client has fallen too far behind, or if the message [may be
+    /// too old](ClientSession::may_be_too_old); the driver then closes the connection.
     #[must_use]
     pub fn deliver(&mut self, message: Message<'_>) -> bool {
         if self.ended() || !self.subscriptions.topics.contains_key(message.topic) {
@@ -188,8 +193,8 @@ impl ClientSession {
             })
     }
 
-    /// E3: whether a message seems older than its subscription. That is by the clocks of two nodes, so to leave it out could
-    /// be a loss.
+    /// Whether a message seems to predate its subscription (E3). This compares the clocks of two nodes, so the message
+    /// can neither be delivered nor safely dropped.
     #[must_use]
     pub fn may_be_too_old(&self, message: Message<'_>) -> bool {
         let since_ms = self.subscriptions.topics.get(message.topic);
@@ -202,8 +207,8 @@ impl ClientSession {
         self.send_pending_action(|id| PendingAction::KeyEvents { id, events });
     }
 
-    /// E4: replies OK if no shard can go on without having heard from this node. It would publish no events, and nobody
-    /// would miss them.
+    /// Replies OK to a change of `notify-keyspace-events` only if no shard can make progress without having heard from
+    /// this node (E4). Such a shard would publish no events, and nobody would notice.
     fn reach_all_shards(&mut self, ctx: &mut ClientContext<'_>) {
         let node = ctx.node;
         let is_up = |store: &&_| node.store_info(**store).is_some_and(|store| store.up);
@@ -214,7 +219,7 @@ impl ClientSession {
                 writer.error(&failure::unavailable("the setting has not reached all shards"))
             });
         }
-        // A store may be connected, and silent.
+        // A store may be connected but unresponsive, so ask each shard.
         let ask = |route: &ShardRoute| {
             Part::to_shard(route.shard, ForwardBody::Read(Query::Replicas { wanted: 0 }))
         };
@@ -229,7 +234,7 @@ impl ClientSession {
         }
     }
 
-    /// The cluster knows what a command has changed.
+    /// Finishes a SUBSCRIBE, CLIENT TRACKING ON or change of `notify-keyspace-events`, of which the cluster now knows.
     pub(crate) fn complete_confirmation(&mut self, id: RequestId, ctx: &mut ClientContext<'_>) {
         self.begin_tracking();
         let mut has_replies = std::mem::take(&mut self.subscriptions.is_confirming);
@@ -244,17 +249,17 @@ impl ClientSession {
         });
     }
 
-    /// Whether too much waits to be sent for anything that the client has not asked for.
+    /// Whether so much output waits that no more messages may be pushed to the client.
     pub(crate) fn is_backlogged(&self) -> bool {
         self.output.len() + self.replies.bytes() > SUBSCRIBER_BYTES_MAX
     }
 
-    /// Writes something that is no reply. Returns false as [`ClientSession::deliver`] does.
+    /// Writes an out-of-band message. Returns false if the client has fallen too far behind.
     pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) -> bool {
         if self.is_backlogged() {
             return false;
         }
-        // It need not wait for the replies under way, unless one of them is out in part.
+        // The message may overtake the replies in flight, unless one of them is partly sent or is a barrier.
         if matches!(self.replies.head(), Some(Entry::Long(_)))
             || self
                 .subscriptions
@@ -274,12 +279,12 @@ impl ClientSession {
         true
     }
 
-    /// Whether it may only send the commands of subscribers. RESP2 cannot tell a message from a reply.
+    /// Whether only subscribers' commands are allowed. That is so in RESP2, which cannot tell a message from a reply.
     pub(crate) fn is_in_subscriber_mode(&self) -> bool {
         !self.subscriptions.is_empty() && self.protocol == Protocol::Resp2
     }
 
-    /// Replies to a command that is not for a connection which only listens. Returns whether it has.
+    /// Refuses a command that is not allowed in subscriber mode. Returns whether it was refused.
     pub(crate) fn refuse_in_subscriber_mode(&mut self, spec: &CommandSpec) -> bool {
         if spec.while_subscribed {
             return false;
@@ -292,7 +297,7 @@ impl ClientSession {
         true
     }
 
-    /// Whether its user may still listen to all of its topics.
+    /// Whether the user still has permission for all topics of the connection.
     pub(crate) fn may_subscribe(&self) -> bool {
         let login = self.login_state.login.as_ref();
         self.topics()
@@ -336,7 +341,7 @@ impl ClientSession {
     }
 }
 
-/// The name of a command in lower case, and the kind of its topics.
+/// The command's name in lower case, and the kind of topics that it takes.
 fn kind_of(args: &Args) -> (Vec<u8>, TopicKind) {
     let command = args.get(0).to_ascii_lowercase();
     let kind = match &command[..] {
@@ -348,7 +353,7 @@ fn kind_of(args: &Args) -> (Vec<u8>, TopicKind) {
 }
 
 fn topics(args: &Args, kind: TopicKind) -> impl Iterator<Item = Topic> {
-    // Copies, because a slice would keep the input buffer in memory.
+    // The names are copied, because a slice would keep the input buffer in memory.
     args.iter().skip(1).map(move |name| Topic {
         kind,
         name: Bytes::copy_from_slice(name),
@@ -368,7 +373,8 @@ fn subscribe(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
     if args.iter().any(|name| name.len() > bytes_max) {
         return Err(Failure::Fixed(too_long));
     }
-    // E4. The driver runs this pending action after those of the subscriptions.
+    // The replies wait until the cluster knows of the subscriptions (E4). The driver runs `Confirm` after the
+    // `Subscription` actions.
     session.subscriptions.barrier = Some(session.replies.next());
     session.subscriptions.is_confirming = true;
     session.send_pending_action(|id| PendingAction::Confirm { id });
@@ -423,7 +429,7 @@ fn describe(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'
     Ok(())
 }
 
-/// Writes the reply to the PUBSUB command of an [`PendingAction::Audience`].
+/// Writes the reply to the PUBSUB command of a [`PendingAction::Audience`].
 pub fn describe_audience(audience: &Audience, args: &Args, writer: &mut Writer<'_>) {
     let subcommand = args.get(1).to_ascii_lowercase();
     let kind = if subcommand.starts_with(b"shard") {

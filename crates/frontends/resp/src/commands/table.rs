@@ -1,4 +1,4 @@
-//! All commands, from the declarations of this crate and of the keyspace, and how a request's command is found.
+//! The command table: collects the declarations of this crate and of the Redis model, and finds the one for a request.
 
 use std::ops::Deref;
 use std::sync::LazyLock;
@@ -40,12 +40,13 @@ static FILES: &[&[Command<Handler>]] = &[
     super::transactions::COMMANDS,
 ];
 
-/// A command's declaration, with what follows from it.
+/// A command's declaration, with the data derived from it.
 pub(crate) struct CommandSpec {
     declared: Spec,
     /// `None` for a command on keys, and for a container that needs a subcommand.
     pub(crate) handler: Option<Handler>,
-    /// The command of the keyspace that runs it, if only in transactions and scripts. For a subcommand, its container.
+    /// The Redis model's command that runs this one in a shard, even if only in transactions and scripts. For a
+    /// subcommand, that of its container.
     pub(crate) in_shard: Option<&'static Spec>,
     /// Sorted by name.
     pub(crate) subcommands: &'static [CommandSpec],
@@ -84,19 +85,20 @@ impl CommandSpec {
         }
     }
 
-    /// Those that have this container. They are made once, and last as long as the process.
+    /// Builds the subcommands of a container, or with `None` the top-level commands. Called once for each, so the leak
+    /// is bounded.
     fn within(container: Option<&str>, all: &[Command<Handler>]) -> &'static [Self] {
         let within = all.iter().filter(|command| container_of(command) == container);
         Vec::from_iter(within.map(|command| Self::new(command, all))).leak()
     }
 
-    /// Where its calls are counted.
+    /// The counters of the command's calls.
     #[inline]
     pub(crate) fn counters(&self) -> CommandCounters {
         self.counters
     }
 
-    /// Where its latency is counted.
+    /// The histogram in which the command's latency is recorded.
     #[inline]
     pub(crate) fn class(&self) -> Option<Class> {
         self.class
@@ -125,7 +127,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
     ALL.iter()
 }
 
-/// The same, each followed by its subcommands.
+/// Every command, each followed by its subcommands.
 pub(crate) fn with_subcommands() -> impl Iterator<Item = &'static CommandSpec> {
     all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
 }
@@ -144,7 +146,7 @@ fn find_command(name: &[u8]) -> Option<&'static CommandSpec> {
     INDEX.get(name)
 }
 
-/// The command of a request, if it exists.
+/// Finds the command of a request. The error is Redis's reply to an unknown command.
 #[inline]
 pub(crate) fn look_up(args: &Args) -> Result<&'static CommandSpec, Text> {
     let Some(mut spec) = find_command(args.get(0)) else {
@@ -157,7 +159,7 @@ pub(crate) fn look_up(args: &Args) -> Result<&'static CommandSpec, Text> {
     Ok(spec)
 }
 
-/// The same if the number of arguments is right, too.
+/// Like [`look_up`], but also checks the number of arguments.
 pub(crate) fn resolve(args: &Args) -> Result<&'static CommandSpec, Text> {
     let spec = look_up(args)?;
     if spec.arity_fits(args.len()) {
@@ -228,7 +230,7 @@ mod tests {
                     || spec.arity < -1 && !spec.subcommands.is_empty(),
                 "{name} has no function"
             );
-            // A handler would go to database 0, whichever is selected.
+            // A handler for a command on keys would ignore the selected database.
             let has_keys =
                 spec.key_range().0 > 0 && spec.group != "transactions" && spec.keys[0].flags != "not_key";
             assert!(
@@ -242,7 +244,7 @@ mod tests {
                 "{} needs a feature",
                 spec.name
             );
-            // Only a command that is sent whole is checked for its feature.
+            // Only commands with `Route::Whole` are checked against the cluster's version.
             let is_old = spec.feature.since() <= Feature::Queues.since();
             assert!(is_old || matches!(spec.route, Route::Whole), "{}", spec.name);
         }

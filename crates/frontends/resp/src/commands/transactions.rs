@@ -1,12 +1,13 @@
-//! MULTI, EXEC, DISCARD, WATCH and UNWATCH: transactions.
+//! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 //!
-//! The session queues the commands between MULTI and EXEC. EXEC sends them as one request to the shard that has their
-//! keys, or to the coordinator, so that nothing runs in between.
+//! The session queues the commands between MULTI and EXEC. EXEC sends them as one request to the shard that has all
+//! their keys, or to the coordinator of cross-shard transactions, so that nothing runs in between.
 //!
-//! WATCH asks the shard's leader for a mark of each key. EXEC sends these along, and
-//! the leader tells by them whether a key has changed (rules V). With WATCHMARK and IFUNCHANGED the client keeps the marks.
+//! WATCH is optimistic concurrency control. It asks the shard's leader for a mark (a version token) of each key. EXEC
+//! sends the marks along, and the leader uses them to tell whether a key has changed (rules V). With WATCHMARK and
+//! IFUNCHANGED the client keeps the marks itself, and can use them on any connection.
 //!
-//! Transactions are refused as a whole until the cluster has switched to data types. MULTI is accepted even then: after
+//! Until the cluster's version supports transactions, they are refused as a whole. MULTI is accepted even then: after
 //! an error reply to it, some clients read no further replies, and others send neither EXEC nor DISCARD.
 
 use std::collections::BTreeSet;
@@ -76,7 +77,7 @@ commands! {
     }
 }
 
-/// The reply to a command between MULTI and EXEC, until the cluster has switched.
+/// The reply to a command between MULTI and EXEC while the cluster's version has no transactions.
 const REFUSED: Failure =
     Failure::Fixed("ERR transactions (MULTI) are not supported; the command was not run");
 const ABORTED: Failure = Failure::Fixed("EXECABORT Transaction discarded because of previous errors.");
@@ -86,20 +87,22 @@ const BAD_MARK: &str = "ERR invalid mark, must be the 32 hexadecimal digits that
 /// The most arguments of a transaction: as many as one command may have.
 const ARGUMENTS_MAX: usize = 1 << 20;
 
-/// What the watched keys of one transaction may take at their leader. With more than that keeps, EXEC could never run.
+/// The limit on the memory that one transaction's watched keys take at their leader. If they took more than the leader
+/// keeps, EXEC could never succeed.
 const WATCHED_BYTES_MAX: usize = watches::BYTES_MAX / 2;
 
-/// The size of commands that wait for EXEC. They become one entry of the log, which must fit into one message.
+/// The size of the commands queued for EXEC. They become one log entry, which must fit into one message.
 #[derive(Clone, Copy, Debug, Default)]
 struct Size {
     arguments: usize,
     bytes: usize,
-    /// What the watched keys take at their leader.
+    /// The memory that the watched keys take at their leader.
     watched_bytes: usize,
 }
 
 impl Size {
-    /// Adds a command with `more` bytes than the client has sent, unless that makes it too large.
+    /// Adds a command that takes `more` bytes than the client has sent. Fails if the transaction would become too
+    /// large.
     fn add(&mut self, args: &Args, more: usize, ctx: &ClientContext<'_>) -> Result<(), Text> {
         let (arguments, bytes) = (self.arguments + args.len(), self.bytes + args.wire_bytes() + more);
         let max = ctx.node.config.wire.frame_bytes_max;
@@ -118,7 +121,7 @@ impl Size {
         Ok(())
     }
 
-    /// Adds a command that watches keys, with `step` arguments for each.
+    /// Adds a command that watches keys, and has `step` arguments for each key.
     fn add_watch(&mut self, args: &Args, step: usize, ctx: &ClientContext<'_>) -> Result<(), Text> {
         let keys = args.iter().skip(1).step_by(step);
         let watched_bytes =
@@ -139,13 +142,14 @@ impl Size {
 /// The commands between MULTI and EXEC.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
-    /// Each also as the client has sent it, if the node has made another of it.
+    /// The queued commands. If the node has rewritten one, the client's original is kept for permission checks and
+    /// tracking.
     commands: Vec<(Prepared, Option<Args>)>,
-    /// With that of the watched keys.
+    /// Includes the watched keys.
     size: Size,
     /// A command was refused, so none will run.
     is_aborted: bool,
-    /// The user's rules have changed since MULTI.
+    /// The user's permissions have changed since MULTI, so EXEC must check the commands again.
     needs_recheck: bool,
 }
 
@@ -154,12 +158,12 @@ pub(crate) struct Transaction {
 pub(crate) struct Watched {
     /// Each key with its mark.
     keys: Vec<(Bytes, u128)>,
-    /// The keys of the last WATCH, until their marks have come.
+    /// The keys of the last WATCH, until their marks arrive.
     asked: Vec<Bytes>,
-    /// A WATCH has failed, and the next one did not repeat it.
+    /// A WATCH has failed, and the next one was not a retry of it.
     has_missed: bool,
     size: Size,
-    /// The database that has them.
+    /// The database of the watched keys.
     database: u8,
 }
 
@@ -168,7 +172,7 @@ impl Watched {
         self.keys.is_empty()
     }
 
-    /// Takes the marks of the keys for which they were requested.
+    /// Takes the marks of the keys in `asked`.
     pub(crate) fn answered(&mut self, answer: &Answer) {
         let marks = watches::numbers(answer);
         if marks.len() == self.asked.len() {
@@ -178,7 +182,7 @@ impl Watched {
 }
 
 impl ClientSession {
-    /// Queues a command for EXEC if it is part of a transaction. Returns whether it is.
+    /// Queues a command for EXEC if a transaction is open. Returns false if the command is to run now.
     pub(crate) fn queue(
         &mut self,
         spec: Result<&'static CommandSpec, &Text>,
@@ -208,7 +212,8 @@ impl ClientSession {
             return false;
         };
         let is_refused = |spec: &CommandSpec| {
-            // In database 0 these go to every shard.
+            // In database 0, commands that run alone go to every shard, which a transaction can do only at the
+            // coordinator.
             !data::is_known(spec, ctx)
                 || spec.alone && self.routing.database() == 0 && !allows_cross_shard
                 || spec.name == "select" && self.routing.mode() == RouteMode::Redirect
@@ -260,7 +265,8 @@ impl ClientSession {
         true
     }
 
-    /// A command was refused. If it was part of a transaction, none of that will run, so none of it is kept.
+    /// Called when a command is refused. If a transaction is open, its EXEC will fail, so the queued commands are
+    /// dropped.
     pub(crate) fn fail_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
             *transaction = Transaction {
@@ -299,14 +305,14 @@ impl ClientSession {
         Ok(())
     }
 
-    /// Whether there is a transaction that may still run.
+    /// Whether a transaction is open and has not been aborted.
     pub(crate) fn keeps_commands(&self) -> bool {
         self.transaction
             .as_ref()
             .is_some_and(|transaction| !transaction.is_aborted)
     }
 
-    /// Has EXEC judge the queued commands again.
+    /// Makes EXEC check the permissions of the queued commands again.
     pub(crate) fn recheck_at_exec(&mut self) {
         if let Some(transaction) = &mut self.transaction {
             transaction.needs_recheck = true;
@@ -324,7 +330,7 @@ impl ClientSession {
             .collect()
     }
 
-    /// Bytes that wait for EXEC.
+    /// The size of the queued commands and the watched keys.
     pub(crate) fn queued_bytes(&self) -> usize {
         let queued = self
             .transaction
@@ -394,7 +400,7 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
             }
         }
     }
-    // A client that pipelines sends EXEC before it has seen the error.
+    // A client that pipelines sends EXEC before it has seen the error of its WATCH.
     if has_missed || !asked.is_empty() {
         return Err(Failure::Fixed("EXECABORT a WATCH has failed; nothing was run"));
     }
@@ -480,7 +486,8 @@ fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<
             "ERR WATCHMARK needs version 8 of the cluster; upgrade all nodes",
         ));
     }
-    // The connection cannot tell which of its later reads the marks are to guard.
+    // Stale reads could predate the marks, and the session cannot tell which of its later reads the marks are meant to
+    // guard.
     if session.routing.read_from() == ReadFrom::Stale {
         return Err(Failure::Fixed(
             "ERR WATCHMARK cannot guard stale reads; send QUORATE READS follower first",
@@ -492,7 +499,7 @@ fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<
     session.ask_marks(ctx, args, Shape::Marks)
 }
 
-/// `IFUNCHANGED key mark [key mark ...]`. It stands behind MULTI, so that nothing runs unguarded if it is refused.
+/// `IFUNCHANGED key mark [key mark ...]`. It comes after MULTI, so that the transaction is aborted if it is refused.
 fn if_unchanged(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     match session.take_marks(args, ctx) {
         Ok(()) => session.reply(|writer| writer.ok()),

@@ -1,7 +1,7 @@
-//! Logs administrative commands with their outcomes.
+//! The audit log: records administrative commands with their outcomes.
 //!
-//! The outcome is read from the reply, so no way in which a command can end is missed. One that is not answered at once
-//! gets a line at its beginning too, because it may take effect although this node dies.
+//! The outcome is read from the encoded reply, so no way in which a command can end is missed. A command that is not
+//! answered at once is also logged when it begins, because it may take effect even if this node dies.
 
 use std::collections::VecDeque;
 
@@ -13,17 +13,17 @@ use crate::wire::Args;
 /// A connection's administrative commands that have no outcome yet.
 #[derive(Debug, Default)]
 pub(crate) struct Audits {
-    /// The one that is being executed, and the length of the output before it.
+    /// The command that is being executed, and the length of the output before it.
     running: Option<(Box<Audit>, usize)>,
-    /// In the order of their replies.
+    /// Commands that wait for their replies, in order.
     waiting: VecDeque<Audit>,
-    /// The open transaction has one.
+    /// Whether the open transaction contains an audited command.
     pub(crate) is_queued: bool,
 }
 
 #[derive(Debug)]
 struct Audit {
-    /// Its first place in the ring.
+    /// The command's first entry in the reply queue.
     entry_id: u32,
     line: quorate_api::Audit,
 }
@@ -32,7 +32,7 @@ impl Audit {
     fn log_reply(&self, reply: &[u8]) {
         match quoted(reply).split(|byte| *byte == b'\r').next() {
             Some([b'-', error @ ..]) => self.line.log(&String::from_utf8_lossy(error)),
-            // An EXEC whose watch is broken.
+            // An EXEC that was aborted because a watched key had changed.
             Some(b"*-1" | b"_") => self.line.log("not run"),
             _ => self.line.log("ok"),
         }
@@ -48,7 +48,7 @@ impl Drop for Audits {
 }
 
 impl ClientSession {
-    /// Notes an administrative command that is about to be executed or queued. Its arguments hold no secret.
+    /// Starts the audit of a command that is about to be executed or queued. `args` must contain no secret.
     pub(crate) fn audit(&mut self, args: &Args) {
         let audit = self.audit_of(args.iter());
         if self.transaction.is_some() {
@@ -59,7 +59,7 @@ impl ClientSession {
         }
     }
 
-    /// Notes a command if it decides about queued administrative ones.
+    /// Audits an EXEC, DISCARD or RESET, since it decides whether the queued administrative commands run.
     pub(crate) fn audit_transaction(&mut self, name: &str) {
         if self.transaction.is_none() {
             self.audits.is_queued = false;
@@ -78,7 +78,7 @@ impl ClientSession {
         }
     }
 
-    /// A command has its reply, or a place in the ring.
+    /// Called after a command's handler: logs the outcome if there is a reply already, and otherwise that it has begun.
     #[inline]
     pub(crate) fn audit_executed(&mut self) {
         let Some((audit, from)) = self.audits.running.take() else {
@@ -92,7 +92,7 @@ impl ClientSession {
         }
     }
 
-    /// The reply of the ring's oldest place was added to an output of `from` bytes.
+    /// Called when the reply at the head of the reply queue has been written to the output, at offset `from`.
     #[inline]
     pub(crate) fn audit_replied(&mut self, from: usize) {
         if let Some(audit) = self.audits.waiting.front()

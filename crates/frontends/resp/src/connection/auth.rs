@@ -1,4 +1,9 @@
-//! Who a connection is, and the check before each command.
+//! Authentication and authorization: which user a connection is logged in as, and the permission check before each
+//! command.
+//!
+//! Users are replicated state, of which each node has a copy. While the node cannot be sure that its copy is current,
+//! commands wait; if it is cut off for too long, they are refused. Password hashing is slow, so the driver does it on
+//! another thread and the login command is then run again.
 
 use std::sync::Arc;
 
@@ -14,23 +19,23 @@ use crate::commands::{client, once};
 use crate::failure::Text;
 use crate::wire::Args;
 
-/// The reply to a change of users that succeeds.
+/// How to reply to a change of users if it succeeds.
 #[derive(Debug, Default)]
 pub(crate) enum Success {
     #[default]
     Ok,
-    /// How many of the named users there were.
+    /// With the number of named users that existed.
     Count,
     Text(String),
 }
 
-/// A session's part in all this.
+/// The authentication state of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct LoginState {
     pub(crate) login: Option<Login>,
-    /// A command waits until the users are confirmed.
+    /// A command waits until this node's copy of the users is confirmed to be current.
     pub(crate) is_held: bool,
-    /// The hash for the login that waits, which is run again with it.
+    /// The password hash that the driver has computed. The postponed login command is run again with it.
     pub(crate) hash: Option<SlowHash>,
     success: Success,
 }
@@ -43,13 +48,14 @@ impl ClientSession {
         }
     }
 
-    /// Whether the connection has a user.
+    /// Whether the connection is logged in.
     #[must_use]
     pub fn is_logged_in(&self) -> bool {
         self.login_state.login.is_some()
     }
 
-    /// The driver calls this whenever the node's [`Access`] has changed. Returns whether the session has work now.
+    /// Re-evaluates the login. The driver calls this whenever the node's [`Access`] has changed. Returns whether the
+    /// session now has work to do.
     pub fn users_changed(&mut self, access: &Access) -> bool {
         if let Some(before) = self.login_state.login.take() {
             self.login_state.login = before.under(&access.users);
@@ -65,7 +71,8 @@ impl ClientSession {
         std::mem::take(&mut self.login_state.is_held) || self.ended()
     }
 
-    /// Goes on with a login. `None`: the node will not hash its password.
+    /// Resumes a login with its password hash. `None` means that the node refuses to hash because it has too many
+    /// logins.
     pub fn complete_login(&mut self, id: RequestId, hash: Option<SlowHash>, ctx: &mut ClientContext<'_>) {
         self.login_state.hash = hash;
         if hash.is_none() {
@@ -79,7 +86,7 @@ impl ClientSession {
         self.process(ctx);
     }
 
-    /// Replies to a change of users: with how many of the named ones there were, or an error.
+    /// Replies to a change of users. `changed` is the number of named users that existed, or an error text.
     pub fn complete_change(
         &mut self,
         id: RequestId,
@@ -102,7 +109,8 @@ impl ClientSession {
         self.send_pending_action(|id| PendingAction::Change { id, change, by });
     }
 
-    /// Logs in, and returns true. Otherwise the command has its reply, or is run again when the password is hashed.
+    /// Returns true if the login has succeeded. Otherwise the command has been answered with an error, or is run again
+    /// when the password is hashed.
     pub(crate) fn log_in(
         &mut self,
         name: &[u8],
@@ -142,7 +150,7 @@ impl ClientSession {
         false
     }
 
-    /// Whether a command may run now. Otherwise it has its reply, or waits.
+    /// Returns whether a command may run now. If not, it has been refused or postponed.
     #[inline]
     pub(crate) fn admit(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
         let is_free = self.login_state.login.as_ref().is_some_and(Login::allows_all);
@@ -172,14 +180,14 @@ impl ClientSession {
         false
     }
 
-    /// The error reply, if the connection's user may not run a command.
+    /// Checks that the connection's user may run a command. The error is the text of the reply.
     pub(crate) fn check_permissions(
         &mut self,
         spec: &'static CommandSpec,
         args: &Args,
         ctx: &ClientContext<'_>,
     ) -> Result<(), Text> {
-        // It is refused to everybody, in its own words.
+        // DEBUG is refused for every user, with an error of its own.
         if spec.name == "debug" {
             return Ok(());
         }

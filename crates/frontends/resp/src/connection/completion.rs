@@ -14,8 +14,8 @@ use crate::failure;
 use crate::wire::{Protocol, Writer, encoded};
 
 impl ClientSession {
-    /// Takes the outcome of a request; one of an unknown request is ignored. Continues to parse if that had stopped
-    /// because too much was under way.
+    /// Takes the outcome of a request, and ignores it if the request is unknown. Resumes parsing if that had stopped
+    /// because too much was in flight.
     pub fn complete(&mut self, id: RequestId, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
         if self
             .pipeline
@@ -29,7 +29,7 @@ impl ClientSession {
         self.advance(ctx);
     }
 
-    /// Ends the requests that the pipeline does not let go.
+    /// Completes the requests that the pipeline has refused to send, as not applied.
     #[inline]
     pub(crate) fn take_refusals(&mut self, ctx: &mut ClientContext<'_>) {
         while let Some((id, refusal)) = self.pipeline.next_refused() {
@@ -88,7 +88,7 @@ impl ClientSession {
         }
     }
 
-    /// Moves finished replies to the output, and continues to parse if that has made room.
+    /// Moves finished replies to the output, and resumes parsing if that has freed enough capacity.
     pub(crate) fn advance(&mut self, ctx: &mut ClientContext<'_>) {
         self.drain();
         self.ask_rest(ctx);
@@ -97,7 +97,7 @@ impl ClientSession {
         }
     }
 
-    /// Moves the finished replies at the head of the ring to the output.
+    /// Moves the finished replies at the head of the reply queue to the output.
     pub(crate) fn drain(&mut self) {
         while let Some(head) = self.replies.head_mut() {
             let start = self.output.len();

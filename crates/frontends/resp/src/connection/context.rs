@@ -1,4 +1,5 @@
-//! What a session works with: the node's knowledge, and the queues that the session fills.
+//! What the driver lends a session for each call: the node's view of the cluster, and the lists that collect the
+//! session's requests.
 
 use std::sync::Arc;
 
@@ -20,10 +21,10 @@ use crate::failure::{self, Failure, Handled, Text};
 use crate::system::System;
 use crate::wire::Limits;
 
-/// What a session works with during one call.
+/// The environment of a session during one call.
 #[derive(Debug)]
 pub struct ClientContext<'a> {
-    /// What the node knows.
+    /// The node's view of itself and of the cluster.
     pub node: &'a NodeView,
     /// The wall clock, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
@@ -31,12 +32,13 @@ pub struct ClientContext<'a> {
     pub requests: &'a mut Vec<ClientRequest>,
     /// Commands about the node itself are pushed here.
     pub node_commands: &'a mut Vec<NodeCommand>,
-    /// The store, if the driver lets the session call it.
+    /// Direct access to the store, if the driver allows the fast path.
     pub fast_path: Option<&'a mut (dyn FastPath + 'static)>,
 }
 
 impl ClientContext<'_> {
-    /// Has the last request forwarded even in cluster mode, because clients send its command to any node. Returns it.
+    /// Marks the last request to be forwarded to its leader even in cluster mode, because clients send its command to
+    /// any node. Returns that request.
     pub(crate) fn forward_last(&mut self) -> Option<&mut ClientRequest> {
         let request = self.requests.last_mut()?;
         request.mode = RouteMode::Proxy;
@@ -44,8 +46,8 @@ impl ClientContext<'_> {
     }
 }
 
-/// A `QUORATE` command that the session leaves to the node. The reply comes through
-/// [`ClientSession::complete_node_command`](super::ClientSession::complete_node_command).
+/// A `QUORATE` command that the session leaves to the driver. The reply comes through
+/// [`ClientSession::complete_node_command`](crate::ClientSession::complete_node_command).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeCommand {
     /// Identifies the command in the reply.
@@ -63,13 +65,13 @@ pub struct NodeView {
     pub cluster: ClusterId,
     /// The mode of new connections.
     pub mode_default: RouteMode,
-    /// How new connections count databases.
+    /// How new connections number databases.
     pub numbering: Numbering,
     /// The shard of each range of slots and its stores, sorted by slot, without overlaps.
     pub routes: Vec<ShardRoute>,
-    /// The shards of the other key spaces, whole and ordered.
+    /// The shards outside the slots: the coordinator, dedicated databases, and the ordered key spaces.
     pub regions: Vec<ShardRoute>,
-    /// How the leaders of the routes have changed.
+    /// When the leaders of `routes` have changed.
     pub leaders: Leaders,
     /// Every store of the cluster, sorted by id.
     pub stores: Vec<StoreInfo>,
@@ -77,25 +79,25 @@ pub struct NodeView {
     pub stats: NodeStats,
     /// Limits for clients.
     pub config: ClientLimits,
-    /// What is wrong with the settings.
+    /// Problems with this node's configuration.
     pub settings: Findings,
-    /// Who may do what.
+    /// The users and their permissions.
     pub access: Access,
     /// The value of `notify-keyspace-events`.
     pub key_events: KeyEvents,
     /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots go through the coordinator.
     pub is_atomic: bool,
-    /// Scripts for database 0.
+    /// The cache of script texts.
     pub scripts: ScriptTexts,
-    /// What Sentinel's commands answer.
+    /// The state behind the SENTINEL commands.
     pub sentinel: Arc<Sentinel>,
     /// Slow commands, hot keys and the like.
     pub diagnosis: Arc<Diagnosis>,
-    /// Random. Ids of sessions are derived from it.
+    /// A random secret, from which ONCE session ids and random seeds are derived.
     pub secret: u128,
     /// Quorate's version.
     pub version: &'static str,
-    /// The version that the cluster has switched to.
+    /// The cluster version in effect, which decides what features may be used.
     pub cluster_version: u16,
     /// The operating system.
     pub system: &'static dyn System,
@@ -105,12 +107,12 @@ pub struct NodeView {
     pub tcp_port: u16,
 }
 
-/// What is wrong with the settings, a line each.
+/// Problems with a node's configuration, one line each.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Findings {
-    /// Connected nodes differ in their numbering of databases, or in their timing.
+    /// Serious problems: connected nodes differ in their numbering of databases, or in their timing settings.
     pub faults: Vec<String>,
-    /// They differ in something else, or a setting has no effect.
+    /// Lesser problems: nodes differ in another setting, or a setting has no effect.
     pub warnings: Vec<String>,
 }
 
@@ -140,9 +142,9 @@ pub struct NodeStats {
     pub uptime_s: u64,
     /// Client connections now.
     pub connections: u64,
-    /// Those of them that a command blocks.
+    /// Connections on which a command is blocked.
     pub blocked_clients: u64,
-    /// Those that track keys.
+    /// Connections with CLIENT TRACKING enabled.
     pub tracking_clients: u64,
     /// Recent commands per second.
     pub commands_per_s: u64,
@@ -154,7 +156,8 @@ pub struct NodeStats {
     pub memory_bytes: u64,
     /// Replicas that each shard of the cluster should have. `None` until the controller has reported it.
     pub replicas_wanted: Option<u8>,
-    /// Whether the store is new and expects the newest version of the cluster, because it has met no older node.
+    /// Whether the store is new and expects the cluster to switch to the newest version soon, because it has met no
+    /// older node.
     pub awaits_version: bool,
 }
 
@@ -163,9 +166,9 @@ pub struct NodeStats {
 pub struct ClientLimits {
     /// Longest request and longest argument.
     pub wire: Limits,
-    /// Most requests under way on one connection.
+    /// Most requests in flight on one connection.
     pub pipeline_depth_max: usize,
-    /// How far they keep their order across slots.
+    /// How strictly a connection's requests keep their order across slots.
     pub pipeline_order: PipelineOrder,
     /// No further command of a connection runs while more bytes of its replies wait to be sent.
     pub output_bytes_max: usize,
@@ -208,7 +211,7 @@ impl NodeView {
         failure.to_string().into_bytes()
     }
 
-    /// The error `MOVED`, if the leader's address is known.
+    /// The error `MOVED`, or another error if the leader's address is unknown.
     pub(crate) fn moved_error(&self, slot: u16, leader: StoreId, write: bool) -> Text {
         match self.store_info(leader) {
             Some(store) => format!("MOVED {slot} {}:{}", store.client_host, store.client_port).into_bytes(),
@@ -234,13 +237,13 @@ impl NodeView {
             .find(|route| route.span.slots().contains(&slot))
     }
 
-    /// Whether the cluster has switched to a feature.
+    /// Whether the cluster's version supports a feature.
     #[inline]
     pub fn knows(&self, feature: Feature) -> bool {
         feature.since() <= self.cluster_version
     }
 
-    /// Whether it has scripts, blocking commands and publish/subscribe.
+    /// Whether the cluster's version supports scripts, blocking commands and publish/subscribe.
     pub(crate) fn has_queues(&self) -> bool {
         self.knows(Feature::Queues)
     }
@@ -265,8 +268,8 @@ impl NodeView {
         format!("{:016x}{:016x}{:08x}", mixed(1), mixed(2), mixed(3) as u32)
     }
 
-    /// How many other replicas certainly have every acknowledged write: a majority of the voters, without the one that
-    /// answers. The smallest number of all shards.
+    /// How many replicas besides the leader certainly have every acknowledged write: a majority of the voters minus
+    /// one, and the minimum of that over all shards.
     #[must_use]
     pub fn replicas_of_acknowledged(&self) -> usize {
         self.routes

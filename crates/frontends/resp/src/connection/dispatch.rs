@@ -10,11 +10,12 @@ use crate::commands::{data, once};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
-/// The most requests that one call of [`ClientSession::process`] makes. Answers that come at once are taken between two
-/// calls.
+/// The most requests that one call of [`ClientSession::process`] makes. Between two calls the driver returns the
+/// outcomes that are available at once.
 pub(crate) const REQUESTS_PER_CALL: usize = 16;
 
-/// The most commands that it runs. Those that take the fast path make no request, and other clients must get their turn.
+/// The most commands that one call runs, so that other clients get their turn. Commands on the fast path make no
+/// request, so `REQUESTS_PER_CALL` does not limit them.
 const COMMANDS_PER_CALL: usize = 128;
 
 impl ClientSession {
@@ -88,7 +89,7 @@ impl ClientSession {
         self.take_refusals(ctx);
     }
 
-    /// Refuses a command, lets it wait, queues it or dispatches it.
+    /// Refuses a command, postpones it, queues it for EXEC, or dispatches it.
     fn attempt(&mut self, args: &Args, ctx: &mut ClientContext<'_>) {
         let spec = table::resolve(args).map_err(|text| self.malformed(args, text));
         self.statistics
@@ -131,7 +132,8 @@ impl ClientSession {
         self.audit_executed();
     }
 
-    /// Lets a command wait for what another shard must do first. Returns whether it waits.
+    /// Postpones a command that depends on another shard: a PUBLISH until earlier commands have ended, a script or
+    /// function until its code is fetched. Returns whether the command waits.
     fn postpone(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
         if self.is_in_script_shard(ctx.node)
             || !ctx.node.has_queues()
@@ -157,7 +159,7 @@ impl ClientSession {
         waits
     }
 
-    /// Runs a command.
+    /// Runs a command that has passed all checks.
     pub(crate) fn dispatch(
         &mut self,
         spec: &'static CommandSpec,

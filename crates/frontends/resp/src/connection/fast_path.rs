@@ -1,4 +1,8 @@
-//! Offers a command on one key to the store's [`FastPath`], which spares making a request of it.
+//! The fast path for simple commands on one key, such as GET and SET.
+//!
+//! Most of the cost of such a command is in creating, routing and tracking a request. So the session first offers it
+//! directly to the store's [`FastPath`], which accepts it if this worker leads the key's shard and the command has
+//! nothing to wait for. Otherwise it takes the ordinary path.
 
 use quorate_proto::{Op, Query};
 use quorate_store::{FastPath, ReadFrom, Target, Times};
@@ -10,7 +14,8 @@ use super::reply_queue::Entry;
 use super::{ClientContext, ClientSession};
 
 impl ClientSession {
-    /// The fast path, unless the command would overtake one that it must follow, or needs more than its answer.
+    /// The store's fast path, unless the command would overtake one that it must follow, or is under ONCE or CLIENT
+    /// TRACKING.
     #[inline(always)]
     fn fast_path<'c>(
         &mut self,
@@ -19,7 +24,7 @@ impl ClientSession {
     ) -> Option<(&'c mut dyn FastPath, Times)> {
         self.pipeline
             .follow(self.pipeline_order(ctx), self.allows_cross_shard(ctx));
-        // The store does not have these yet. Many are not worth a search.
+        // The store has not seen `ctx.requests` yet. If there are many, assume a conflict instead of searching them.
         let may_overtake = ctx.requests.len() > REQUESTS_PER_CALL
             || ctx
                 .requests
@@ -36,7 +41,7 @@ impl ClientSession {
         Some((ctx.fast_path.as_deref_mut()?, times))
     }
 
-    /// Replies to a read if the store can answer it at once. Returns whether it has.
+    /// Replies to a read if the store can answer it at once. Returns whether it has replied.
     #[inline]
     pub(crate) fn try_fast_read(
         &mut self,
@@ -66,7 +71,8 @@ impl ClientSession {
         false
     }
 
-    /// Returns whether the store has taken the write. Then its outcome comes like that of a request.
+    /// Offers a write to the store, and returns whether it was accepted. If so, its outcome arrives like that of a
+    /// request.
     #[inline]
     pub(crate) fn try_fast_write(
         &mut self,

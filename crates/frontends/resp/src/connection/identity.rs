@@ -1,11 +1,11 @@
-//! What tells a connection from others: its numbers, its address, and what its client calls itself.
+//! What identifies a connection: its ids, its address, and the names that its client gives itself.
 
 use std::hash::Hasher as _;
 
 use bytes::Bytes;
 use siphasher::sip128::{Hasher128 as _, SipHasher24};
 
-/// A text that a client gives of itself.
+/// A name that a client sets with CLIENT SETNAME or SETINFO.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Label {
     Name,
@@ -68,7 +68,7 @@ impl Identity {
         self.labels[label as usize] = Bytes::copy_from_slice(text);
     }
 
-    /// A fresh number, which cannot be guessed without the node's secret.
+    /// A new pseudo-random number, which cannot be guessed without the node's secret.
     pub(crate) fn next_random(&mut self, secret: u128) -> u128 {
         self.randoms_drawn += 1;
         let mut hasher = SipHasher24::new_with_key(&secret.to_le_bytes());

@@ -1,4 +1,4 @@
-//! What a client has sent and has not run yet.
+//! The input buffer: bytes that a client has sent and that have not run yet.
 
 use std::collections::VecDeque;
 
@@ -7,10 +7,10 @@ use bytes::{Bytes, BytesMut};
 use super::output::KEPT_BYTES_MAX;
 use crate::wire::{Args, Limits, Parser, ProtocolError};
 
-/// The size of the pieces in which input is kept that was read ahead.
+/// The size of the pieces in which read-ahead input is kept.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// How far a connection is on its way out. It never goes back.
+/// How far a connection is from being closed. The stage only advances.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) enum Stage {
     #[default]
@@ -19,7 +19,7 @@ pub(crate) enum Stage {
     HungUp,
     /// Nothing more runs, as after QUIT.
     Ended,
-    /// The same after a refusal, or bytes that are not a request. The client may still be sending.
+    /// Nothing more runs, because of a refusal or a protocol error. The client may still be sending.
     EndedByServer,
 }
 
@@ -27,15 +27,15 @@ pub(crate) enum Stage {
 pub(crate) struct Input {
     parser: Parser,
     buffer: BytesMut,
-    /// Input that was read ahead, which follows `buffer`. It is kept in pieces, because the parser works on one buffer,
-    /// and a long one would be copied again and again.
+    /// Input that was read ahead while parsing was stopped. It follows `buffer`, and is kept in pieces because one
+    /// growing buffer would be copied again and again.
     ahead: VecDeque<BytesMut>,
     ahead_bytes: usize,
     stage: Stage,
 }
 
 impl Input {
-    /// What is parsed next.
+    /// The bytes that are parsed next.
     pub(crate) fn buffer(&self) -> &BytesMut {
         &self.buffer
     }
@@ -87,7 +87,7 @@ impl Input {
         self.parser.next(&mut self.buffer, limits)
     }
 
-    /// Takes back a command that was executed. Returns it in RESP.
+    /// Returns the memory of an executed command to the parser. Returns the command in RESP encoding, for the slow log.
     #[inline]
     pub(crate) fn recycle(&mut self, args: Args) -> Bytes {
         if args.wire_bytes() > KEPT_BYTES_MAX && self.buffer.is_empty() {
@@ -97,7 +97,7 @@ impl Input {
         self.parser.recycle(args)
     }
 
-    /// Whether the client has yet to log in, so that only short commands are taken.
+    /// Whether the client has yet to log in, so that only short commands are accepted.
     pub(crate) fn is_restricted(&self) -> bool {
         self.parser.is_unauthenticated
     }

@@ -1,15 +1,15 @@
-//! The numbers by which clients call the databases.
+//! Maps between the database numbers that clients use and those of the cluster.
 //!
-//! The cluster's database 0 is spread over the shards, and the others are kept together. Applications that were written for
-//! a single Redis mostly use database 0, and expect that any of its keys can be changed together. So a node may count from
-//! database 1 on: its clients call that one 0, and the spread one 15.
+//! The cluster's database 0 is sharded, and each of the others is in a single shard. Applications written for a
+//! standalone Redis mostly use database 0, and expect that any of its keys can be changed together. So in single mode
+//! the numbers are rotated: clients call the cluster's database 1 "0", and the sharded one "15".
 
 use bytes::Bytes;
 use quorate_model_redis::{DATABASES, commands};
 
 use crate::wire::parse_i64;
 
-/// How a connection counts databases.
+/// How a connection numbers databases.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Numbering {
     /// The database that clients call 0.
@@ -17,22 +17,22 @@ pub struct Numbering {
 }
 
 impl Numbering {
-    /// Clients call the databases as the cluster does.
+    /// Clients use the cluster's own numbers.
     pub const CLUSTER: Self = Self { first: 0 };
-    /// What clients call 0 to 14 is kept together.
+    /// Single mode: the databases that clients call 0 to 14 are unsharded.
     pub const SINGLE: Self = Self { first: 1 };
 
-    /// The cluster's number of the database that clients call so.
+    /// The cluster's number for the database that clients call `shown`.
     pub(crate) fn real(self, shown: u8) -> u8 {
         (shown + self.first) % DATABASES
     }
 
-    /// What clients call a database of the cluster.
+    /// The number that clients use for a database of the cluster.
     pub fn shown(self, real: u8) -> u8 {
         (real + DATABASES - self.first) % DATABASES
     }
 
-    /// Replaces the numbers of databases in a command. What is no such number stays, and is refused with the client's words.
+    /// Replaces the database numbers in a command. An invalid number is left as it is, for the shard to refuse.
     pub(crate) fn translate(self, args: &mut [Bytes]) {
         if self == Self::CLUSTER {
             return;

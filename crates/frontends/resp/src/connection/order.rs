@@ -1,21 +1,24 @@
-//! Which commands of a connection must wait for others.
+//! Makes a connection's commands wait for each other before they are executed.
+//!
+//! A command can be postponed until all earlier ones have ended, and can make all later ones wait for it. `pipeline`
+//! does the finer ordering of requests that have already been made.
 
 use crate::wire::Args;
 
-/// Invariant: while a command runs alone, nothing else is in the ring.
+/// Invariant: while a command runs alone, the reply queue has no other command.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
-    /// A command that is executed again when those before it have ended.
+    /// The postponed command, which is executed again when all earlier ones have ended.
     waiting: Option<Args>,
     is_alone: bool,
-    /// The group that still has requests to send.
+    /// The entry id of the group that still has requests to send.
     sending: Option<u32>,
-    /// The place in the ring after that of the last PUBLISH.
+    /// The entry id that follows that of the last PUBLISH.
     after_publish: u32,
 }
 
 impl Order {
-    /// Lets a command wait for all before it.
+    /// Makes a command wait until all earlier ones have ended.
     pub(crate) fn postpone(&mut self, args: &Args) {
         self.waiting = Some(args.clone());
     }
@@ -28,24 +31,24 @@ impl Order {
         self.waiting = None;
     }
 
-    /// Lets later commands wait for the one that is being executed.
+    /// Makes later commands wait for the one that is being executed.
     pub(crate) fn run_alone(&mut self) {
         self.is_alone = true;
     }
 
-    /// Whether the next command must wait until nothing is under way.
+    /// Whether the next command must wait until nothing is in flight.
     pub(crate) fn is_one_at_a_time(&self) -> bool {
         self.is_alone || self.has_waiting()
     }
 
-    /// The next command may begin. Returns it if it is one that has waited.
+    /// Called when the next command may begin. Returns the postponed command, if there is one.
     #[inline]
     pub(crate) fn resume(&mut self) -> Option<Args> {
         self.is_alone = false;
         self.waiting.take()
     }
 
-    /// Lets later commands wait until this group has sent all its requests.
+    /// Makes later commands wait until this group has sent all its requests.
     pub(crate) fn begin_sending(&mut self, group: u32) {
         self.sending = Some(group);
     }
@@ -58,7 +61,8 @@ impl Order {
         self.sending.is_some()
     }
 
-    /// Whether a PUBLISH that would get this place must wait: a subscriber must find what was written before it.
+    /// Whether a PUBLISH with this entry id must wait for earlier commands, so that a subscriber finds what was written
+    /// before the message. It need not if nothing is in flight (`is_first`), or if it directly follows another PUBLISH.
     pub(crate) fn publish_waits(&mut self, entry_id: u32, is_first: bool) -> bool {
         let waits = !is_first && entry_id != self.after_publish;
         self.after_publish = entry_id.wrapping_add(u32::from(!waits));

@@ -1,4 +1,4 @@
-//! Replies that wait to be sent.
+//! The output buffer: encoded replies that wait to be sent. Large values are referenced instead of copied.
 
 use std::collections::VecDeque;
 
@@ -6,13 +6,13 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Values from this size on are sent without a copy, because copying them would delay all other clients.
 const SHARED_BYTES_MIN: usize = 64 << 10;
-/// Larger buffers are freed as soon as they are empty, the others within seconds.
+/// Larger buffers are freed as soon as they are empty; smaller ones when the connection has been idle for some seconds.
 pub(crate) const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// Encoded replies in the order of their commands. The driver sends from the front.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Replies before those in `tail`.
+    /// Finished chunks and large values, which are sent before `tail`.
     parts: VecDeque<Bytes>,
     parts_bytes: usize,
     /// The buffer to which replies are written.
@@ -75,8 +75,8 @@ impl Output {
         &mut self.tail
     }
 
-    /// Ends a reply. A buffer that has grown large takes no more: it would be copied again and again, and hold what was
-    /// sent until all of it is.
+    /// Ends a reply, and starts a new buffer if the current one has grown large. Otherwise it would be copied again and
+    /// again as it grows, and its sent part could not be freed.
     #[inline]
     pub(crate) fn end_reply(&mut self) {
         if self.tail.len() > KEPT_BYTES_MAX {
@@ -98,7 +98,7 @@ impl Output {
         from.and_then(|from| self.tail.get(from..)).unwrap_or_default()
     }
 
-    /// Takes back what was written since the output had this length.
+    /// Removes what was written since the output had this length.
     #[cold]
     pub(crate) fn truncate(&mut self, len: usize) {
         self.tail.truncate(len.saturating_sub(self.parts_bytes));

@@ -6,7 +6,7 @@ use quorate_store::Target;
 
 use crate::wire::Args;
 
-/// A request of a group.
+/// What to ask of the store, and where to send it: a command's only request, or one of several.
 pub(crate) struct Part {
     pub(crate) target: Target,
     pub(crate) body: ForwardBody,
@@ -31,5 +31,5 @@ impl Part {
     }
 }
 
-/// Makes the part at a position from the arguments.
+/// Builds the request with this index from a command's arguments.
 pub(crate) type MakePart = fn(&Args, usize) -> Part;

@@ -16,7 +16,7 @@ use super::{ClientContext, ClientSession};
 use crate::commands::tracking::TrackingPendingAction;
 use crate::wire::{Args, RespValue, Writer, encoded};
 
-/// What a session leaves to its node.
+/// Work that a session asks its driver to do.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum PendingAction {
@@ -27,45 +27,46 @@ pub enum PendingAction {
         user: Vec<u8>,
         password: Digest,
     },
-    /// Change the users, and call [`ClientSession::complete_change`]. `by` is for the audit.
+    /// Change the users, and call [`ClientSession::complete_change`]. `by` names the client for the audit log.
     Change {
         id: RequestId,
         change: Change,
         by: String,
     },
-    /// Note that the client at `peer` was refused.
+    /// Record in the ACL log that the client at `peer` was refused.
     Refused { refusal: Refusal, peer: String },
-    /// Reply with the newest refusals, by [`ClientSession::complete_pending_action`].
+    /// Reply with the newest `most` entries of the ACL log, through [`ClientSession::complete_pending_action`].
     Log { id: RequestId, most: usize },
-    /// Forget them.
+    /// Clear the ACL log.
     ResetLog,
-    /// Put a question to the sessions of this node or of all, by [`ClientSession::answer`]. Reply by
-    /// [`reply_about_clients`](super::reply_about_clients), or with the survey.
+    /// Put a query to the sessions of this node or of all nodes, through [`ClientSession::answer`]. Reply with
+    /// [`reply_about_clients`](crate::reply_about_clients), or with the result of the survey.
     Clients {
         id: RequestId,
         query: ClientsQuery,
         is_for_all_nodes: bool,
     },
-    /// Call [`ClientSession::complete_totals`] with those of all workers.
+    /// Sum the counters of all workers, and call [`ClientSession::complete_totals`].
     Totals { id: RequestId },
-    /// A connection's subscription begins or ends.
+    /// Register or remove a subscription of a connection.
     Subscription {
         connection: u32,
         topic: Topic,
         is_on: bool,
     },
-    /// Reply by [`describe_audience`](super::describe_audience).
+    /// Reply to a PUBSUB command with [`describe_audience`](crate::describe_audience).
     Audience { id: RequestId, args: Args },
-    /// Set `notify-keyspace-events`, and go on as for `Confirm`.
+    /// Set `notify-keyspace-events`, then proceed as for `Confirm`.
     KeyEvents { id: RequestId, events: KeyEvents },
-    /// Give the store an `Input::Confirm`, and its outcome to [`ClientSession::complete`].
+    /// Give the store an `Input::Confirm`, which waits until the cluster knows of this node's subscriptions. Pass its
+    /// outcome to [`ClientSession::complete`].
     Confirm { id: RequestId },
-    /// For a client that tracks keys.
+    /// An action for client-side caching (CLIENT TRACKING).
     Tracking(TrackingPendingAction),
 }
 
 impl ClientSession {
-    /// What the session leaves to the node. The driver takes it out after every call.
+    /// The actions that the driver is to carry out. It empties the list after every call into the session.
     pub fn pending_actions(&mut self) -> &mut Vec<PendingAction> {
         &mut self.pending_actions
     }
@@ -83,7 +84,7 @@ impl ClientSession {
         }
     }
 
-    /// Leaves the reply to the node. No later command runs before it.
+    /// Leaves the command's reply to the driver. No later command runs before that reply.
     pub(crate) fn send_pending_action(&mut self, pending_action: impl FnOnce(RequestId) -> PendingAction) {
         let entry_id = self.replies.push(Entry::Node(self.protocol));
         self.pending_actions
@@ -97,7 +98,7 @@ impl ClientSession {
         self.complete_pending_action(id, |writer| value.write(writer));
     }
 
-    /// Leaves a command to the node.
+    /// Leaves a QUORATE subcommand to the driver.
     pub(crate) fn send_to_node(&mut self, ctx: &mut ClientContext<'_>, args: &Args) {
         let entry_id = self.replies.push(Entry::Node(self.protocol));
         let args = (0..args.len()).map(|index| args.bytes(index)).collect();

@@ -1,7 +1,9 @@
-//! The commands of a connection that are under way, in the order of their replies.
+//! The reply queue: a connection's commands in flight, in the order in which their replies must be sent.
 //!
-//! Every request has a number, and its place in the ring is `number - head`. A command of several requests keeps its
-//! state at the place of the first one. The other places refer to it.
+//! Requests complete in any order, but RESP replies must follow the order of the commands. So each request gets an
+//! entry at the tail of this queue, and replies leave from its head. Entries have consecutive ids; an entry's id is the
+//! lower half of its request's id, and its index is `id - head`. A command with several requests keeps its state in the
+//! entry of the first, to which the other entries refer.
 
 use std::collections::VecDeque;
 
@@ -18,46 +20,46 @@ use crate::commands::scripts::text_cache::Fetch;
 use crate::latency::{Answered, Call};
 use crate::wire::Protocol;
 
-/// One place in the ring.
+/// The state of one request, or a reply that waits for earlier ones.
 #[derive(Debug)]
 pub(crate) enum Entry {
-    /// A command of one request that is under way.
+    /// A command with one request, which is in flight.
     Single {
         /// How its answer becomes the reply.
         shape: Shape,
-        /// The protocol when the command came. A later HELLO must not change its reply.
+        /// The protocol when the command arrived. A later HELLO must not change its reply.
         protocol: Protocol,
         /// The slot of the key, for MOVED.
         slot: u16,
         write: bool,
     },
-    /// A command of one request that has its answer, and waits for earlier replies.
+    /// A command with one request, which has its answer and waits for earlier replies.
     Answered {
         /// How its answer becomes the reply.
         shape: Shape,
-        /// The protocol when the command came.
+        /// The protocol when the command arrived.
         protocol: Protocol,
         /// The answer after [`Shape::resolve_time`].
         answer: Answer,
     },
     /// An encoded reply that waits for earlier ones.
     Encoded(Bytes),
-    /// A command whose reply comes in parts.
+    /// A command whose reply is streamed in parts.
     Long(Box<LongReply>),
-    /// A command of several requests. It has the place of the first one.
+    /// A command with several requests. This is also the entry of the first request.
     Group(Box<Group>),
     /// A later request of a group.
     Member {
-        /// The group's number.
+        /// The id of the group's entry.
         group: u32,
         /// The request's position in the group.
         part: u32,
     },
-    /// A command that the node answers.
+    /// A command that the driver answers.
     Node(Protocol),
     /// A command that blocks the connection.
     Blocked(Protocol),
-    /// A request for the text of a script, for the command that waits.
+    /// A request for a script's text, on behalf of the postponed command. It has no reply.
     Fetch(Box<Fetch>),
     /// A read of the code of functions. It has no reply.
     FunctionCodes,
@@ -65,17 +67,17 @@ pub(crate) enum Entry {
     Vacant,
 }
 
-/// The places, oldest first.
+/// The entries, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyQueue {
-    /// The number of the oldest place. Numbers wrap around.
+    /// The id of the oldest entry. Ids wrap around.
     head: u32,
     entries: VecDeque<Item>,
-    /// Counts the numbers for requests without a place.
+    /// A counter for the ids of requests that have no entry.
     detached: u32,
-    /// The sum of the places' bytes.
+    /// The sum of the entries' `bytes`.
     bytes: usize,
-    /// Commands that have left the ring, or never needed it, until the driver takes them.
+    /// Commands whose replies are ready, until the driver takes them for the latency metrics.
     pub(crate) answered: Answered,
     pub(crate) muting: Muting,
 }
@@ -83,12 +85,12 @@ pub(crate) struct ReplyQueue {
 #[derive(Debug)]
 struct Item {
     entry: Entry,
-    /// The memory that its command and its answers take, approximately.
+    /// The approximate memory of the entry's command and answers.
     bytes: usize,
-    /// Set in the first place of a command.
+    /// Set in the first entry of a command that is timed.
     call: Option<Call>,
     counters: Option<CommandCounters>,
-    /// Set until its request has an outcome.
+    /// Set until the entry's request has an outcome.
     footprint: Option<Footprint>,
 }
 
@@ -106,17 +108,17 @@ impl ReplyQueue {
         self.entries.is_empty()
     }
 
-    /// The memory of the commands under way, and of the answers that wait for earlier replies.
+    /// The memory of the commands in flight, and of the answers that wait for earlier replies.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The number of the place that is added next.
+    /// The id that the next entry will get.
     pub(crate) fn next(&self) -> u32 {
         self.head.wrapping_add(self.entries.len() as u32)
     }
 
-    /// Adds the newest place; returns its number.
+    /// Appends an entry, and returns its id.
     pub(crate) fn push(&mut self, entry: Entry) -> u32 {
         let entry_id = self.next();
         self.entries.push_back(Item {
@@ -129,7 +131,7 @@ impl ReplyQueue {
         entry_id
     }
 
-    /// Counts bytes that are in memory as long as the place is there. Does nothing if it is gone already.
+    /// Accounts for memory that is used as long as the entry exists. Does nothing if the entry is gone.
     pub(crate) fn add_bytes(&mut self, entry_id: u32, bytes: usize) {
         if let Some(item) = self.entries.get_mut(entry_id.wrapping_sub(self.head) as usize) {
             item.bytes += bytes;
@@ -137,7 +139,7 @@ impl ReplyQueue {
         }
     }
 
-    /// Times a command until its first place is gone. That place is not there if the command was answered at once.
+    /// Times a command until its first entry leaves the queue. A command that was answered at once has no entry.
     #[inline]
     pub(crate) fn time(&mut self, entry_id: u32, call: Call) {
         match self.entries.get_mut(entry_id.wrapping_sub(self.head) as usize) {
@@ -146,7 +148,7 @@ impl ReplyQueue {
         }
     }
 
-    /// Keeps a command's counters in its first place. Returns whether there is that place.
+    /// Stores a command's counters in its first entry. Returns whether that entry exists.
     pub(crate) fn count(&mut self, entry_id: u32, counters: CommandCounters) -> bool {
         let Some(item) = self.entries.get_mut(entry_id.wrapping_sub(self.head) as usize) else {
             return false;
@@ -160,7 +162,7 @@ impl ReplyQueue {
         Some(&mut item.entry)
     }
 
-    /// Replaces the trace of a place, if that is there.
+    /// Replaces the footprint of an entry, if the entry exists, and returns the old one.
     #[inline]
     pub(crate) fn swap_footprint(
         &mut self,
@@ -171,7 +173,7 @@ impl ReplyQueue {
         std::mem::replace(&mut item.footprint, footprint)
     }
 
-    /// The traces before a place, the nearest first.
+    /// The footprints of the earlier entries with their ids, nearest first.
     pub(crate) fn footprints_before(&self, entry_id: u32) -> impl Iterator<Item = (u32, Footprint)> {
         let before = self
             .entries
@@ -183,12 +185,13 @@ impl ReplyQueue {
             .filter_map(|(at, item)| Some((self.head.wrapping_add(at as u32), item.footprint?)))
     }
 
-    /// Whether a place is there, and not given up.
+    /// Whether an entry exists and is not vacant.
     pub(crate) fn awaits(&mut self, entry_id: u32) -> bool {
         !matches!(self.get_mut(entry_id), None | Some(Entry::Vacant))
     }
 
-    /// A number for a request without a place. It is far from those of the places, and from the last ones of its kind.
+    /// An id for a request that has no entry. It is far from the ids of the entries, and differs from recent ids of
+    /// this kind.
     pub(crate) fn detached_id(&mut self) -> u32 {
         self.detached = (self.detached + 1) % (1 << 30);
         self.head.wrapping_add(1 << 31).wrapping_add(self.detached)
@@ -198,12 +201,12 @@ impl ReplyQueue {
         (entry_id.wrapping_sub(self.head) as usize) < self.entries.len()
     }
 
-    /// Whether the place is the oldest, so that its reply may be sent.
+    /// Whether the entry is the oldest, so that its reply may be sent.
     pub(crate) fn is_head(&self, entry_id: u32) -> bool {
         entry_id == self.head && !self.entries.is_empty()
     }
 
-    /// The number of the oldest place.
+    /// The id of the oldest entry.
     pub(crate) fn first(&self) -> u32 {
         self.head
     }
@@ -216,7 +219,7 @@ impl ReplyQueue {
         self.entries.front_mut().map(|item| &mut item.entry)
     }
 
-    /// Removes the oldest place, and returns the counters that it had.
+    /// Removes the oldest entry, and returns its command's counters.
     pub(crate) fn pop(&mut self) -> Option<CommandCounters> {
         let item = self.entries.pop_front()?;
         self.head = self.head.wrapping_add(1);

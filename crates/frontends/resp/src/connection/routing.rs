@@ -1,4 +1,5 @@
-//! Where a connection's commands go: into which database, and whether the node forwards or redirects them.
+//! A connection's routing settings: the selected database, which replicas may serve reads, and whether the node
+//! forwards commands for other leaders (proxy mode) or answers MOVED (cluster mode).
 
 use quorate_store::{ReadFrom, RouteMode};
 
@@ -12,7 +13,7 @@ pub(crate) struct Routing {
     read_from: ReadFrom,
     numbering: Numbering,
     database: u8,
-    /// The wall clock at which the client is taken to have learnt which nodes lead shards.
+    /// The wall clock at which the client is assumed to have last learned which nodes lead shards.
     knows_leaders_ms: u64,
 }
 
@@ -38,12 +39,13 @@ impl Routing {
         self.has_chosen_mode
     }
 
-    /// Whether it is redirected only for commands on one slot, and others are served.
+    /// Whether the connection is in direct mode: commands on one slot are redirected, and commands on several are
+    /// served.
     pub(crate) fn is_direct(&self) -> bool {
         self.is_direct
     }
 
-    /// Holds until the next choice of a mode.
+    /// Switches to direct mode, until the client chooses another.
     pub(crate) fn make_direct(&mut self) {
         self.is_direct = true;
     }
@@ -60,7 +62,7 @@ impl Routing {
         self.numbering
     }
 
-    /// The selected database, as the cluster counts.
+    /// The selected database, in the cluster's numbering.
     pub(crate) fn database(&self) -> u8 {
         self.database
     }
@@ -69,22 +71,22 @@ impl Routing {
         self.database = database;
     }
 
-    /// Begins anew, in the first database of this numbering.
+    /// Sets the mode and numbering, and selects the database that the client calls 0.
     pub(crate) fn reset(&mut self, mode: RouteMode, numbering: Numbering) {
         (self.mode, self.numbering, self.database) = (mode, numbering, numbering.real(0));
         self.is_direct = false;
     }
 
-    /// Takes the client's own choice.
+    /// Applies a QUORATE MODE.
     pub(crate) fn choose(&mut self, mode: RouteMode, numbering: Numbering) {
-        // Cluster clients know no other database than the first.
+        // Cluster clients can only use database 0.
         if mode == RouteMode::Redirect || numbering != self.numbering {
             self.reset(mode, numbering);
         }
         (self.mode, self.has_chosen_mode, self.is_direct) = (mode, true, false);
     }
 
-    /// Whether the client was told of the leaders at this time or later.
+    /// Whether the client has learned the leaders at this time or later.
     pub(crate) fn knows_leaders_of(&self, wall_ms: u64) -> bool {
         self.knows_leaders_ms >= wall_ms
     }

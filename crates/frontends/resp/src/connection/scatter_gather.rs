@@ -1,4 +1,7 @@
-//! Commands of several requests: combines their answers into one reply.
+//! Scatter-gather for commands that need several requests, such as MGET, DEL, SCAN and INFO.
+//!
+//! A [`Group`] tracks the requests (its parts) of one command and combines their answers into one reply. If parts fail,
+//! the reply reports the worst failure, and never claims that nothing was written when some keys were.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Reply, Session, Token, UnknownReason};
@@ -29,11 +32,11 @@ pub(crate) enum Gather {
     Killed(i64),
     /// An array in the order of the parts (MGET).
     Array(Vec<Answer>),
-    /// One answer with the marks of all keys, which is replied in this shape (WATCH).
+    /// One answer with the marks of all keys, which is written in this shape (WATCH).
     Marks(Vec<Answer>, Shape),
-    /// A state and an answer for each key (ONCE STATUS). `None` if the shard has forgotten the write.
+    /// A state and an answer for each key (ONCE STATUS).
     Statuses(Statuses),
-    /// A walk over keys, a request at a time (SCAN, KEYS, DBSIZE).
+    /// A scan over the shards, one request at a time (SCAN, KEYS, DBSIZE).
     KeyScan(KeyScan),
     /// OK once the shard's leader has accepted the change (QUORATE REPLICA ADD, MOVE). The change waits here until the
     /// controller has answered, and is `None` afterwards.
@@ -80,17 +83,17 @@ pub(crate) struct Group {
     /// The slot of the first key, for MOVED.
     pub(crate) slot: u16,
     pub(crate) write: bool,
-    /// The identity of the whole command (S5), if it came with ONCE.
+    /// The session and sequence number of the whole command (S5), if it came with ONCE.
     pub(crate) once: Option<Session>,
-    /// It fails if the leaders of shards change once more after this.
+    /// If set, the time of the last leader change when the command began. Another change makes it fail.
     pub(crate) leaders_changed_ms: Option<u64>,
-    /// Requests under way.
+    /// The number of requests in flight.
     pub(crate) pending: u32,
     pub(crate) gather: Gather,
     pub(crate) unsent: Option<Unsent>,
-    /// Set if the parts must be of one moment.
+    /// Set if the parts must be read from one consistent state.
     pub(crate) validated_read: Option<Box<ValidatedRead>>,
-    /// The worst failure of a part, why only some keys were written, and the error reply.
+    /// The worst failure of a part: its kind, the reason to give if only some keys were written, and the error reply.
     failure: Option<(PartFailure, &'static str, Bytes)>,
     /// How many parts succeeded.
     done: u32,
@@ -113,7 +116,7 @@ impl Group {
         }
     }
 
-    /// The identity of a part (S5).
+    /// The ONCE identity of a part: that of the command, plus the part's index (S5).
     pub(crate) fn identity_of_part(&self, part: usize) -> Option<Session> {
         self.once.map(|session| Session {
             position: part as u32,
@@ -142,7 +145,7 @@ impl Group {
         self.finished() && self.failure.is_none()
     }
 
-    /// What is still to be asked once all parts are answered.
+    /// The requests that a validated read makes next, once all its requests so far have succeeded.
     pub(crate) fn follow_up_requests(&mut self) -> Vec<Part> {
         let is_due = self.has_succeeded();
         self.validated_read
@@ -151,7 +154,8 @@ impl Group {
             .map_or_else(Vec::new, ValidatedRead::next)
     }
 
-    /// The answer, if the group has ended with one such as a single request has.
+    /// The answer, if the group has finished and is to be replied like a single request: the marks of a WATCH, or the
+    /// answer of a read that fell back to a transaction.
     pub(crate) fn whole_answer(&mut self) -> Option<(Shape, Answer)> {
         match &self.gather {
             _ if !self.has_succeeded() => None,
@@ -169,7 +173,7 @@ impl Group {
         }
     }
 
-    /// Takes the outcome of a part. Returns the request that follows from it, with its position.
+    /// Takes the outcome of a part. Returns the next request to send, if any, with its index.
     pub(crate) fn take(
         &mut self,
         part: usize,
@@ -226,7 +230,7 @@ impl Group {
             (_, outcome) => outcome,
         };
         match outcome {
-            // MGET has nothing for a key of another type.
+            // MGET replies null for a key of another type.
             ClientOutcome::Done(Answer::Error(CommandError::WrongType))
                 if matches!(self.gather, Gather::Array(_)) =>
             {
@@ -290,7 +294,7 @@ impl Group {
         }
     }
 
-    /// Takes the reply out, if it is to be written in slices.
+    /// Takes the reply out if it is so long that it must be encoded in slices.
     pub(crate) fn take_long(&mut self) -> Option<Unwritten> {
         match &mut self.gather {
             _ if self.failure.is_some() => None,
@@ -311,7 +315,7 @@ impl Group {
 
     pub(crate) fn write(&self, writer: &mut Writer<'_>) {
         if let Some((kind, reason, text)) = &self.failure {
-            // After "not applied" or MOVED the client may send the command again, as if nothing of it had happened.
+            // NOTAPPLIED and MOVED tell the client that a retry is safe, which is false once some keys were written.
             if self.write && self.done > 0 && *kind != PartFailure::Unknown {
                 writer.error(&failure::partial(reason));
             } else {

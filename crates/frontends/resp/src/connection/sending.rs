@@ -1,4 +1,7 @@
-//! How the handlers of commands make requests.
+//! How command handlers make requests to the store.
+//!
+//! Each method here reserves an entry in the reply queue and appends requests to the [`ClientContext`], from which the
+//! driver takes them. A command makes either a single request or a group of them (`scatter_gather`).
 
 use quorate_model_redis::slot_of;
 use quorate_proto::{COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Session, Work};
@@ -13,7 +16,7 @@ use super::{ClientContext, ClientSession, Part};
 use crate::failure::Handled;
 use crate::wire::Args;
 
-/// Gives the requests of a large command as much time again for each 16 MiB, which a busy disk needs.
+/// Extends the timeouts of a large command's requests by their own length for each 16 MiB, which a busy disk needs.
 pub(crate) fn allow_time(requests: &mut [ClientRequest], bytes: usize) {
     for request in requests {
         request.timeout_ms = request
@@ -30,7 +33,8 @@ impl ClientSession {
             && (self.routing.mode() == RouteMode::Proxy || self.routing.is_direct())
     }
 
-    /// A client that finds leaders itself divides its pipelines among the nodes, so none of them could keep an order.
+    /// How strictly this connection's pipelines are ordered. A cluster client divides its pipelines among the nodes, so
+    /// no node could order them across slots.
     #[inline]
     pub(crate) fn pipeline_order(&self, ctx: &ClientContext<'_>) -> PipelineOrder {
         match self.routing.mode() {
@@ -87,7 +91,8 @@ impl ClientSession {
             let single = (shape, group.protocol, group.slot, false);
             self.complete_single(entry_id, single, ClientOutcome::Done(answer), ctx);
         } else {
-            // They belong before the commands that have come since, so they must not wait for those.
+            // These requests belong to an earlier command, so they bypass the pipeline, where they could wait for later
+            // ones.
             for request in group.follow_up_requests() {
                 self.send_part(entry_id, 0, request, ctx);
             }
@@ -122,7 +127,7 @@ impl ClientSession {
         ctx: &mut ClientContext<'_>,
     ) {
         self.send(entry_id, request, session, ctx);
-        // Its parts may have different leaders.
+        // The parts of a group may have different leaders, so one redirect would not help.
         if self.routing.is_direct() {
             ctx.forward_last();
         }
@@ -136,17 +141,17 @@ impl ClientSession {
         ctx: &mut ClientContext<'_>,
     ) {
         let mode = match &request.body {
-            // Every node accepts what concerns the cluster, whatever the mode of the connection.
+            // Every node accepts administrative requests, whatever the mode of the connection.
             ForwardBody::Manage(_)
             | ForwardBody::Read(Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. })
             | ForwardBody::Write(Op::Control(_)) => RouteMode::Proxy,
             // MOVED can only name a slot.
             ForwardBody::Write(Op::SettleAt(_)) => RouteMode::Proxy,
-            // A walk has chosen its shards, and must not pass over one whose leader moves.
+            // A scan has chosen its shards, and must not skip one whose leader has moved.
             ForwardBody::Read(Query::Scan { .. } | Query::ScanIn(_)) => RouteMode::Proxy,
-            // A follower has left the long reply to the leader, and the client has its beginning.
+            // The client has the beginning of this long reply, so it cannot be redirected any more.
             ForwardBody::Read(Query::Rest(_)) => RouteMode::Proxy,
-            // No client knows who coordinates.
+            // Clients do not know which node coordinates cross-shard transactions.
             ForwardBody::Read(Query::CrossShard(_)) | ForwardBody::Write(Op::CrossShard(_)) => {
                 RouteMode::Proxy
             }
@@ -164,9 +169,9 @@ impl ClientSession {
             session,
             mode,
             read_from: match self.routing.read_from() {
-                // A value that is older than its invalidation would stay in the client's cache for ever.
+                // A value that is older than its invalidation would stay in the client's cache forever.
                 ReadFrom::Stale if self.tracks() => ReadFrom::Follower,
-                // EXEC would not notice a change that came before WATCH, and that the read has missed.
+                // EXEC would not notice a change that came before WATCH but that a stale read has missed.
                 ReadFrom::Stale if !self.watched.is_empty() => ReadFrom::Follower,
                 chosen => chosen,
             },
@@ -233,8 +238,8 @@ impl ClientSession {
         self.send(entry_id, request, session, ctx);
     }
 
-    /// Sends `parts` requests, whose answers together become the reply. At most `pipeline_depth_max` of them are under
-    /// way. No later command is parsed until the last one is sent.
+    /// Sends `parts` requests, whose answers together become the reply. At most `pipeline_depth_max` of them are in
+    /// flight. No later command is parsed until the last one is sent.
     pub(crate) fn send_group(
         &mut self,
         ctx: &mut ClientContext<'_>,
@@ -285,7 +290,7 @@ impl ClientSession {
         }
     }
 
-    /// Sends the first request of a group, which shares the group's place in the ring.
+    /// Sends the first request of a group, which uses the group's own entry in the reply queue.
     pub(crate) fn send_first(&mut self, entry_id: u32, request: Part, ctx: &mut ClientContext<'_>) {
         let mut session = None;
         if let Some(Entry::Group(group)) = self.replies.get_mut(entry_id) {

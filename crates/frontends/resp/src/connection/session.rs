@@ -1,19 +1,10 @@
-//! A client's session: it parses commands, makes requests of the store, and replies in the order of the commands.
+//! [`ClientSession`]: the state of one client connection on the server's side.
 //!
-//! [`ClientSession`] holds the state of one connection, but no socket. The driver passes it the input
-//! ([`ClientSession::receive`]), calls [`ClientSession::process`], hands the requests that this made to the store,
-//! returns every outcome through [`ClientSession::complete`], and sends what gathers in [`ClientSession::output`].
-//! `flow` limits how much is in memory.
+//! A session has no socket. Its driver (the server's event loop, or a test) passes it the input
+//! ([`ClientSession::receive`]), calls [`ClientSession::process`], hands the resulting requests to the store, returns
+//! every outcome through [`ClientSession::complete`], and sends what collects in [`ClientSession::output`].
 //!
-//! Commands of one connection take effect in order, slot by slot: their requests name the connection as their stream,
-//! and the store keeps the order of a stream (its `ordering_queues`). A command on all keys (FLUSHALL, SCAN, DBSIZE) runs alone
-//! on its connection: it waits for all commands before it, and those after it wait for it.
-//!
-//! `pipeline` keeps the order across slots. Commands on keys of several slots go to the coordinator, except those of `multi`.
-//! Commands on all keys are walks (`walk`), which continue in [`ClientSession::complete`].
-//!
-//! Commands on keys are declared in the keyspace, and `data` sends them. Each other family has a file with its declarations
-//! and their functions; `table` gathers all. `failure` and `docs/commands.md` say how outcomes become error replies.
+//! The session's methods are in the modules that own the fields they work on.
 
 use bytes::{Bytes, BytesMut};
 use quorate_proto::Session;
@@ -38,11 +29,12 @@ use crate::wire::{Protocol, Writer, encoded};
 
 /// One client connection, without its socket.
 ///
-/// Invariants: replies leave in the order of their commands. A request id is not used again until the numbers wrap
-/// around, after 2^32 requests of the connection.
+/// Invariants: replies leave in the order of their commands. A request id is not reused until the ids wrap around,
+/// after 2^32 requests of the connection.
 ///
 /// Memory stays bounded if a client requests much and reads nothing: no command runs while more than `output_bytes_max`
-/// wait to be sent, or while the replies under way are expected to exceed 8 MiB, judged by the size of earlier replies.
+/// wait to be sent, or while the replies in flight are expected to exceed 8 MiB, estimated from the size of earlier
+/// replies.
 #[derive(Debug)]
 pub struct ClientSession {
     pub(crate) identity: Identity,
@@ -56,13 +48,13 @@ pub struct ClientSession {
     pub(crate) replies: ReplyQueue,
     pub(crate) output: Output,
     pub(crate) executing: Executing,
-    /// Between MULTI and EXEC.
+    /// Set between MULTI and EXEC.
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watched: Watched,
     pub(crate) function_codes: Option<Box<function_code::FunctionCodes>>,
     pub(crate) blocking: Option<Box<blocking::Blocking>>,
     pub(crate) subscriptions: pubsub::Subscriptions,
-    /// From CLIENT TRACKING ON on.
+    /// Set from CLIENT TRACKING ON until tracking ends.
     pub(crate) tracking: Option<Box<tracking::Tracking>>,
     pub(crate) login_state: auth::LoginState,
     /// Work for the driver, which empties this after every call.
@@ -72,23 +64,24 @@ pub struct ClientSession {
     pub(crate) diagnosis: diagnosis::DiagnosisState,
 }
 
-/// What the command that is being executed has beside its arguments.
+/// The context of the command that is being executed.
 #[derive(Debug, Default)]
 pub(crate) struct Executing {
     /// The driver's monotonic clock.
     pub(crate) now_us: u64,
-    /// Its identity, if it came with ONCE.
+    /// The command's session and sequence number, if it came with ONCE.
     pub(crate) once: Option<Session>,
-    /// The database of the keys that an EXEC watches, unless it is the selected one.
+    /// The database of the keys that an EXEC watches, if it is not the selected one.
     pub(crate) watched_in: Option<u8>,
-    /// In database 0, the text of its script if there is one, or why that or the code of its functions is not known.
+    /// The result of fetching the command's script or functions from another shard: the script's text if it exists, or
+    /// the error to reply with.
     pub(crate) found_script: Option<Result<Option<Bytes>, Text>>,
 }
 
 impl ClientSession {
-    /// A session for a connection that was just accepted. `id` is the upper half of every [`RequestId`] of the session,
-    /// by which the driver finds the connection. It is also the answer to CLIENT ID, unless the session gets a
-    /// [number](ClientSession::with_number).
+    /// A session for a connection that was just accepted. `id` becomes the upper half of every [`RequestId`] of the
+    /// session, by which the driver finds the connection. It is also the answer to CLIENT ID, unless
+    /// [`ClientSession::with_number`] sets another.
     #[must_use]
     pub fn new(id: u32, peer_addr: String, mode: RouteMode, created_ms: u64) -> Self {
         ClientSession {
@@ -125,14 +118,14 @@ impl ClientSession {
         self
     }
 
-    /// Sets how the connection counts databases, and selects the first one.
+    /// Sets how the connection numbers databases, and selects the one that its client calls 0.
     #[must_use]
     pub fn with_numbering(mut self, numbering: Numbering) -> Self {
         self.routing.reset(self.routing.mode(), numbering);
         self
     }
 
-    /// Sets the driver's monotonic clock, at which the next commands begin.
+    /// Sets the driver's monotonic clock, which counts as the start time of the next commands.
     #[inline]
     pub fn set_time(&mut self, now_us: u64) {
         self.executing.now_us = now_us;
@@ -150,13 +143,13 @@ impl ClientSession {
         self.identity.peer()
     }
 
-    /// How it counts databases.
+    /// How the connection numbers databases.
     #[must_use]
     pub fn numbering(&self) -> Numbering {
         self.routing.numbering()
     }
 
-    /// The connection that made a request.
+    /// The id of the connection that made a request.
     #[must_use]
     pub fn connection_of(id: RequestId) -> u32 {
         (id.0 >> 32) as u32
@@ -186,7 +179,7 @@ impl ClientSession {
         self.input.has_reached(Stage::EndedByServer)
     }
 
-    /// Whether nothing is under way and nothing waits to be run or sent.
+    /// Whether nothing is in flight and nothing waits to be run or sent.
     #[must_use]
     pub fn idle(&self) -> bool {
         self.replies.is_empty() && self.output.is_empty() && !self.stopped() && !self.can_release_ahead()
@@ -198,13 +191,13 @@ impl ClientSession {
         self.replies.is_empty() && !self.order.has_waiting() && !self.has_unrun_input()
     }
 
-    /// The commands whose replies have become ready, for the node's latencies.
+    /// The commands whose replies have become ready, for the node's latency metrics.
     #[inline]
     pub fn answered(&mut self) -> &mut Answered {
         &mut self.replies.answered
     }
 
-    /// Replies at once, or as soon as the replies before it are out.
+    /// Replies at once, or as soon as all earlier replies are in the output.
     pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
         if self.replies.is_empty() {
             write(&mut Writer::new(self.output.tail(), self.protocol));

@@ -1,4 +1,7 @@
-//! Counts each command once: as rejected, or as a call, which may fail. What decides is the reply that the client gets.
+//! Per-command statistics for INFO and the latency metrics.
+//!
+//! Each command is counted once: as rejected, or as a call, which may fail. The reply that the client gets decides
+//! which. Commands in a transaction are counted when the reply to EXEC arrives.
 
 use std::collections::BTreeMap;
 
@@ -14,24 +17,25 @@ use crate::commands::table;
 use crate::latency::{Begun, Call, Class};
 use crate::wire::Args;
 
-/// A session's part in this.
+/// What a connection needs to remember for the statistics.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
-    /// The name of the last command, and the wall clock when it came.
+    /// The name of the last command, and the wall clock when it arrived.
     last: Option<(&'static str, u64)>,
-    /// Of the command that is being executed. Those of ONCE are those of its write.
+    /// The counters of the command that is being executed. For ONCE, those of the wrapped write.
     current: Option<CommandCounters>,
-    /// Where its duration is counted, if it is.
+    /// Where the duration of the current command is recorded. `None` if it is not timed.
     timed: Option<(Class, CommandCounters)>,
-    /// Commands since [`ClientSession::take_commands`].
+    /// Commands executed since the last [`ClientSession::take_commands`].
     commands: u64,
-    /// Of the commands since MULTI. They count when they have run.
+    /// The counters of the commands queued since MULTI.
     queued: Vec<CommandCounters>,
-    /// The same of the transactions under way, by their places.
+    /// The counters of the commands of each transaction in flight, by its entry in the reply queue.
     sent: BTreeMap<u32, Vec<CommandCounters>>,
 }
 
-/// Counts the errors in a transaction's long reply while that is written. It has the commands whose replies are still to come.
+/// Counts the errors in a transaction's long reply while that is encoded. Holds the counters of the commands whose
+/// replies are still to come.
 pub(crate) struct Failures(std::vec::IntoIter<CommandCounters>);
 
 impl Failures {
@@ -47,7 +51,8 @@ impl Failures {
 }
 
 impl Statistics {
-    /// Counts the commands of the transaction at this place, if there is one. Its reply is long.
+    /// If this entry is a transaction, counts its commands as calls, and returns what will count the errors in its long
+    /// reply.
     pub(crate) fn take_transaction(&mut self, entry_id: u32) -> Option<Failures> {
         let commands = self.sent.remove(&entry_id)?;
         self.commands += commands.len() as u64;
@@ -55,7 +60,7 @@ impl Statistics {
         Some(Failures(commands.into_iter()))
     }
 
-    /// A command has come, whether it runs or not.
+    /// Records that a command has arrived, whether it runs or not.
     pub(crate) fn note(&mut self, name: &'static str, wall_ms: u64) {
         self.last = Some((name, wall_ms));
     }
@@ -64,7 +69,7 @@ impl Statistics {
         self.last
     }
 
-    /// A command runs.
+    /// Records that a command starts to run.
     pub(crate) fn begin(&mut self, counters: CommandCounters, class: Option<Class>) {
         (self.current, self.timed) = (Some(counters), class.zip(Some(counters)));
     }
@@ -73,13 +78,13 @@ impl Statistics {
         self.timed = None;
     }
 
-    /// How many commands there are since MULTI.
+    /// How many commands were queued since MULTI.
     pub(crate) fn queued(&self) -> usize {
         self.queued.len()
     }
 }
 
-/// Where the next reply begins.
+/// Where the next reply will begin: in the reply queue if it has to wait, and otherwise in the output.
 #[derive(Clone, Copy)]
 pub(crate) struct ReplyStart {
     pub(crate) entry_id: u32,
@@ -101,7 +106,7 @@ impl ClientSession {
         std::mem::take(&mut self.statistics.commands)
     }
 
-    /// Times the command that was just dispatched, until its place is gone.
+    /// Times the command that was just dispatched, until its entry leaves the reply queue.
     #[inline]
     pub(crate) fn time(&mut self, entry_id: u32, frame: Bytes) {
         if let Some((class, counters)) = self.statistics.timed.take() {
@@ -135,7 +140,7 @@ impl ClientSession {
     #[inline]
     pub(crate) fn count(&mut self, args: &Args, reply_start: ReplyStart, ctx: &ClientContext<'_>) {
         match self.statistics.current.take() {
-            // A login, for example, is dispatched again when its password is hashed.
+            // A postponed command, such as a login that waits for its hash, is counted when it is dispatched again.
             Some(_) if self.order.has_waiting() => {}
             Some(counters) => {
                 self.count_call(counters, reply_start);
@@ -169,7 +174,8 @@ impl ClientSession {
         counters.ran(is_answered && self.count_error_at(reply_start.output));
     }
 
-    /// Keeps the commands of a transaction that has just been sent, and forgets those of one that has ended otherwise.
+    /// Keeps the counters of a transaction that has just been sent, and drops those of one that was discarded or
+    /// aborted.
     #[inline]
     fn follow_transaction(&mut self, reply_start: ReplyStart) {
         if !self.statistics.queued.is_empty() && self.transaction.is_none() {
@@ -183,7 +189,7 @@ impl ClientSession {
         }
     }
 
-    /// Counts the commands of a transaction, if this is the outcome of one and is short.
+    /// Counts the commands of a transaction, if this is the outcome of one. For a long reply `Failures` does that.
     #[inline]
     pub(crate) fn count_transaction(&mut self, entry_id: u32, outcome: &ClientOutcome) {
         if !self.statistics.sent.is_empty()
@@ -203,7 +209,8 @@ impl ClientSession {
         }
     }
 
-    /// Frees the oldest place, whose reply was written from `start` on.
+    /// Removes the head of the reply queue, whose reply was written to the output from `start` on. Audits and counts
+    /// that reply, drops it if it is muted, and sends the invalidations that waited for it.
     #[inline]
     pub(crate) fn pop_replied(&mut self, start: usize) {
         self.audit_replied(start);

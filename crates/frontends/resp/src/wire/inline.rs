@@ -35,7 +35,7 @@ pub fn split_line(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(places.into_iter().map(word).collect())
 }
 
-/// Reads a word from `at` on. Returns the position behind it.
+/// Reads a word from `at` on. Returns the position after it.
 fn word(line: &[u8], mut at: usize, words: &mut Vec<u8>) -> Result<usize, Unbalanced> {
     while let Some(&byte) = line.get(at) {
         match byte {

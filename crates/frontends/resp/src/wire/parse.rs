@@ -37,15 +37,15 @@ const ARGUMENTS_MAX: i64 = 1024 * 1024;
 const ARGUMENTS_SKIPPED_MAX: i64 = i32::MAX as i64;
 /// Longest inline request, and longest header line, in bytes.
 pub(super) const LINE_BYTES_MAX: usize = 64 * 1024;
-/// Before a login, a request has at most so many arguments of so many bytes, as in Redis.
+/// The most arguments of a request from a client that has not logged in, as in Redis.
 const UNAUTHENTICATED_ARGUMENTS_MAX: i64 = 10;
 /// The longest argument of a client that has not logged in.
 pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
 /// Argument tables up to this size are kept for the next request.
 const RANGES_KEPT_MAX: usize = 1024;
 
-/// Why there is no request. The client gets it as an error reply. [`ProtocolError::ends`] says whether the connection
-/// can go on.
+/// Why a request could not be parsed. The client gets this as an error reply. [`ProtocolError::ends`] says whether the
+/// connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProtocolError {
     /// An argument longer than [`Limits::argument_bytes_max`].
@@ -93,13 +93,13 @@ pub enum ProtocolError {
     /// A request that is too large even to be skipped.
     #[error("ERR Protocol error: too big request")]
     FrameLength,
-    /// Too many arguments (`multibulk`) or too long a one (`bulk`) before a login.
+    /// Too many arguments (`multibulk`), or an argument that is too long (`bulk`), before a login.
     #[error("ERR Protocol error: unauthenticated {0} length")]
     BeforeLogin(&'static str),
 }
 
 impl ProtocolError {
-    /// Whether the rest of the stream cannot be understood. Otherwise the next request begins behind this one.
+    /// Whether the rest of the stream cannot be parsed. Otherwise parsing continues with the next request.
     #[must_use]
     pub fn ends(&self) -> bool {
         !matches!(
@@ -154,7 +154,7 @@ impl Args {
         }
     }
 
-    /// The request that [`Parser::recycle`] has returned.
+    /// Parses a request that [`Parser::recycle`] has returned.
     pub(crate) fn of_frame(frame: &Bytes) -> Option<Self> {
         let mut parser = Parser::default();
         parser.missing = Some(parser.header(frame, ProtocolError::MultibulkHeader).ok()??? as u32);
@@ -259,7 +259,7 @@ pub struct Parser {
     ranges: Vec<(u32, u32)>,
     /// Set while a request that is too large is skipped.
     skipping: Option<Skip>,
-    /// The client has to log in first.
+    /// The client has not logged in, so stricter limits apply.
     pub(crate) is_unauthenticated: bool,
 }
 
@@ -326,12 +326,12 @@ impl Parser {
         }
     }
 
-    /// Whether it has read only a part of a request.
+    /// Whether the parser is in the middle of a request.
     pub(crate) fn is_inside(&self) -> bool {
         self.skipping.is_some() || self.missing.is_some()
     }
 
-    /// Begins to skip the present request.
+    /// Begins to skip the current request.
     fn skip(&mut self, input: &mut BytesMut, skip: Skip) {
         input.advance(self.at);
         *self = Parser {
@@ -343,7 +343,7 @@ impl Parser {
     /// Takes back the argument table of a request that has run, to reuse its memory. Returns the request in RESP.
     #[inline]
     pub fn recycle(&mut self, args: Args) -> Bytes {
-        // The words of an inline request have nothing before or between them.
+        // An inline request's frame has only its words, without RESP headers, so it must be encoded.
         if matches!(args.ranges[..], [(0, _), ..]) {
             return args.encode();
         }
@@ -387,7 +387,7 @@ impl Parser {
                     length
                 }
             };
-            // The two bytes behind an argument are skipped without a check, as in Redis.
+            // The two bytes after an argument are skipped without a check, as in Redis.
             let end = self.at + length + 2;
             if input.len() < end {
                 return Ok(Progress::Waits);
@@ -401,7 +401,8 @@ impl Parser {
         Ok(Progress::Complete)
     }
 
-    /// Reads the arguments that are short, whole and within all limits, without noting each step for a later call.
+    /// A fast path: reads the arguments that are short, complete and within all limits, without saving the parser's
+    /// state after each.
     #[inline(always)]
     fn short_arguments(&mut self, input: &[u8], limits: &Limits) {
         let (Some(mut missing), None) = (self.missing, self.bulk) else {
@@ -441,7 +442,7 @@ impl Parser {
         }
     }
 
-    /// Reads the header line at `at` and steps behind it. The outer `None` means that not all of it has arrived, the
+    /// Reads the header line at `at` and advances past it. The outer `None` means that not all of it has arrived, the
     /// inner one that it has no valid number.
     #[inline(always)]
     fn header(
@@ -512,7 +513,7 @@ impl Parser {
     }
 }
 
-/// How far the arguments of a request have come.
+/// The result of reading a request's arguments.
 enum Progress {
     Waits,
     Complete,

@@ -7,7 +7,8 @@ use bytes::{Buf, BytesMut};
 
 use super::parse::{LINE_BYTES_MAX, Parser, ProtocolError, argument_length};
 
-/// The longest argument, and the longest request, that is skipped: the same that Redis accepts. More ends the session.
+/// The longest argument, and the longest request, that is skipped; Redis accepts the same. A longer one ends the
+/// session.
 pub(super) const SKIPPED_BYTES_MAX: usize = 512 << 20;
 
 /// The rest of a request that is too large.
@@ -27,7 +28,7 @@ enum Rest {
     Arguments {
         /// Arguments whose header was not read yet.
         missing: u32,
-        /// Bytes that are left of the present argument, with its line end.
+        /// Bytes that are left of the current argument, including its line end.
         left: usize,
         /// Reads the headers.
         parser: Box<Parser>,

@@ -15,7 +15,7 @@ pub enum RespValue {
     Bulk(Bytes),
     /// No value.
     Null,
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
 
     /// An ordered list.

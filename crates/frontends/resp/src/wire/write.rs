@@ -27,7 +27,7 @@ impl<'a> Writer<'a> {
         Writer { out, protocol }
     }
 
-    /// The reply of a command that ran in its shard.
+    /// The reply of a command that ran in a shard.
     pub fn reply(&mut self, reply: &Reply) {
         let version = match self.protocol {
             Protocol::Resp2 => Resp::Two,
@@ -36,7 +36,7 @@ impl<'a> Writer<'a> {
         reply.write(version, self.out);
     }
 
-    /// What other writers have written.
+    /// Appends bytes that are already encoded.
     pub(crate) fn encoded(&mut self, pieces: &[Bytes]) {
         self.out.reserve(pieces.iter().map(Bytes::len).sum());
         pieces.iter().for_each(|piece| self.out.put_slice(piece));
@@ -97,7 +97,7 @@ impl<'a> Writer<'a> {
         self.header(b'*', length as i64);
     }
 
-    /// The head of a message of `length` parts, which is no reply to a command.
+    /// The head of an out-of-band message with `length` parts.
     pub fn push(&mut self, length: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', length as i64),
@@ -121,7 +121,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A truth value.
+    /// A boolean. An integer in RESP2.
     pub fn bool(&mut self, value: bool) {
         match self.protocol {
             Protocol::Resp2 => self.int(i64::from(value)),
@@ -129,7 +129,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Text for people.
+    /// Plain text for display. A bulk string in RESP2.
     pub fn verbatim(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),

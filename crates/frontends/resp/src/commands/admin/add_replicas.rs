@@ -1,8 +1,9 @@
-//! Operators' changes that add replicas. The controller is asked first whether the stores may hold anything.
+//! QUORATE REPLICA ADD and MOVE: asks the controller whether the target stores may hold replicas, then sends the change
+//! to the shard's leader.
 //!
 //! The schedulers place nothing on a store that is draining or was removed, but the shard's leader does not know which
-//! stores these are. If a replica is added to a draining store after the controller has found it empty, it is lost with
-//! the store.
+//! stores these are. A replica that is added to a draining store after the controller has found that store empty would
+//! be lost with it.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ControlQuery, ForwardBody, Manage, Query, Service, decode_store_rows};
@@ -15,8 +16,8 @@ use crate::connection::scatter_gather::{Gather, Group};
 use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure::Text;
 
-/// The timeout of the query to the controller. With the time for the leader's answer, it must be shorter than `ctl`
-/// waits.
+/// The timeout of the query to the controller. Together with the time for the leader's answer, it must be shorter than
+/// the timeout of `quorate ctl`.
 pub(crate) const QUERY_TIMEOUT_MS: u32 = 800;
 
 /// A change that was not sent to the shard's leader yet.
@@ -27,7 +28,7 @@ pub(crate) struct AddReplicas {
 }
 
 impl AddReplicas {
-    /// The query for what stores are used for.
+    /// The query for the state of all stores: active, draining or removed.
     pub(crate) fn controller_query() -> Part {
         Part::to_shard(
             CONTROLLER,
@@ -35,12 +36,12 @@ impl AddReplicas {
         )
     }
 
-    /// The request to the shard's leader, after the controller's answer. If the controller does not answer, the change
-    /// goes on all the same, because no store is removed meanwhile.
+    /// The request to the shard's leader, given the controller's answer. If the controller does not answer, the change
+    /// proceeds anyway, because no store can be removed while the controller is down.
     ///
     /// # Errors
     ///
-    /// If a store must not hold anything. The text says which one, and what to do.
+    /// If a target store is draining or removed. The text says which one, and what to do.
     pub(crate) fn into_request(self, outcome: &ClientOutcome) -> Result<Part, Text> {
         if let ClientOutcome::Done(Answer::Bulk(rows)) = outcome {
             self.check(rows)?;

@@ -1,4 +1,7 @@
-//! QUORATE BACKUP, RESTORE and USERS: the steps of `quorate backup` and `quorate restore`. One that names a slot is routed by it.
+//! QUORATE BACKUP, RESTORE and USERS: the steps that `quorate backup` and `quorate restore` send.
+//!
+//! A backup opens a view (a consistent snapshot) of each shard and reads it page by page. A step that names a slot goes
+//! to the shard of that slot.
 
 use quorate_acl::{Change, Existing, Restored};
 use quorate_model_redis::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
@@ -20,8 +23,11 @@ const BACKUP_USAGE: Failure = Failure::Fixed(
 const RESTORE_USAGE: Failure =
     Failure::Fixed("ERR usage: QUORATE RESTORE FORGET <slot> or LOAD <slot> <records> [<records> ...]");
 
-/// `QUORATE BACKUP MOMENT 0`, `OPEN slot`, `PAGE slot view page`, `KEEP slot view`, `CLOSE slot view`, `FUNCTIONS slot`.
-/// `[DATABASE n] [STORE id]` may follow: the view is of that database's own shard, and is kept by that store.
+/// `QUORATE BACKUP MOMENT 0`, `OPEN slot`, `PAGE slot view page`, `KEEP slot view`, `CLOSE slot view`, `FUNCTIONS
+/// slot`.
+///
+/// `DATABASE n` may follow, to address that database's dedicated shard, and then `STORE id`, the store that has the
+/// view.
 pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let (word, slot) = step_and_slot(args, ctx, BACKUP_USAGE)?;
     let view = || integer(args.get(4));
@@ -67,7 +73,7 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         }
         _ => return Err(BACKUP_USAGE),
     };
-    // A view stays with its store when the shard gets another leader.
+    // A view stays on its store when the shard's leader changes.
     let is_up = |store: &_| ctx.node.store_info(*store).is_some_and(|info| info.up);
     if let Some(view_store) = view_store.filter(is_up)
         && view_store != ctx.node.store
@@ -121,7 +127,7 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
             slot,
             records: args.bytes(4),
         },
-        // A page with the longest value is longer than an argument may be.
+        // A page that contains a value of the maximum size is longer than one argument may be.
         (b"load", 6..) => Op::Load {
             slot,
             records: args.iter().skip(4).collect::<Vec<_>>().concat().into(),
@@ -170,7 +176,7 @@ pub(crate) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContex
             ));
         }
     };
-    // The audit gets a line for each user, and not the command, which holds hashes.
+    // The audit log gets a line for each user instead of the command, which contains password hashes.
     match Restored::read(args.get(3), table, cluster, existing) {
         Ok(restored) if !ctx.node.knows(restored.feature()) => {
             return Err(Failure::Fixed(

@@ -1,4 +1,6 @@
-//! QUORATE BACKUP ORDERED and RESTORE ORDERED: the steps for ordered keys. Calls and answers travel in their wire form.
+//! QUORATE BACKUP ORDERED and RESTORE ORDERED: the backup steps for the ordered key spaces `raw` and `txn`.
+//!
+//! Their calls and answers are passed as bulk strings in the binary encoding that nodes use among themselves.
 
 use quorate_proto::ordered::{Limit, OrderedRead, OrderedWrite};
 use quorate_proto::{BackupStep, ControlCommand, ControlQuery, ForwardBody, Op, Query, SafePointCommand};
@@ -18,7 +20,7 @@ const BACKUP_USAGE: Failure = Failure::Fixed(
 const RESTORE_USAGE: Failure =
     Failure::Fixed("ERR usage: QUORATE RESTORE ORDERED FORGET <key>, RAISE <timestamp> or WRITE <call>");
 
-/// Whether a QUORATE BACKUP or RESTORE is one of these.
+/// Whether a QUORATE BACKUP or RESTORE has the subcommand ORDERED.
 pub(crate) fn is_ordered_step(args: &Args) -> bool {
     args.len() > 3 && args.get(2).eq_ignore_ascii_case(b"ordered")
 }
@@ -27,7 +29,8 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
     let view = || integer(args.get(5));
     let of_raw = |step| raw_key(args).map(|start| ForwardBody::Read(Query::RawBackup { start, step }));
     let body = match (args.get(3).to_ascii_lowercase().as_slice(), args.len()) {
-        // It names the key spaces. This node may not have heard of one yet, nor of the version that has brought it.
+        // The controller's config lists the key spaces. Ask it, because this node may not have heard of a key space
+        // yet, or of the cluster version that introduced it.
         (b"config", 4) => {
             let body = ForwardBody::Read(Query::Control(ControlQuery::Config { num: -1 }));
             listings::send(session, Shape::Plain, body, ctx);
@@ -70,7 +73,7 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
                 .ok_or(BACKUP_USAGE)?
                 .into()
         }
-        // The one write that a reader needs. It changes no value.
+        // The only write that a reader needs, to resolve a lock. It changes no value.
         (b"status", 5) => write(args)
             .filter(|write| matches!(write, OrderedWrite::CheckStatus(_)))
             .ok_or(BACKUP_USAGE)?
@@ -89,14 +92,14 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
         (b"write", 5) => Op::Ordered(Box::new(write(args).ok_or(RESTORE_USAGE)?)),
         _ => return Err(RESTORE_USAGE),
     };
-    // Of the many writes, only the first on a whole key space.
+    // A restore makes many writes. Only the first, which clears a whole key space, is audited.
     if !matches!(&op, Op::Ordered(write) if write.range().is_none_or(|range| !range.start.is_empty())) {
         audit(session, args);
     }
     session.send_ordered(ctx, ForwardBody::Write(op), Shape::Encoded)
 }
 
-/// Without the arguments of the step, which hold keys.
+/// Audits a step without its arguments, which contain keys.
 fn audit(session: &mut ClientSession, args: &Args) {
     session.audit(&Args::of(&[0, 1, 2, 3].map(|at| args.bytes(at))));
 }

@@ -1,4 +1,5 @@
-//! QUORATE JOIN, STORE, PLACE, PLAN, CONFIG, MOVES and TSO: commands and queries to the controller, through any node.
+//! QUORATE JOIN, STORE, PLACE, PLAN, CONFIG, MOVES and TSO: commands and queries that any node forwards to the
+//! controller, the placement service that runs in shard 0.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +43,7 @@ pub(crate) fn store(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     Ok(())
 }
 
-/// `QUORATE PLACE …`: replies with the number of the config that contains the change.
+/// `QUORATE PLACE …`: replies with the number of the placement config that contains the change.
 pub(crate) fn place(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let command = placement(args)?;
     send_command(session, ControlCommand::Place(command), ctx);
@@ -101,14 +102,14 @@ fn placement(args: &Args) -> Result<PlacementCommand, Failure> {
     })
 }
 
-/// `QUORATE CONFIG [num]`: the config with that number, or the newest.
+/// `QUORATE CONFIG [num]`: shows the placement config with that number, or the newest.
 pub(crate) fn config(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let num = arguments::config(&Vec::from_iter(args.iter().skip(2)))?;
     listings::query(session, ControlQuery::Config { num }, ctx);
     Ok(())
 }
 
-/// `QUORATE MOVES`: lists the shards that are not where the config wants them or that are changing, and where they go.
+/// `QUORATE MOVES`: lists the shards that are misplaced or changing their members, with their destinations.
 pub(crate) fn moves(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if args.len() != 2 {
         return Err(Failure::Arity("quorate|moves"));
@@ -117,8 +118,8 @@ pub(crate) fn moves(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     Ok(())
 }
 
-/// `QUORATE TSO [count]`: replies with the first of `count` new timestamps, by default one. No timestamp is ever given
-/// twice.
+/// `QUORATE TSO [count]`: allocates `count` timestamps, by default one, and replies with the first. No timestamp is
+/// ever given out twice.
 pub(crate) fn timestamps(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let count = match args.len() {
         2 => Some(1),

@@ -1,4 +1,5 @@
-//! QUORATE MAP and REGISTRY: shards and stores as the controller's leader knows them, through any node.
+//! QUORATE MAP and REGISTRY: list the shards and stores as the controller's leader knows them. Any node forwards these
+//! queries.
 
 use quorate_api::{Listing, arguments};
 use quorate_model_redis::slot_of;

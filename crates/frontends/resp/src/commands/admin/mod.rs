@@ -1,4 +1,7 @@
-//! QUORATE: commands that Redis does not have.
+//! QUORATE: the command for everything that Redis does not have, mostly administration. `quorate ctl`, `quorate backup`
+//! and joining nodes send it.
+//!
+//! This file dispatches the subcommands, and handles those that only concern the connection.
 
 pub(crate) mod add_replicas;
 pub(crate) mod backup;
@@ -29,7 +32,7 @@ commands! {
     }
 }
 
-/// How each subcommand is used, and what it does.
+/// The usage and the summary of each subcommand of QUORATE.
 pub const SUBCOMMANDS: &[(&str, &str)] = &[
     (
         "ATOMIC [ON|OFF]",
@@ -133,7 +136,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Runs the subcommands that sessions know. All others are left to the node.
+/// Runs the subcommands that a session can handle, and leaves all others to the driver.
 fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let subcommand = args.get(1).to_ascii_lowercase();
     if matches!(
@@ -142,7 +145,7 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
     ) {
         session.audit(args);
     }
-    // A job reads a page, and finds where the next one begins.
+    // Backup steps must not overlap: a background job reads each page, and only then is it known where the next begins.
     if subcommand[..] == *b"backup" {
         session.order.run_alone();
     }

@@ -1,4 +1,4 @@
-//! QUORATE RECOVER: recovers shards that have lost their majority for ever.
+//! QUORATE RECOVER: unsafe recovery of shards that have permanently lost their majority.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,11 @@ const USAGE: Failure = Failure::Fixed(
     "ERR usage: QUORATE RECOVER PLAN <store>[,<store> ...] or RUN <store>[,<store> ...] [<token> ...]",
 );
 
-/// `QUORATE RECOVER PLAN stores`: lists the shards that have no majority without these stores, and how they can go on.
-/// `QUORATE RECOVER RUN stores token…`: removes the stores, and lets those shards go on whose tokens the plan gave.
+/// `QUORATE RECOVER PLAN stores`: lists the shards that have no majority without these stores, and how each can be
+/// recovered.
+///
+/// `QUORATE RECOVER RUN stores token…`: removes the stores, and recovers the shards whose tokens from the plan are
+/// given.
 pub(crate) fn recover(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if args.len() < 4 {
         return Err(USAGE);

@@ -30,7 +30,7 @@ pub(crate) fn store(text: &[u8]) -> Result<StoreId, Failure> {
     Ok(arguments::store(text)?)
 }
 
-/// A database that can have a shard of its own, as the cluster counts.
+/// Parses the number of a database that can have a dedicated shard, in the cluster's numbering.
 pub(crate) fn database(text: &[u8]) -> Result<Unsplittable, Failure> {
     let number = arguments::number(text).and_then(|number: u64| u8::try_from(number).ok());
     let number = number.filter(|number| (1..DATABASES).contains(number));
@@ -78,8 +78,8 @@ pub(crate) fn transfer(session: &mut ClientSession, args: &Args, ctx: &mut Clien
 }
 
 /// `QUORATE SPLIT shard [slot]`: replies OK once the slots from `slot` on are a shard of their own. Without a slot, the
-/// new shard gets about half of the data. `QUORATE SPLIT raw|txn key` splits the shard that has the key, and
-/// `QUORATE SPLIT DATABASE n` gives an empty database a shard of its own.
+/// new shard gets about half of the data. `QUORATE SPLIT raw|txn key` splits the shard that has the key, and `QUORATE
+/// SPLIT DATABASE n` gives an empty database a dedicated shard.
 pub(crate) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if args.len() == 4
         && let Some(space) = arguments::key_space(args.get(2))

@@ -1,4 +1,9 @@
-//! Commands that block their connection: pops and reads of streams that find nothing, and WAIT.
+//! Commands that block their connection: BLPOP, XREAD BLOCK and the like, and WAIT.
+//!
+//! A blocked pop holds no thread and takes nothing while it waits. It sends a read that the shard's leader answers when
+//! the key has data, and only then a write that takes the element. The store's `Blocked` decides on each next step;
+//! this module sends the requests, checks permissions again on wake-up, and cancels the wait if the client disconnects
+//! (rules W).
 
 mod multi_slot;
 
@@ -49,17 +54,17 @@ commands! {
 
 const UNBLOCKED: &[u8] = b"UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
-/// The command that blocks a connection. No later one runs meanwhile.
+/// The command that blocks a connection. No later command runs meanwhile.
 #[derive(Debug)]
 pub(crate) struct Blocking {
-    /// Its place in the ring. Each of its requests has this number.
+    /// The command's entry in the reply queue. Its requests use this id.
     entry_id: u32,
     on: BlockedOn,
-    /// Set if its keys lie in several slots.
+    /// Set if the keys are in several slots.
     multi_slot: Option<MultiSlotWait>,
-    /// As the client has sent it.
+    /// The command as the client sent it, for the permission check on wake-up.
     args: Args,
-    /// It was woken, and waits until the users are confirmed.
+    /// The next step of a woken command, held until this node's copy of the users is confirmed.
     held: Option<BlockedStep>,
     /// CLIENT UNBLOCK has asked for an error.
     is_refused: bool,
@@ -71,15 +76,15 @@ enum BlockedOn {
     Replicas(Replicas),
 }
 
-/// A WAIT or a WAITAOF. It asks one shard after the other.
+/// A WAIT or WAITAOF, which asks one shard after another.
 #[derive(Debug)]
 struct Replicas {
     wanted: u32,
     until_us: u64,
     shards: Vec<ShardId>,
-    /// The least number that the shards before have answered.
+    /// The lowest replica count that a shard has reported so far.
     least: i64,
-    /// Makes the answer of that number.
+    /// Builds the reply from that count.
     answer: fn(i64) -> Answer,
 }
 
@@ -90,13 +95,14 @@ impl ClientSession {
         self.blocking.is_some()
     }
 
-    /// Nobody will read what a blocked command takes: the client has closed the connection, or the node stops. Such a command
-    /// then ends the session. The driver calls [`ClientSession::process`] afterwards.
+    /// Tells the session that nobody would read what a blocked command takes: the client has closed the connection, or
+    /// the node is stopping. A command that blocks then ends the session. The driver calls [`ClientSession::process`]
+    /// afterwards.
     pub fn hang_up(&mut self) {
         self.input.reach(Stage::HungUp);
     }
 
-    /// Begins a command that blocks for `timeout_ms`. It has no `slot` if its keys lie in several.
+    /// Starts a command that blocks for at most `timeout_ms`. `slot` is `None` if its keys are in several slots.
     pub(crate) fn block(
         &mut self,
         ctx: &mut ClientContext<'_>,
@@ -126,7 +132,8 @@ impl ClientSession {
             session: self.executing.once,
         };
         let (mut blocked, mut step) = Blocked::begin(wait, first_slot, timeout_ms, self.executing.now_us);
-        // Waits at several slots have no place in the pipeline, and could be over before an earlier push is sent.
+        // Waits on several slots bypass the pipeline's ordering, and could time out before an earlier push is sent. So
+        // skip the first wait, and try to take at once.
         let follows_others = !self.replies.is_empty() || self.pipeline.has_failure();
         if slot.is_none() && follows_others && blocked.is_waiting() {
             step = blocked.take(ClientOutcome::Done(Answer::Ok), self.executing.now_us);
@@ -150,11 +157,12 @@ impl ClientSession {
             is_refused: false,
         }));
         self.order.run_alone();
-        // The time for which a client chooses to wait is no latency.
+        // The time for which a client chooses to wait is not latency.
         self.statistics.leave_untimed();
     }
 
-    /// Takes the outcome of a request without a place, which may be one of the waits at several slots.
+    /// Takes the outcome of a request that has no entry in the reply queue, which may be one of the waits on several
+    /// slots.
     pub(crate) fn complete_wait(
         &mut self,
         entry_id: u32,
@@ -180,7 +188,7 @@ impl ClientSession {
         self.blocking.as_mut()?.multi_slot.as_mut()
     }
 
-    /// Takes the outcome of a request of the command that blocks.
+    /// Takes the outcome of a request of the blocking command.
     pub(crate) fn complete_blocked(&mut self, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
         let Some(blocking) = &mut self.blocking else {
             return;
@@ -209,7 +217,8 @@ impl ClientSession {
         self.ask_replicas(ctx);
     }
 
-    /// W4: the rights that count are those of the moment at which a client is woken. Nothing has been taken yet.
+    /// Carries out the next step. Before a step that takes an element, permissions are checked again: those at the time
+    /// of the wake-up count, and nothing has been taken yet (W4).
     fn take_step(&mut self, step: BlockedStep, ctx: &mut ClientContext<'_>) {
         let takes = matches!(step, BlockedStep::Ask { .. })
             && !self.only_waits()
@@ -236,7 +245,7 @@ impl ClientSession {
         self.end_blocking(ClientOutcome::Done(refusal), (0, false), ctx);
     }
 
-    /// Goes on with a command that was woken while the users were in doubt.
+    /// Resumes a command that was woken while this node's copy of the users was unconfirmed.
     #[inline]
     pub(crate) fn resume_woken(&mut self, ctx: &mut ClientContext<'_>) {
         if let Some(step) = self.blocking.as_mut().and_then(|blocking| blocking.held.take()) {
@@ -257,7 +266,7 @@ impl ClientSession {
         let (entry_id, slot) = (*entry_id, blocked.slot());
         match step {
             BlockedStep::End { outcome, is_write } => self.end_blocking(outcome, (slot, is_write), ctx),
-            // W2
+            // Take nothing for a client that has disconnected (W2).
             BlockedStep::Ask { .. } if self.input.has_reached(Stage::HungUp) => self.abandon_blocked(ctx),
             BlockedStep::Ask {
                 body,
@@ -297,7 +306,7 @@ impl ClientSession {
             ctx.forward_last();
         }
         if let Some(request) = ctx.requests.last_mut() {
-            // A follower may lack what the leader has woken it for.
+            // A follower may not have the element yet for which the leader has woken the client.
             request.read_from = ReadFrom::Leader;
         }
     }
@@ -339,9 +348,9 @@ impl ClientSession {
         let Some(&mut Entry::Blocked(protocol)) = self.replies.get_mut(blocking.entry_id) else {
             return;
         };
-        // The pipeline refuses a wait in place of the write that would follow it.
+        // The pipeline refuses the wait on behalf of the write that would follow it.
         let is_refused_write = outcome == ClientOutcome::NotApplied(Refusal::EarlierFailed);
-        // Q1: the write of a command that was woken has left no trace in the pipeline.
+        // The write of a woken command bypasses the pipeline, so its failure must be reported there (Q1).
         if is_write && !is_refused_write && !matches!(outcome, ClientOutcome::Done(_)) {
             self.pipeline
                 .note_failure(blocking.entry_id, Footprint::ANY_WRITE, &outcome);
@@ -360,7 +369,7 @@ impl ClientSession {
         );
     }
 
-    /// Tells the leader that the client waits no longer. The wait then ends as if its time were over.
+    /// Cancels the wait at the leader. The wait then ends as if it had timed out.
     fn leave(&mut self, ctx: &mut ClientContext<'_>) {
         if let Some(Blocking {
             on: BlockedOn::Keys(blocked),
@@ -387,7 +396,7 @@ impl ClientSession {
         }
     }
 
-    /// Whether it is blocked, and no write is under way that may take an element.
+    /// Whether the connection is blocked, and no write is in flight that may take an element.
     fn only_waits(&self) -> bool {
         let is_taking = |on: &BlockedOn| matches!(on, BlockedOn::Keys(blocked) if blocked.is_taking());
         self.blocking
@@ -395,7 +404,7 @@ impl ClientSession {
             .is_some_and(|blocking| !is_taking(&blocking.on))
     }
 
-    /// Ends the session if it waits for a client that is gone.
+    /// Ends the session if it is blocked on behalf of a client that has disconnected.
     pub(crate) fn notice_hang_up(&mut self, ctx: &mut ClientContext<'_>) {
         if self.only_waits() {
             self.abandon_blocked(ctx);
@@ -415,7 +424,7 @@ impl ClientSession {
         self.drain();
     }
 
-    /// Another client has sent CLIENT UNBLOCK. Returns whether this one was blocked.
+    /// Handles a CLIENT UNBLOCK from another client. Returns whether this connection was blocked.
     pub(crate) fn unblock(&mut self, with_error: bool, ctx: &mut ClientContext<'_>) -> bool {
         let only_waits = self.only_waits();
         let Some(blocking) = self.blocking.as_mut().filter(|_| only_waits) else {
@@ -438,7 +447,8 @@ fn wait(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     wait_for_replicas(session, args, Answer::Int, ctx)
 }
 
-/// `WAITAOF numlocal numreplicas timeout`. A replica acknowledges only what is on its disk, so it counts as WAIT does.
+/// `WAITAOF numlocal numreplicas timeout`. A replica acknowledges only what is on its disk, so the count is that of
+/// WAIT.
 fn wait_for_disks(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !(0..=1).contains(&integer(args.get(1))?) {
         return Err(Failure::Fixed(
@@ -458,7 +468,7 @@ fn wait_for_disks(session: &mut ClientSession, args: &Args, ctx: &mut ClientCont
     wait_for_replicas(session, args, answer, ctx)
 }
 
-/// An acknowledged write is on a majority already. Only for more replicas are the leaders asked.
+/// An acknowledged write is already on a majority, so the leaders are asked only if the client wants more replicas.
 fn wait_for_replicas(
     session: &mut ClientSession,
     args: &Args,
@@ -473,7 +483,7 @@ fn wait_for_replicas(
         Some(Ok(ms)) => session.executing.now_us.saturating_add(ms.saturating_mul(1000)),
     };
     let known = ctx.node.replicas_of_acknowledged();
-    // Also in cluster mode: this node may have led any of them when the client wrote.
+    // All shards are asked even in cluster mode, because this node may have led any of them when the client wrote.
     let routes = ctx.node.routes.iter();
     let routes =
         routes.filter(|route| session.routing.database() == 0 || route.span.first_slot() == DATABASES_SLOT);

@@ -1,6 +1,8 @@
-//! A blocking command whose keys lie in several slots. It waits at each of them, and takes through the coordinator.
+//! A blocking command whose keys are in several slots. It waits at each slot, and takes the element in a cross-shard
+//! transaction.
 //!
-//! To [`Blocked`](quorate_store::Blocked) those waits are one: it ends when the first is woken, or when all are over.
+//! The store's [`Blocked`](quorate_store::Blocked) sees these waits as one, which ends when the first is woken or when
+//! all have timed out.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +12,20 @@ use quorate_store::ClientOutcome;
 
 use crate::connection::Part;
 
-/// The most slots on which one command may wait. Each wait is a request, of which a node takes only so many.
+/// The most slots on which one command may wait. Each wait is a request, and a node limits its open requests.
 pub(super) const SLOTS_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct MultiSlotWait {
-    /// The slots of the waits under way, by the numbers of their requests.
+    /// The slots of the waits in flight, by request id.
     waits: BTreeMap<u32, u16>,
-    /// The slot that has woken the client, and keeps an element for it.
+    /// The slot that has woken the client, and has reserved an element for it.
     reserved: Option<u16>,
 }
 
 impl MultiSlotWait {
-    /// The requests, with their numbers, for one that would go to a single slot. `aside` gives numbers outside of the ring.
+    /// Turns a request for a single slot into a wait for each slot, or a request to the coordinator. Returns the
+    /// requests with their ids. `detached_id` supplies ids that have no entry in the reply queue.
     pub(super) fn divide(
         &mut self,
         (entry_id, request): (u32, Part),
@@ -49,7 +52,7 @@ impl MultiSlotWait {
         }
     }
 
-    /// Takes the outcome of a wait. If that ends the waiting, it returns the slots that are to be left.
+    /// Takes the outcome of one wait. If that ends the waiting, returns the slots whose waits must be cancelled.
     pub(super) fn take(&mut self, entry_id: u32, outcome: &ClientOutcome) -> Option<Vec<u16>> {
         let slot = self.waits.remove(&entry_id)?;
         match outcome {
@@ -61,7 +64,8 @@ impl MultiSlotWait {
         Some(std::mem::take(&mut self.waits).into_values().collect())
     }
 
-    /// The slots that know of the client. A leader does not see that a transaction was the pop that it has promised.
+    /// The slots that must be told that the client waits no longer. They include the reserved one, because its leader
+    /// cannot tell that a transaction was the pop for which it has reserved an element.
     pub(super) fn slots_to_leave(&mut self) -> Vec<u16> {
         self.waits.values().copied().chain(self.reserved.take()).collect()
     }

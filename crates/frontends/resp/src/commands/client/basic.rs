@@ -1,4 +1,4 @@
-//! Commands about the connection itself.
+//! AUTH, ECHO, HELLO, PING, QUIT, RESET and SELECT: the basic commands on a connection.
 
 use quorate_model_redis::DATABASES;
 use quorate_proto::{Feature, RedisVersion};
@@ -162,7 +162,7 @@ fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     Ok(())
 }
 
-/// Lists of clients separate their fields by spaces, so names must not contain any.
+/// CLIENT LIST separates its fields by spaces, so a client's name must not contain any.
 pub(crate) fn check_name(name: &[u8]) -> Handled {
     if is_plain(name) {
         Ok(())

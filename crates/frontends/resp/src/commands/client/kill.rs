@@ -1,4 +1,4 @@
-//! CLIENT KILL.
+//! CLIENT KILL: parses the filter, which the driver then applies to every session.
 
 use bytes::Bytes;
 use quorate_proto::{ClientFilter, ClientsQuery};
@@ -21,16 +21,16 @@ commands! {
     }
 }
 
-/// No address is as long, and the filter travels to every node.
+/// Addresses are truncated to this, because the filter is sent to every node. No real address is as long.
 const ADDRESS_BYTES_MAX: usize = 1024;
 
 impl ClientSession {
-    /// Ends the session if it fits the filter. Returns whether it does.
+    /// Ends the session if it matches the filter. Returns whether it matches.
     pub(crate) fn end_if(&mut self, filter: &ClientFilter, ctx: &mut ClientContext<'_>) -> bool {
         let is = |wanted: &Option<Bytes>, own: &[u8]| wanted.as_ref().is_none_or(|wanted| wanted == own);
         let number = self.identity.number();
         let is_spared = filter.spares_asker && filter.asker == number;
-        // One that has ended still counts while its replies take memory.
+        // A session that has ended still counts while its replies take memory.
         let is_gone = self.closing() && self.output.is_empty();
         let fits = filter.id.is_none_or(|id| id == number)
             && filter.subscribes != Some(self.subscriptions.is_empty())
@@ -63,7 +63,7 @@ fn kill(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     Ok(())
 }
 
-/// `None` if it asks for a type of client that Quorate does not have.
+/// Parses CLIENT KILL. `None` if it names a type of client that Quorate does not have.
 fn query(args: &Args, asker: u64, ctx: &ClientContext<'_>) -> Result<Option<ClientsQuery>, Text> {
     let address = |at| Some(args.bytes(at).slice(..args.get(at).len().min(ADDRESS_BYTES_MAX)));
     let syntax = || Failure::Syntax.to_string().into_bytes();

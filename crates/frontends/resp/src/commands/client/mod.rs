@@ -1,4 +1,7 @@
-//! CLIENT.
+//! CLIENT and most of its subcommands. `kill` has CLIENT KILL, and `basic` has PING, HELLO, AUTH, SELECT and the like.
+//!
+//! Outside cluster mode the cluster appears as one server, so CLIENT LIST, KILL and UNBLOCK reach the connections of
+//! all nodes. The driver puts the query to every session through [`ClientSession::answer`].
 
 pub(crate) mod basic;
 pub(crate) mod kill;
@@ -79,7 +82,8 @@ commands! {
 }
 
 impl ClientSession {
-    /// Takes the question of an [`PendingAction::Clients`]. Returns the line of this connection if it is one of those to be found.
+    /// Applies the query of a [`PendingAction::Clients`] to this connection. If the connection matches, returns its
+    /// line for the reply.
     pub fn answer(&mut self, query: &ClientsQuery, ctx: &mut ClientContext<'_>) -> Option<String> {
         let is_found = match query {
             ClientsQuery::List { ids, subscribes } => {
@@ -97,7 +101,7 @@ impl ClientSession {
     }
 }
 
-/// Replies to the command of an [`PendingAction::Clients`], given the lines of the clients that were found.
+/// Writes the reply to the command of a [`PendingAction::Clients`], given the lines of the matching clients.
 pub fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Writer<'_>) {
     match query {
         ClientsQuery::List { .. } => writer.verbatim(lines),
@@ -193,7 +197,7 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
     } else if args.len() != 2 {
         return Err(Failure::Syntax);
     }
-    // Cluster clients ask every node. For others the cluster is one server.
+    // Cluster clients ask every node. To other clients the cluster is one server.
     let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;
     session.send_pending_action(|id| PendingAction::Clients {
         id,
@@ -203,8 +207,8 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
     Ok(())
 }
 
-/// Describes the connection as Redis does: with the fields of 7.0 in their order, and then those of 7.2 that are known
-/// here. `args` are those of the command that it is executing.
+/// Describes the connection for CLIENT LIST and INFO: the fields of Redis 7.0 in their order, then the supported ones
+/// of 7.2. `args` is the command that the connection is executing.
 pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &ClientContext<'_>) -> String {
     let age_s = ctx.wall_ms.saturating_sub(session.identity.created_ms()) / 1000;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -345,7 +349,7 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
 }
 
 impl ClientSession {
-    /// The reply of a HELP subcommand, in Redis's form.
+    /// Replies to a HELP subcommand in Redis's format.
     pub(crate) fn reply_help(&mut self, container: &str, subcommands: &[(&str, &str)]) {
         self.reply(|writer| {
             writer.array(2 * subcommands.len() + 3);

@@ -1,9 +1,11 @@
-//! Notices when the nodes' answers to a command on all keys may not add up.
+//! Keeps KEYS, DBSIZE, SCAN and the flushes complete in cluster mode while leaderships move.
 //!
-//! A cluster client asks one leader after the other. If a shard moves from a node that has not been asked to one that has,
-//! both answer truly, and its keys are missing. So each node minds the leaders of all shards, while it answers and a while
-//! before: whichever is asked at the time of a move, or next, knows of it. However long the client pauses, a
-//! node that has lost or gained a shard also tells each connection that is older than that.
+//! A cluster client sends such a command to one node after another, and each answers for the shards that it leads. If a
+//! shard moves from a node that has not been asked to one that has, both answer correctly, but its keys are missed.
+//!
+//! So each node watches the leaders of all shards, and refuses the command if any has changed during it or shortly
+//! before. The node that is asked at the time of a move, or the next one, notices it. In case the client pauses for
+//! longer, a node that has lost or gained a shard also tells each older connection once.
 
 use std::collections::BTreeMap;
 
@@ -15,38 +17,39 @@ use crate::connection::reply_queue::Entry;
 use crate::connection::{ClientContext, ClientSession, NodeView};
 use crate::failure::Failure;
 
-/// The time that a client may take between one node's answer and its question to the next.
+/// The time that a client may take between one node's answer and its request to the next.
 const BETWEEN_NODES_MS: u64 = 2_000;
-/// The same for SCAN, whose client works on the keys in between. It gets no error, so this can be longer.
+/// The time that a SCAN client may take between two nodes, in which it processes keys. It can be longer, because a SCAN
+/// gets no error but restarts over all shards.
 pub(crate) const BETWEEN_SCANS_MS: u64 = 10_000;
 
-/// At `CLUSTERDOWN` cluster clients read the map anew.
+/// The code is `CLUSTERDOWN` because that makes cluster clients reload the slot map.
 pub(crate) const LEADERS_CHANGED: Failure = Failure::Fixed(
     "CLUSTERDOWN the leaders of shards have changed, so the nodes together may miss keys; read CLUSTER SLOTS and ask all again",
 );
 
-/// What a node has seen of the shards' leaders.
+/// When the leaders of shards have last changed, as seen by this node.
 #[derive(Clone, Debug, Default)]
 pub struct Leaders {
-    /// Of which store leads which slots.
+    /// A hash of which store leads which slots.
     pub(crate) digest: u64,
-    /// The wall clock at its last change.
+    /// The wall clock when `digest` last changed.
     pub(crate) changed_ms: u64,
     by_store: BTreeMap<StoreId, LedShards>,
-    /// When a store that led nothing last began to lead.
+    /// The wall clock when a store that led nothing last became a leader.
     joined_ms: u64,
 }
 
-/// What one store leads.
+/// The shards that one store leads.
 #[derive(Clone, Debug, Default)]
 struct LedShards {
-    /// 0 if nothing.
+    /// A hash of those shards; 0 if there are none.
     digest: u64,
     changed_ms: u64,
 }
 
 impl Leaders {
-    /// The driver calls this whenever the routes have changed.
+    /// Records changes of leaders. The driver calls this whenever the routes have changed.
     pub fn follow(&mut self, routes: &[ShardRoute], wall_ms: u64) {
         let digest = routes.iter().fold(0, |digest, route| {
             mix(
@@ -91,7 +94,7 @@ impl NodeView {
 }
 
 impl ClientContext<'_> {
-    /// Whether every slot has had the same leader for so long, and clients are told of it.
+    /// Whether every slot has a reachable leader, and no leader has changed for `for_ms`.
     pub(crate) fn leaders_are_stable(&self, for_ms: u64) -> bool {
         let node = self.node;
         let is_led = |route: &ShardRoute| {
@@ -107,7 +110,8 @@ impl ClientContext<'_> {
 }
 
 impl ClientSession {
-    /// Fails once if there is a leader of which a cluster client may not know, so that it would not ask it.
+    /// Fails once if a store has become a leader since the client read the slot map, because the client would not ask
+    /// that store.
     pub(crate) fn check_known_leaders(&mut self, ctx: &ClientContext<'_>) -> Result<(), Failure> {
         let joined_ms = ctx.node.leaders.joined_ms;
         if self.routing.mode() == RouteMode::Redirect && !self.routing.knows_leaders_of(joined_ms) {
@@ -118,7 +122,8 @@ impl ClientSession {
         Ok(())
     }
 
-    /// Whether this node leads other slots than a cluster client may think. True once for each change.
+    /// Whether the slots that this node leads have changed since the client last learned of them. True once for each
+    /// change.
     pub(crate) fn take_leadership_change(&mut self, ctx: &ClientContext<'_>) -> bool {
         let leaders = &ctx.node.leaders;
         let changed_ms = leaders
@@ -126,14 +131,15 @@ impl ClientSession {
             .get(&ctx.node.store)
             .map_or(0, |led| led.changed_ms);
         let is_unreported = ctx.node.stores.len() > 1 && !self.routing.knows_leaders_of(changed_ms);
-        // Of a new leader the client learns only by an error.
+        // If there is a new leader as well, the change stays unreported: only an error makes the client reload the map.
         if is_unreported && self.routing.knows_leaders_of(leaders.joined_ms) {
             self.routing.learn_leaders(changed_ms);
         }
         is_unreported
     }
 
-    /// Sends a command that must meet each key once. In cluster mode it fails unless the leaders stay until it has ended.
+    /// Sends a command that must cover each key exactly once. In cluster mode it fails if a leader changes before it
+    /// ends.
     pub(crate) fn send_with_stable_leaders(
         &mut self,
         ctx: &mut ClientContext<'_>,

@@ -1,4 +1,7 @@
-//! CLUSTER: tells cluster clients which node owns which slots. `slot_map` decides that.
+//! CLUSTER, ASKING, READONLY and READWRITE: the commands by which Redis Cluster clients discover the topology.
+//!
+//! `slot_map` decides which node is shown as the owner of which slots. `sentinel` is discovery for Sentinel clients,
+//! and `leader_changes` protects commands that a cluster client sends to every node.
 
 pub(crate) mod leader_changes;
 pub(crate) mod sentinel;
@@ -105,7 +108,7 @@ fn readwrite(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
     accept(session, args, ctx)
 }
 
-/// ASKING changes nothing, because no slot is ever half moved.
+/// ASKING changes nothing, because a slot is never partly migrated.
 fn accept(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
     session.reply_ok()
 }
@@ -134,7 +137,7 @@ fn slots(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>)
     Ok(())
 }
 
-/// CLUSTER SHARDS: an element for each owner, as in Redis, and not for each of our shards.
+/// CLUSTER SHARDS: one element for each owning node, as in Redis, not one for each Raft group.
 fn shards(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let node = ctx.node;
     let map = SlotMap::new(node, MapKind::of(session)?);
@@ -229,7 +232,7 @@ fn nodes(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>)
 
 /// CLUSTER INFO
 ///
-/// Slots that wait for a new leader will soon be served again, so clients need not stay away. Redis calls that `pfail`.
+/// Slots whose shard is electing a leader will soon be served again, so they count as `pfail`, not as failed.
 fn info(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let map = SlotMap::new(ctx.node, MapKind::of(session)?);
     let [served, waiting, failed] = health(ctx.node);

@@ -1,8 +1,8 @@
-//! Redis Sentinel's discovery commands, by which libraries find a living node, and ROLE.
+//! Redis Sentinel's discovery commands, by which client libraries find a live node, and ROLE.
 //!
 //! Every node serves all keys, so each names itself as the master, and the others as further Sentinels. That needs no
-//! agreement, and a node that answers is alive: an elected master would be named until its death was noticed. No replicas
-//! are listed, because libraries check that a replica calls itself one.
+//! agreement, and a node that answers is alive, whereas an elected master would be named until its death was noticed.
+//! No replicas are listed, because libraries check that a replica calls itself one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -68,7 +68,7 @@ commands! {
     }
 }
 
-/// A node's part as a Sentinel. Its workers share it.
+/// A node's state as a Sentinel, shared by its workers.
 #[derive(Debug)]
 pub struct Sentinel {
     name: String,
@@ -77,10 +77,10 @@ pub struct Sentinel {
 }
 
 impl Sentinel {
-    /// The channel of [`Sentinel::switch`].
+    /// The channel on which the message of [`Sentinel::switch`] is published.
     pub const SWITCH_CHANNEL: &str = "+switch-master";
 
-    /// `name` is what clients call the master. The node cannot serve yet.
+    /// `name` is the master name that clients ask for. The node starts as unable to serve.
     #[must_use]
     pub fn new(name: &str) -> Self {
         Self {
@@ -90,14 +90,16 @@ impl Sentinel {
         }
     }
 
-    /// Sets whether the node names itself. Returns whether clients that it has named itself to must now ask again.
+    /// Sets whether the node offers itself as the master. Returns whether it has stopped serving clients that it had
+    /// offered itself to, which must now look for another node.
     #[must_use]
     pub fn set_can_serve(&self, can_serve: bool) -> bool {
         self.can_serve.store(can_serve, Ordering::Relaxed);
         !can_serve && self.has_clients.swap(false, Ordering::Relaxed)
     }
 
-    /// The message that leads clients from a lost node to this one. It counts as sent.
+    /// The `+switch-master` message that sends clients from a lost node to this one. Calling this counts as offering
+    /// this node to clients.
     #[must_use]
     pub fn switch(&self, lost: &StoreInfo, own: &StoreInfo) -> String {
         self.has_clients.store(true, Ordering::Relaxed);
@@ -106,7 +108,7 @@ impl Sentinel {
     }
 }
 
-/// This node, for a client that will connect to it. After an error, libraries ask their next Sentinel.
+/// Offers this node to a client as the master. After an error, libraries ask their next Sentinel.
 fn offer(node: &NodeView) -> Result<&StoreInfo, Failure> {
     if node.mode_default == RouteMode::Redirect {
         return Err(Failure::Fixed(
@@ -139,7 +141,7 @@ fn others(node: &NodeView) -> impl Iterator<Item = &StoreInfo> {
         .filter(|store| store.id != node.store && store.client_port != 0)
 }
 
-/// As in Redis, all values are text.
+/// Writes the description of a master or Sentinel. As in Redis, all values are strings.
 fn describe(writer: &mut Writer<'_>, node: &NodeView, store: &StoreInfo, name: &str, more: &[(&str, &str)]) {
     let (port, id) = (store.client_port.to_string(), node.cluster_node_id(store.id));
     let common = [
@@ -193,7 +195,7 @@ fn master(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
 
 /// SENTINEL MASTERS
 fn masters(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    // No error: older versions of redis-py would not go on to their next Sentinel.
+    // An empty list instead of an error, after which older versions of redis-py would not try their next Sentinel.
     let is_down = !ctx.node.sentinel.can_serve.load(Ordering::Relaxed);
     let own = if is_down { None } else { Some(offer(ctx.node)?) };
     session.reply(|writer| {

@@ -1,9 +1,10 @@
-//! The slot map for cluster clients: which node owns which slots. SLOTS, SHARDS, NODES and INFO are all written from
-//! it.
+//! The slot map for cluster clients: which node owns which slots. CLUSTER SLOTS, SHARDS, NODES and INFO are all written
+//! from it.
 //!
-//! Every slot always has an owner, because redis-py, Jedis and Lettuce refuse a map with holes.
+//! For ordinary cluster clients every slot always has an owner, because redis-py, Jedis and Lettuce refuse a map with
+//! holes.
 //!
-//! In proxy mode every node serves all keys, and a command on all keys covers them all. A cluster client sends such a
+//! In proxy mode every node serves all keys, and a command such as KEYS covers them all. A cluster client sends such a
 //! command to each owner and combines the answers, so there must be only one owner, or the client would get each key
 //! several times. All nodes name the same one.
 
@@ -19,11 +20,11 @@ use crate::failure::Failure;
 pub(super) enum MapKind {
     /// For cluster clients in proxy mode: one node owns all slots, and the others are its replicas.
     OneOwner,
-    /// For clients in cluster mode: the leaders own their slots. A slot without a known leader gets another store,
-    /// which will know the leader, or lead itself, by the time that it is asked.
+    /// For clients in cluster mode: the leaders own their slots. A slot without a known leader is assigned to another
+    /// store, which will know the leader, or be the leader, by the time it is asked.
     AllOwned,
-    /// For clients that have sent QUORATE MODE, as Quorate's own does: only the known leaders. A hole means that there
-    /// is an election.
+    /// For clients that have sent QUORATE MODE, as Quorate's own does: only the known leaders. A hole means that an
+    /// election is in progress.
     KnownLeaders,
 }
 
@@ -57,8 +58,8 @@ pub(super) struct SlotRange<'a> {
     /// First and last slot.
     pub(super) slots: (u16, u16),
     pub(super) owner: &'a StoreInfo,
-    /// Stores that hold the slots and own nothing. An owner must not be among them: redis-py keeps the role in which it
-    /// first sees a node, and SCAN and DBSIZE would leave out what a replica owns elsewhere.
+    /// Stores that hold replicas of these slots and own no slots. An owner must not be listed: redis-py keeps the role
+    /// in which it first sees a node, so its SCAN and DBSIZE would skip the slots that this node owns.
     pub(super) replicas: Vec<&'a StoreInfo>,
 }
 
@@ -70,7 +71,6 @@ pub(super) enum Role {
     ReplicaOf(StoreId),
 }
 
-/// The slot map.
 pub(super) struct SlotMap<'a> {
     node: &'a NodeView,
     /// In slot order.
@@ -132,8 +132,8 @@ impl<'a> SlotMap<'a> {
     }
 }
 
-/// How many slots are served, how many wait for a leader, and how many have no majority of their stores, as far as this
-/// node knows.
+/// The numbers of slots that are served, that wait for a leader, and that have lost their majority, as far as this node
+/// knows.
 pub(super) fn health(node: &NodeView) -> [u32; 3] {
     let mut slots = [0, 0, u32::from(SLOTS)];
     for route in &node.routes {
@@ -150,8 +150,8 @@ pub(super) fn health(node: &NodeView) -> [u32; 3] {
     slots
 }
 
-/// Whether clients can connect to the store. After its start, a node knows the peer addresses of the others before
-/// their client addresses.
+/// Whether clients can connect to the store. A starting node learns the peer addresses of the others before their
+/// client addresses.
 fn has_address(store: &StoreInfo) -> bool {
     store.client_port != 0
 }
@@ -169,8 +169,8 @@ fn replicas<'a>(node: &'a NodeView, route: &'a ShardRoute) -> impl Iterator<Item
     route.stores.iter().filter_map(|store| node.store_info(*store))
 }
 
-/// The store with the lowest id of those that lead a shard. A store that dies, stops or drains soon leads nothing,
-/// which all nodes learn within moments. And a store that leads knows the cluster.
+/// A map in which the lowest store id among the leaders owns all slots. A store that dies, stops or drains soon leads
+/// nothing, which all nodes learn within moments. And a store that leads has up-to-date routes.
 fn one_owner(node: &NodeView) -> Vec<SlotRange<'_>> {
     let holders = || node.routes.iter().flat_map(|route| replicas(node, route));
     let least = |stores: &mut dyn Iterator<Item = &'_ StoreInfo>| {
@@ -190,7 +190,7 @@ fn one_owner(node: &NodeView) -> Vec<SlotRange<'_>> {
     node.store_info(owner).map(range).into_iter().collect()
 }
 
-/// The leaders, and other stores for the slots that have none.
+/// A map in which the leaders own their slots, and substitutes own the slots without a leader.
 fn owners(node: &NodeView) -> Vec<SlotRange<'_>> {
     let mut ranges = Vec::with_capacity(node.routes.len());
     let mut next = 0;
@@ -213,7 +213,7 @@ fn owners(node: &NodeView) -> Vec<SlotRange<'_>> {
     ranges
 }
 
-/// Slots that no known shard has. This node will know their shard by the time that it is asked for them.
+/// A range of slots without a known shard. This node will know their shard by the time it is asked for them.
 fn gap(start: u16, end: u16, owner: &StoreInfo) -> SlotRange<'_> {
     SlotRange {
         slots: (start, end - 1),
@@ -222,7 +222,7 @@ fn gap(start: u16, end: u16, owner: &StoreInfo) -> SlotRange<'_> {
     }
 }
 
-/// A live store that holds the shard. It differs from shard to shard, and is the same on each node.
+/// A live store that has a replica of the shard. The choice varies between shards, and is the same on every node.
 fn substitute<'a>(node: &'a NodeView, route: &'a ShardRoute) -> Option<&'a StoreInfo> {
     let live: Vec<_> = replicas(node, route).filter(|store| is_live(store)).collect();
     let index = route.shard.0 as usize;

@@ -1,7 +1,7 @@
-//! Commands on all keys.
+//! Commands on all keys of a database: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHDB and FLUSHALL.
 //!
 //! In cluster mode they cover only the shards that this node leads, because cluster clients ask every node and combine
-//! the answers. `leaders` sees to it that no shard falls between two nodes.
+//! the answers. `cluster::leader_changes` makes sure that no shard is missed when its leader changes meanwhile.
 
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::commands::listing::{SCAN_COUNT, parse_cursor, position, scan_options};
@@ -76,7 +76,7 @@ fn scan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
             key_scan.cover_all_shards();
         }
     }
-    // Every key is a string, so a walk for another type begins at its end.
+    // Before this cluster version every key is a string, so a scan for another type starts at the end.
     if let Some(kind) = key_scan.kind.take_if(|_| !ctx.node.knows(Feature::Databases))
         && !kind.eq_ignore_ascii_case(b"string")
     {
@@ -94,7 +94,7 @@ fn keys(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     session.send_with_stable_leaders(ctx, |session, ctx| session.send_scan(ctx, key_scan))
 }
 
-/// RANDOMKEY: one of the keys behind a random place in the order of the scan.
+/// RANDOMKEY: the first key after a random position in scan order.
 fn random_key(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let mut key_scan = KeyScan::new(Goal::Any(None), session, SCAN_COUNT);
     let random = session.random(ctx);
@@ -106,7 +106,7 @@ fn random_key(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext
     Ok(())
 }
 
-/// DBSIZE. A shard that has its keys counted answers with a single page.
+/// DBSIZE. A shard that maintains key statistics answers with a single page.
 fn dbsize(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let key_scan = KeyScan::new(Goal::Count(0), session, PAGE_KEYS).with_snapshot(session, ctx);
     session.send_with_stable_leaders(ctx, |session, ctx| session.send_scan(ctx, key_scan))

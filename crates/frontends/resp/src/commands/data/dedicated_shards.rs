@@ -1,4 +1,8 @@
-//! Databases that have a shard of their own. The store finds it for every request that names its database; here are the others.
+//! Special cases for databases that have a dedicated shard.
+//!
+//! Databases 1 to 15 share the shard of slot 0 unless an operator gives one its own. The store routes every request
+//! that names its database. This module handles the rest: requests that name none, commands on two databases, and
+//! FLUSHALL.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{FLUSH_THE_REST, databases_of};
@@ -11,11 +15,11 @@ use quorate_store::ShardRoute;
 use crate::connection::{ClientSession, NodeView, Part};
 use crate::wire::parse_i64;
 
-/// A shard's own text for this says too much, but replicas of all versions must store the same answer.
+/// The reply to a SWAPDB with database 0, which the node can give without asking a shard.
 const NO_SWAP: &str = "ERR one of the databases is spread over the cluster, so it cannot be swapped";
 
 impl NodeView {
-    /// The databases that are known to have a shard of their own, with that shard.
+    /// The databases that are known to have a dedicated shard, each with that shard.
     pub(crate) fn dedicated_databases(&self) -> impl Iterator<Item = (u8, &ShardRoute)> {
         let unsplittables = self
             .regions
@@ -26,22 +30,22 @@ impl NodeView {
 }
 
 impl ClientSession {
-    /// That of the selected database.
+    /// The dedicated shard of the selected database, if it has one.
     pub(crate) fn dedicated_shard<'a>(&self, node: &'a NodeView) -> Option<&'a ShardRoute> {
         node.dedicated_databases()
             .find_map(|(database, route)| (database == self.routing.database()).then_some(route))
     }
 
-    /// Whether the selected database lies in the shard that has the texts of scripts and the libraries.
+    /// Whether the selected database is in the shard that also stores script texts and function libraries.
     pub(crate) fn is_in_script_shard(&self, node: &NodeView) -> bool {
         self.routing.database() > 0 && self.dedicated_shard(node).is_none()
     }
 
-    /// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks that too, unless an
-    /// older release has recovered it from before a database left.
+    /// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks this too, unless
+    /// an older release has recovered that shard to a state from before the database got its own.
     #[cold]
     pub(crate) fn refusal_between_databases(&self, words: &[Bytes], node: &NodeView) -> Option<&'static str> {
-        // A repeat must get the first answer, which only the shard has.
+        // A retry under ONCE must get the first answer, which only the shard has.
         if self.executing.once.is_some() {
             return None;
         }
@@ -66,7 +70,7 @@ impl ClientSession {
         }
     }
 
-    /// Lets a STATUS, or the end of a wait, follow the selected database.
+    /// Redirects an ONCE STATUS, or the cancellation of a blocking wait, to the shard of the selected database.
     #[cold]
     pub(crate) fn name_database(&self, body: &mut ForwardBody, node: &NodeView) {
         let database = Unsplittable::Database(self.routing.database());
@@ -80,8 +84,8 @@ impl ClientSession {
         }
     }
 
-    /// The requests with which FLUSHALL empties the databases from 1 on, and by the coordinator database 0 too. `None` if they
-    /// all lie together.
+    /// The requests with which FLUSHALL empties databases 1 to 15, and with `by_coordinator` also database 0. `None` if
+    /// no database has a dedicated shard.
     pub(crate) fn flushes_with_dedicated_shards(
         &self,
         node: &NodeView,

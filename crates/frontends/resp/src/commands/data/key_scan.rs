@@ -1,4 +1,9 @@
-//! Walks over the keys of many shards, a page at a time.
+//! Iterates over the keys of many shards, one page per request, for SCAN, KEYS, DBSIZE and RANDOMKEY.
+//!
+//! Keys are ordered by slot and hash, so a position in that order serves as the cursor on any node. KEYS and DBSIZE
+//! read from snapshots (a listing) where the cluster supports that, and restart if a shard loses its snapshot. In
+//! cluster mode the cursor of SCAN also has a stamp, a hash of the shards' leaders, by which a later call notices that
+//! they have changed.
 
 use std::ops::Range;
 
@@ -18,30 +23,33 @@ use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure::{self, Text};
 use crate::wire::{Protocol, Writer, encoded};
 
-/// The bits of a cursor that hold the position. A stamp has seven more, since JavaScript's numbers end at 53.
+/// The bits of a cursor that hold the position. The stamp gets seven more, because JavaScript's integers have only 53
+/// bits.
 const POSITION_BITS: u32 = 46;
+/// The stamp of a SCAN that has restarted over all shards.
 const ALL_SHARDS: u64 = 127;
-/// How often a listing begins, if its shard changes leaders meanwhile.
+/// How often a listing is attempted if its shards keep losing their snapshots.
 const ATTEMPTS: u64 = 4;
 
-/// What a walk collects.
+/// What a scan collects.
 #[derive(Debug)]
 pub(crate) enum Goal {
-    /// One page, and the cursor behind it (SCAN).
+    /// One page, and the cursor after it (SCAN).
     Page(Vec<Bytes>),
-    /// All keys (KEYS): their number, and the pages. Each is encoded when it comes, so that the end takes little time.
+    /// All keys (KEYS): their number, and the pages. Each page is encoded on arrival, so that finishing takes little
+    /// time.
     Keys(usize, Vec<Bytes>),
-    /// Their number (DBSIZE).
+    /// The number of keys (DBSIZE).
     Count(u64),
-    /// The first one that is found (RANDOMKEY).
+    /// The first key that is found (RANDOMKEY).
     Any(Option<Bytes>),
 }
 
-/// A walk over the slots `[from, end_slot)`.
+/// A scan over the slots `[from, end_slot)`.
 #[derive(Debug)]
 pub(crate) struct KeyScan {
     pub(crate) goal: Goal,
-    /// Where the next page begins. The walk ends at `end_slot`.
+    /// Where the next page begins.
     pub(crate) from: ScanPosition,
     pub(crate) end_slot: u16,
     /// The most keys that one request looks at.
@@ -50,32 +58,32 @@ pub(crate) struct KeyScan {
     /// Only keys of this type.
     pub(crate) kind: Option<Bytes>,
     pub(crate) database: u8,
-    /// The walk has begun anew at the first slot, because there was nothing from its start on.
+    /// RANDOMKEY has wrapped around to the first slot, because there was no key after its starting position.
     has_wrapped: bool,
-    /// Whether it covers all shards, or those that this node leads.
+    /// `Proxy` if the scan covers all shards, `Redirect` if only those that this node leads.
     mode: RouteMode,
-    /// In a SCAN of cluster mode: a hash of the leaders with which it began, or [`ALL_SHARDS`].
+    /// For a SCAN in cluster mode: a hash of the leaders with which it began, or [`ALL_SHARDS`].
     stamp: Option<u64>,
-    /// If it reads one view: the number of that listing, and those for further attempts.
+    /// If the scan reads snapshots: the id of the current listing, followed by the ids for further attempts.
     listings: Option<Range<u64>>,
-    /// In database 0: whether the coordinator has yet to make all shards take their views.
+    /// In database 0: whether the coordinator has yet to make all shards take their snapshots.
     awaits_views: bool,
-    /// The end of the slots that the request under way covers.
+    /// The end of the slots that the request in flight covers.
     pub(crate) page_end_slot: u16,
 }
 
-/// The next step of a walk.
+/// The next step of a scan.
 pub(crate) enum Next {
     /// Send this request.
     Request(Part),
-    /// The walk is finished.
+    /// The scan is finished.
     Done,
-    /// The walk cannot be finished.
+    /// The scan has failed with this error.
     Failed(Text),
 }
 
 impl KeyScan {
-    /// Over a whole database. Those from 1 on have all their keys at one slot.
+    /// A scan over the whole selected database. An unsharded database has all its keys in one slot.
     pub(crate) fn new(goal: Goal, session: &ClientSession, limit: u32) -> Self {
         KeyScan {
             goal,
@@ -97,7 +105,7 @@ impl KeyScan {
         }
     }
 
-    /// Lets it see one moment, if the cluster can do that.
+    /// Makes the scan read one consistent snapshot, if the cluster supports that.
     pub(crate) fn with_snapshot(mut self, session: &mut ClientSession, ctx: &ClientContext<'_>) -> Self {
         self.awaits_views = self.database == 0 && self.mode == RouteMode::Proxy && ctx.node.is_atomic;
         if self.awaits_views || self.database > 0 && ctx.node.knows(Feature::Corrections) {
@@ -107,7 +115,7 @@ impl KeyScan {
         self
     }
 
-    /// The leader does not have the view.
+    /// Restarts with a new listing, because a leader does not have the snapshot.
     fn restart(&mut self, ctx: &ClientContext<'_>) -> Next {
         let Some(numbers) = self
             .listings
@@ -129,7 +137,7 @@ impl KeyScan {
         self.next(ctx)
     }
 
-    /// Goes on with a SCAN of cluster mode.
+    /// Continues a SCAN in cluster mode from its cursor.
     pub(crate) fn resume(&mut self, cursor: u64, ctx: &ClientContext<'_>) {
         self.from = position(cursor % (1 << POSITION_BITS));
         self.stamp = Some(if cursor == 0 {
@@ -143,7 +151,8 @@ impl KeyScan {
         self.widen(ctx);
     }
 
-    /// SCAN may repeat keys, but must not miss any. So one that sees leaders change begins anew, over all shards.
+    /// SCAN may repeat keys, but must not miss any. So if leaders have changed, it restarts over all shards. Returns
+    /// whether it has.
     fn widen(&mut self, ctx: &ClientContext<'_>) -> bool {
         let is_stale = |known| known != stamp(ctx) || !ctx.leaders_are_stable(BETWEEN_SCANS_MS);
         let widens = self.mode == RouteMode::Redirect && self.stamp.is_some_and(is_stale);
@@ -153,7 +162,7 @@ impl KeyScan {
         widens
     }
 
-    /// Lets a SCAN begin anew over all shards, unless it covers them already.
+    /// Restarts a SCAN over all shards, unless it already covers them.
     pub(crate) fn cover_all_shards(&mut self) {
         if self.mode == RouteMode::Redirect {
             (self.mode, self.stamp, self.from) =
@@ -168,7 +177,7 @@ impl KeyScan {
                 view: numbers.start,
                 databases: Vec::new(),
             };
-            // It runs alone on its connection, so any stream will do.
+            // The command runs alone on its connection, so it needs no ordering and any stream will do.
             let body = CrossShard {
                 stream: numbers.start,
                 work,
@@ -263,7 +272,7 @@ impl KeyScan {
                     Goal::Page(page) => *page = keys,
                     Goal::Keys(total, pages) => {
                         *total += keys.len();
-                        // Both protocols write strings alike.
+                        // Bulk strings are the same in RESP2 and RESP3.
                         pages.push(encoded(Protocol::Resp2, |writer| {
                             keys.iter().for_each(|key| writer.bulk(key))
                         }));
@@ -308,7 +317,7 @@ impl KeyScan {
         self.next(ctx)
     }
 
-    /// Takes the reply out, if it is to be written in slices.
+    /// Takes the reply out if it is so long that it must be encoded in slices.
     pub(crate) fn take_long(&mut self) -> Option<Unwritten> {
         match &mut self.goal {
             Goal::Keys(total, pages) if pages.iter().map(Bytes::len).sum::<usize>() > SLICE_BYTES => {
@@ -345,7 +354,7 @@ impl KeyScan {
     }
 }
 
-/// Never 0, which the cursors of older versions have.
+/// A hash of the current leaders for a cursor. Never 0, which the cursors of older releases have.
 fn stamp(ctx: &ClientContext<'_>) -> u64 {
     1 + ctx.node.leaders.digest % (ALL_SHARDS - 1)
 }
@@ -355,7 +364,7 @@ fn no_shard() -> Next {
 }
 
 impl ClientSession {
-    /// Begins a walk, whose result becomes the reply.
+    /// Starts a scan, whose result becomes the reply.
     pub(crate) fn send_scan(&mut self, ctx: &mut ClientContext<'_>, mut key_scan: KeyScan) {
         match key_scan.next(ctx) {
             Next::Failed(text) => self.reply(|writer| writer.error(&text)),

@@ -1,4 +1,14 @@
-//! Commands on keys, which the keyspace declares: how they reach their shards.
+//! Commands on keys: how they get from a connection to their shards.
+//!
+//! The Redis model (`quorate_model_redis`) declares and executes these commands; this module only routes them. Simple
+//! string commands are parsed here into compact operations. Most others travel as their words, to the shard that has
+//! all their keys, or else to the coordinator of cross-shard transactions.
+//!
+//! | module | for |
+//! | --- | --- |
+//! | `multi_key`, `validated_read` | MGET, EXISTS, MSET and DEL, which can be split by key |
+//! | `all_keys`, `key_scan` | SCAN, KEYS, DBSIZE, RANDOMKEY and the flushes |
+//! | `dedicated_shards` | databases that have a shard of their own |
 
 pub(crate) mod all_keys;
 pub(crate) mod dedicated_shards;
@@ -36,10 +46,9 @@ const TEXT_NEEDED: Failure = Failure::Fixed(
     "EXECABORT a transaction that reaches beyond this database takes scripts only by EVAL; nothing was run",
 );
 
-/// A command on its way to the shard that has its keys.
+/// A command with its keys identified, ready to be sent to a shard.
 #[derive(Clone, Debug)]
 pub(crate) struct Prepared {
-    /// Its keys.
     keys: Vec<Bytes>,
     args: Vec<Bytes>,
     writes: bool,
@@ -48,7 +57,8 @@ pub(crate) struct Prepared {
 impl Prepared {
     pub(crate) fn new(spec: &CommandSpec, args: &Args) -> Self {
         let places = spec.key_places(args);
-        // Without its keys it is refused, and says why. That changes nothing, so it is asked as a read.
+        // If its keys cannot be found, the command is malformed and the shard replies with the error. That changes
+        // nothing, so it is sent as a read.
         let writes = places.is_some() && spec.in_shard.is_none_or(|spec| spec.writes);
         Self {
             keys: places.into_iter().flatten().map(|at| args.bytes(at)).collect(),
@@ -57,7 +67,7 @@ impl Prepared {
         }
     }
 
-    /// A command that the node has made of the client's.
+    /// An internal command that the node sends in place of the client's.
     pub(crate) fn own(keys: Vec<Bytes>, args: Vec<Bytes>, writes: bool) -> Self {
         Self { keys, args, writes }
     }
@@ -70,24 +80,24 @@ impl Prepared {
         Args::of(&self.args)
     }
 
-    /// The bytes of its keys, which an entry names a second time.
+    /// The length of the keys, which a log entry stores a second time.
     pub(crate) fn key_bytes(&self) -> usize {
         self.keys.iter().map(Bytes::len).sum()
     }
 
-    /// The bytes of the script's text that it has.
+    /// The length of the script text that the command carries, if any.
     pub(crate) fn script_bytes(&self) -> usize {
         ScriptCall::of(&self.args)
             .and_then(|call| call.source)
             .map_or(0, Bytes::len)
     }
 
-    /// A request for the mark of a key.
+    /// A request for the mark of a key: the token by which EXEC later detects a change.
     fn watch(key: Bytes) -> Self {
         Self::own(vec![key.clone()], vec![commands::FINGERPRINT.into(), key], false)
     }
 
-    /// The command by itself. It must pick nothing at random.
+    /// A request with only this command. Its random seed is 0, so the command must not use randomness.
     pub(crate) fn into_run(self) -> Run {
         Run {
             keys: self.keys,
@@ -117,7 +127,7 @@ impl Words for Args {
     }
 }
 
-/// Sends a command on keys by its route.
+/// Sends a command on keys, in the way that its declaration specifies.
 #[inline]
 pub(crate) fn send(
     session: &mut ClientSession,
@@ -157,7 +167,7 @@ fn send_short(
     match parse(args, ctx.wall_ms) {
         Ok(Request::Read(query)) => session.read(ctx, args.get(1), query, spec.form.into()),
         Ok(Request::Write(op)) => {
-            // The parser knows neither slots nor this node's settings.
+            // Checks that the parser cannot make, because it knows neither slots nor this node's settings.
             match &op {
                 Op::SetAllIfAbsent { .. } => match multi_key::one_slot(session, args, 2) {
                     Ok(_) => {}
@@ -211,13 +221,13 @@ pub(crate) fn send_whole(
     session.block(ctx, args, run, slot, timeout_ms)
 }
 
-/// Replies to a command that comes with a version to which the cluster has not switched.
+/// Replies "unknown command" to a command that needs a newer cluster version.
 pub(crate) fn unknown(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
     ctx.node.refuse_if_loading()?;
     session.reply_error(&failure::unknown_command(args.get(0), args.iter().skip(1)))
 }
 
-/// Whether shards run this command in the version to which the cluster has switched.
+/// Whether shards can run this command at the cluster's current version.
 pub(crate) fn is_known(spec: &CommandSpec, ctx: &ClientContext<'_>) -> bool {
     spec.in_shard
         .is_some_and(|command| ctx.node.knows(command.feature))
@@ -241,7 +251,7 @@ fn object_help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientConte
 }
 
 impl ClientSession {
-    /// Another number for each command.
+    /// A pseudo-random number that differs for each command.
     pub(crate) fn random(&self, ctx: &ClientContext<'_>) -> u64 {
         mix(
             mix(ctx.node.secret as u64, ctx.wall_ms),
@@ -249,7 +259,7 @@ impl ClientSession {
         )
     }
 
-    /// Asks for the mark of each key of a WATCH.
+    /// Requests the mark of each key of a WATCH or WATCHMARK.
     pub(crate) fn ask_marks(&mut self, ctx: &mut ClientContext<'_>, args: &Args, shape: Shape) -> Handled {
         let keys = args.len() - 1;
         if self.routing.database() > 0
@@ -276,8 +286,8 @@ impl ClientSession {
         Ok(())
     }
 
-    /// Sends commands to the shard that has all their keys, or to the coordinator. With `watched` they are a transaction,
-    /// which runs only if these keys have not changed since they got their marks.
+    /// Sends commands to the shard that has all their keys, or to the coordinator. With `watched` they are a
+    /// transaction, which runs only if these keys have not changed since their marks were taken.
     pub(crate) fn run(
         &mut self,
         ctx: &mut ClientContext<'_>,
@@ -285,7 +295,7 @@ impl ClientSession {
         watched: Option<Vec<(Bytes, u128)>>,
         shape: Shape,
     ) -> Handled {
-        // Only a write leaves an answer for a repeat under ONCE.
+        // Only a write stores its answer for a retry, so everything under ONCE is sent as a write.
         let writes = self.executing.once.is_some()
             || watched.as_ref().is_some_and(|watched| !watched.is_empty())
             || all.iter().any(|command| command.writes);
@@ -308,7 +318,7 @@ impl ClientSession {
                 writes,
             );
         }
-        // Messages and scripts without keys go through the log of the empty key's shard.
+        // PUBLISH and scripts without keys go through the log of the shard that has the empty key.
         let is_anywhere = run.keys.is_empty()
             && matches!(
                 commands::feature_of(&run),
@@ -350,7 +360,7 @@ impl ClientSession {
             }
             run.commands.push(args);
         }
-        // By its keys a shard sees whether a split has given the entry's slot away.
+        // A shard uses the keys to check whether a split has moved the entry's slot to another shard.
         if run.keys.is_empty() {
             run.keys.extend(run.watched.first().map(|(key, _)| key.clone()));
         }

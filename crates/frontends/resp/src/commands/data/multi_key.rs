@@ -1,7 +1,8 @@
-//! MGET, EXISTS, MSET and DEL in database 0, which divide by key.
+//! MGET, EXISTS, MSET and DEL in database 0, which can be split into one request per key.
 //!
-//! The reads are of one moment (`looks`). The writes are atomic if the cluster is set so. Otherwise, and in clusters without
-//! a coordinator, there is one request per key: each is linearizable, but together they are not atomic.
+//! The reads see one consistent state (`validated_read`). The writes are atomic if the cluster is set to atomic.
+//! Otherwise, and in clusters too old to have a coordinator, each key is linearizable by itself, but the command as a
+//! whole is not atomic.
 
 use bytes::Bytes;
 use quorate_model_redis::{slot_of, slot_of_op};
@@ -19,7 +20,8 @@ use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
-/// The slot of the first key. In cluster mode all keys must have it, as in Redis Cluster.
+/// The slot of the first key. In cluster mode all keys must be in it, as in Redis Cluster. Each key has `step`
+/// arguments.
 pub(crate) fn slot(session: &ClientSession, args: &Args, step: usize) -> Result<u16, Failure> {
     match session.routing.mode() {
         RouteMode::Redirect if !session.routing.is_direct() => one_slot(session, args, step),
@@ -27,7 +29,7 @@ pub(crate) fn slot(session: &ClientSession, args: &Args, step: usize) -> Result<
     }
 }
 
-/// The slot that all keys must have.
+/// The common slot of all keys, or CROSSSLOT.
 pub(crate) fn one_slot(session: &ClientSession, args: &Args, step: usize) -> Result<u16, Failure> {
     let slot = slot_of(args.get(1));
     let same = (1..args.len())
@@ -100,7 +102,8 @@ fn read_each(
         session.send_group(ctx, args, (slot, false, gather), (keys, make));
         return Ok(());
     }
-    // One request is cheaper, and a follower can serve it. But its reply has a limit that upgraded clusters did not have.
+    // One request is cheaper, and a follower can serve it. But its reply has a size limit that older releases did not
+    // have, so an upgraded cluster does not use it by default.
     if (ctx.node.is_atomic || read_from == ReadFrom::Follower) && one_slot(session, args, 1).is_ok() {
         return data::send_whole(session, spec, args, ctx);
     }
@@ -172,7 +175,8 @@ fn write_each(
     if session.executing.once.is_none() {
         return data::send_whole(session, spec, args, ctx);
     }
-    // S5: each key keeps its position, so that a repeat is right even if the setting has changed in between.
+    // Under ONCE each key keeps its own position in the session (S5), so that a retry is recognized even if the atomic
+    // setting has changed in between.
     let writes = (1..args.len())
         .step_by(step)
         .map(|at| (args.bytes(at), (step == 2).then(|| args.bytes(at + 1))));

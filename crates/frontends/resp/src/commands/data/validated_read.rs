@@ -1,10 +1,11 @@
-//! MGET and EXISTS of one moment, mostly without the coordinator (Q4).
+//! Consistent MGET and EXISTS across shards, by optimistic reads with validation (Q4).
 //!
-//! The node reads every key, and then asks each shard whether those slots have changed since. If none has, all values were
-//! there together between the two looks. Otherwise the command runs as a transaction.
+//! The node reads every key, and then asks each shard whether those slots have changed since. If none has, all values
+//! existed together at a moment between the two rounds. Otherwise the command falls back to a transaction at the
+//! coordinator.
 //!
-//! The reply of a transaction has a limit, which MGET had not before. So unless the cluster is atomic, the first look answers
-//! one that is too long.
+//! A transaction's reply has a size limit, which MGET did not have in older releases. So unless the cluster is set to
+//! atomic, a reply that is too long for a transaction is served from the unvalidated reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,22 +23,22 @@ use crate::connection::pipeline::PipelineOrder;
 use crate::connection::{ClientContext, ClientSession, Part};
 use crate::wire::Args;
 
-/// What a command has seen so far.
+/// The state of one MGET or EXISTS.
 #[derive(Debug)]
 pub(crate) struct ValidatedRead {
     args: Args,
     stream: u64,
     stage: Stage,
-    /// For each shard and term, the earliest state that was read, and the slots.
+    /// For each shard and term: the earliest version that was read, and the slots that were read.
     seen: BTreeMap<(ShardId, u64), (ReadVersion, BTreeSet<u16>)>,
-    /// Whether a shard was read in more than one state.
+    /// Whether some shard was read at more than one version.
     has_mixed_versions: bool,
     has_changed: bool,
-    /// Whether the first look may stand for a transaction that would be too long.
+    /// Whether the unvalidated values may be returned if they are too long for a transaction.
     has_fallback: bool,
-    /// Of the values of the first look.
+    /// The total length of the values read.
     bytes: usize,
-    /// The answer of the transaction.
+    /// The answer of the fallback transaction.
     pub(crate) answer: Option<Answer>,
 }
 
@@ -48,7 +49,7 @@ enum Stage {
     Transaction,
 }
 
-/// The first look at a key.
+/// The optimistic read of one key.
 pub(crate) fn read_key(args: &Args, part: usize) -> Part {
     let request = OptimisticRead {
         keys: vec![args.bytes(part + 1)],
@@ -87,7 +88,7 @@ impl ValidatedRead {
         self.stage == Stage::Read
     }
 
-    /// Takes an answer. Of a first look it returns what GET or EXISTS would have answered.
+    /// Takes an answer. For an optimistic read, returns what GET or EXISTS would have answered.
     pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Option<Answer> {
         match self.stage {
             Stage::Read if matches!(answer, Answer::Error(_)) => return Some(answer),
@@ -99,7 +100,7 @@ impl ValidatedRead {
                 return found;
             }
             Stage::Validation => self.has_changed |= answer != Answer::Ok,
-            // These commands have no other errors than those of limits.
+            // MGET and EXISTS can fail only by exceeding a limit.
             Stage::Transaction if self.has_fallback && is_error(&answer) => {}
             Stage::Transaction => self.answer = Some(answer),
         }
@@ -116,7 +117,7 @@ impl ValidatedRead {
         answers.pop()?
     }
 
-    /// The requests that follow when all so far are answered. None if the reply stands.
+    /// The requests of the next stage, once all earlier ones are answered. Empty if the reply is final.
     pub(crate) fn next(&mut self) -> Vec<Part> {
         if self.has_fallback && self.bytes > quorate_model_redis::VALUE_BYTES_MAX as usize {
             return Vec::new();
@@ -156,11 +157,11 @@ impl ValidatedRead {
     }
 }
 
-/// The slots that commands under way may read once more.
+/// The slots that validated reads in flight may read again.
 #[derive(Debug, Default)]
 pub(crate) struct SlotsToValidate {
     slots: BTreeSet<u16>,
-    /// The place of the last of these commands.
+    /// The entry id of the newest of these reads.
     last: u32,
 }
 
@@ -177,8 +178,8 @@ impl SlotsToValidate {
 }
 
 impl ClientSession {
-    /// Lets a command wait that may use a slot of an earlier MGET, which has no moment until it ends. Returns whether it
-    /// waits.
+    /// Postpones a command that may use a slot of an unfinished validated read. That read may still be repeated, and
+    /// must not see the later command's effects. Returns whether the command waits.
     pub(crate) fn awaits_validation(
         &mut self,
         spec: &CommandSpec,

@@ -1,4 +1,5 @@
-//! The most frequent among the sampled keys of the last minute, in bounded memory.
+//! Finds the most frequent of the sampled keys of the last minute, in bounded memory, with the Misra-Gries heavy
+//! hitters algorithm. The minute is a ring of twelve periods.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use super::redaction;
 pub(super) const KEYS_PER_SAMPLE_MAX: usize = 256;
 const PERIOD_MS: u64 = 5_000;
 const PERIODS: usize = 12;
-/// A key's count is too low by at most this fraction of all samples.
+/// The most keys that a period tracks. A key's count is too low by at most `1 / KEYS_MAX` of all samples.
 const KEYS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -26,7 +27,8 @@ struct Period {
     keys: BTreeMap<(u8, u64), Samples>,
 }
 
-/// Their number, and their key. Most keys are seen only once, so a key is described at its second sample.
+/// A key's number of samples, and its description. Most keys are seen only once, so the description is made at the
+/// second sample.
 type Samples = (u64, Option<Box<HotKey>>);
 
 impl HotKeys {
@@ -56,7 +58,7 @@ impl HotKeys {
                 samples: 0,
             }));
         }
-        // The algorithm of Misra and Gries.
+        // Misra-Gries: when the table is full, decrement all counts and drop those that reach zero.
         if period.keys.len() > KEYS_MAX {
             let all = std::mem::take(&mut period.keys).into_iter();
             period.keys = all
@@ -92,7 +94,7 @@ mod tests {
     fn a_hot_key_stands_out_of_many_cold_ones_for_a_minute() {
         let mut hot = HotKeys::default();
         for ms in 0..20_000 {
-            // They differ only behind what is shown.
+            // The cold keys differ only after the prefix that is displayed.
             let key = if ms % 20 == 0 {
                 "hot".into()
             } else {

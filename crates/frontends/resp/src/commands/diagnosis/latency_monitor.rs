@@ -1,4 +1,5 @@
-//! LATENCY: the seconds in which something took longer than `latency-monitor-threshold`, and the histograms of commands.
+//! LATENCY: a history of the seconds in which something took longer than `latency-monitor-threshold`, and the latency
+//! histograms of commands.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Mutex;
@@ -57,11 +58,11 @@ commands! {
     }
 }
 
-/// For each event, as in Redis.
+/// The most spikes that are kept for each event, as in Redis.
 const SPIKES_MAX: usize = 160;
 const GRAPH_WIDTH: u64 = 50;
 
-/// What can take long.
+/// A kind of operation whose latency is monitored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LatencyEvent {
     /// A command.
@@ -71,7 +72,7 @@ pub enum LatencyEvent {
 }
 
 impl LatencyEvent {
-    /// Redis's.
+    /// Redis's name of the closest event.
     fn name(self) -> &'static str {
         match self {
             Self::Command => "command",
@@ -142,7 +143,7 @@ impl LatencyMonitor {
 }
 
 impl Diagnosis {
-    /// Notes a duration, if it is a spike.
+    /// Records a duration if it reaches the threshold.
     #[inline]
     pub fn note_latency(&self, event: LatencyEvent, took_us: u64, wall_ms: u64) {
         let threshold_ms = self.spikes.threshold_ms.get().cast_unsigned();

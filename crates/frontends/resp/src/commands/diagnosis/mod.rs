@@ -1,7 +1,8 @@
-//! Finding slow commands, hot keys and the clients behind them.
+//! Tools for finding slow commands, hot keys and the clients that cause them: SLOWLOG, LATENCY, MONITOR and QUORATE
+//! HOTKEYS.
 //!
-//! The workers of a node share one [`Diagnosis`]. An ordinary command takes none of its locks: only one that is slow, sampled or
-//! monitored does.
+//! The workers of a node share one [`Diagnosis`]. Only a command that is slow, sampled or monitored takes any of its
+//! locks.
 
 mod hot_keys;
 pub(crate) mod latency_monitor;
@@ -31,7 +32,7 @@ commands! {
     }
 }
 
-/// What a node has noticed of its clients' commands.
+/// A node's slow log, latency events, hot keys and MONITOR feed.
 #[derive(Debug, Default)]
 pub struct Diagnosis {
     slow_log: slow_log::SlowLog,
@@ -43,13 +44,13 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
-    /// This node's part of a survey of slow commands.
+    /// This node's newest slow commands, for the cluster-wide QUORATE SLOWLOG.
     #[must_use]
     pub fn slow_commands(&self) -> Vec<SlowCommand> {
         self.slow_log.newest()
     }
 
-    /// This node's part of a survey of hot keys.
+    /// This node's most used keys, for the cluster-wide QUORATE HOTKEYS.
     #[must_use]
     pub fn hot_keys(&self, wall_ms: u64) -> Vec<HotKey> {
         lock(&self.hot_keys).hottest(wall_ms)
@@ -64,7 +65,7 @@ impl Diagnosis {
     }
 }
 
-/// A number that CONFIG SET changes until the process ends.
+/// A numeric setting that CONFIG SET can change. The change is local to the node, and lost at a restart.
 #[derive(Debug)]
 pub(crate) struct Setting {
     pub(crate) name: &'static str,
@@ -82,7 +83,7 @@ impl Setting {
         self.value.store(value, Relaxed);
     }
 
-    /// A value for it, or why the text is none.
+    /// Parses a value and checks its range.
     pub(crate) fn parse(&self, text: &[u8]) -> Result<i64, String> {
         let value = parse_i64(text).ok_or("argument couldn't be parsed into an integer")?;
         if !self.range.contains(&value) {
@@ -93,13 +94,14 @@ impl Setting {
     }
 }
 
-/// A session's part in this.
+/// The diagnostic state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct DiagnosisState {
-    /// Picks the samples. A count would miss short connections, and fall into step with a client's loop.
+    /// Picks the commands to sample. Taking every n-th would miss short connections, and could fall into step with a
+    /// client's loop.
     rng_state: u64,
     pub(crate) is_monitor: bool,
-    /// For the command that waits, which is run again with them.
+    /// The totals of all workers, for the postponed INFO or CONFIG RESETSTAT that is run again with them.
     pub(crate) totals: Option<Box<totals::Totals>>,
 }
 
@@ -110,7 +112,7 @@ impl DiagnosisState {
 }
 
 impl ClientSession {
-    /// A command has begun, or was queued for EXEC.
+    /// Shows a command to the hot key sampler and the monitors. Called when it has begun, or was queued for EXEC.
     #[inline]
     pub(crate) fn observe(&mut self, args: &Args, ctx: &ClientContext<'_>) {
         // A linear congruential generator with Knuth's multiplier.
@@ -140,7 +142,7 @@ impl ClientSession {
     }
 }
 
-/// QUORATE HOTKEYS, QUORATE SLOWLOG and QUORATE MAYSTOP [RESERVE]
+/// QUORATE HOTKEYS, SLOWLOG and MAYSTOP: asks all nodes, and combines their answers.
 pub(crate) fn survey(session: &mut ClientSession, args: &Args, subject: Subject) -> Handled {
     if args.len() != 2 + usize::from(subject == Subject::Stop { reserves: true }) {
         return Err(Failure::Syntax);
@@ -160,7 +162,7 @@ fn memory_help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>)
     Ok(())
 }
 
-/// After a panic all workers end anyway.
+/// Ignores poisoning, because a panic ends all workers anyway.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,5 @@
-//! MONITOR. Sessions write their commands to the node's feed, which the driver empties and brings to the monitors.
+//! MONITOR. While any client monitors, sessions append their commands to the node's feed. The driver empties the feed
+//! and delivers it to the monitoring clients.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -25,10 +26,10 @@ commands! {
     }
 }
 
-/// What a line has of a command.
+/// A line shows at most this many words of a command, and this many bytes of each.
 const WORDS_MAX: usize = 128;
 const WORD_BYTES_MAX: usize = 1024;
-/// When the feed holds so much, commands are only counted until it is emptied.
+/// When the feed is this large, further commands are only counted until it is emptied.
 const FEED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default)]
@@ -56,12 +57,12 @@ impl Diagnosis {
         self.feed.is_on.store(is_on, Relaxed);
     }
 
-    /// Empties the feed, for [`ClientSession::show`].
+    /// Empties the feed and returns its lines, for [`ClientSession::show`].
     #[must_use]
     pub fn take_feed(&self, wall_ms: u64) -> Bytes {
         let Lines { mut text, dropped } = std::mem::take(&mut *lock(&self.feed.lines));
         if dropped > 0 {
-            // In the form of a command, because libraries parse every line.
+            // The note is formatted like a command, because client libraries parse every line.
             text += &line(
                 wall_ms,
                 0,
@@ -87,7 +88,7 @@ fn line(wall_ms: u64, database: u8, client: &str, words: &[Vec<u8>]) -> String {
 }
 
 impl ClientSession {
-    /// As in Redis, administrative commands are left out.
+    /// Appends a command to the feed. As in Redis, administrative commands are left out.
     #[cold]
     pub(super) fn feed_monitors(&self, args: &Args, ctx: &ClientContext<'_>) {
         if table::look_up(args).is_ok_and(|spec| spec.has_flag("admin")) {
@@ -107,14 +108,14 @@ impl ClientSession {
         );
     }
 
-    /// Whether it has sent MONITOR, and still listens.
+    /// Whether the client has sent MONITOR and is still connected.
     #[must_use]
     pub fn is_monitor(&self) -> bool {
         self.diagnosis.is_monitor && !self.ended()
     }
 
-    /// Adds a feed to the output of a monitor. Returns false if too much waits there, or if its user may not monitor any
-    /// more: the driver then closes the connection.
+    /// Adds feed lines to the output of a monitoring client. Returns false if that client has fallen too far behind, or
+    /// has lost the permission to monitor; the driver then closes the connection.
     #[must_use]
     pub fn show(&mut self, feed: &[u8]) -> bool {
         let right = Request {
@@ -139,7 +140,7 @@ impl ClientSession {
     }
 }
 
-/// MONITOR. It is answered when the nodes have switched their feeds on.
+/// MONITOR. The reply comes when the nodes have switched their feeds on.
 fn monitor(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
     session.diagnosis.is_monitor = true;
     let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;

@@ -1,10 +1,11 @@
-//! What others may see of a command: no secret, and no more than a limit.
+//! Formats commands and keys for the slow log, MONITOR and hot keys, with secrets redacted and long arguments
+//! truncated.
 
 use crate::commands::table::{self, CommandSpec};
 use crate::commands::{once, ordered};
 use crate::wire::Args;
 
-/// Keys in the outline of a command.
+/// The most keys in the outline of a command.
 const OUTLINE_KEYS_MAX: usize = 3;
 const KEY_BYTES_MAX: usize = 128;
 
@@ -29,7 +30,8 @@ pub(super) fn words(args: &Args, words_max: usize, bytes_max: usize) -> Vec<Vec<
     (0..words_max - 1).map(word).chain([rest.into_bytes()]).collect()
 }
 
-/// How many of the first words cannot be a password, a hash of one, or a token, even in a command that is malformed.
+/// How many leading words are safe to show: they cannot be a password, a password hash or a token, even if the command
+/// is malformed.
 fn public_words(spec: &CommandSpec, args: &Args) -> usize {
     match spec.name.split('|').next().unwrap_or_default() {
         "auth" => 1,
@@ -46,7 +48,7 @@ pub(super) fn write_of_once(spec: &CommandSpec, args: &Args) -> Option<Args> {
     (!inner.keys.is_empty() || inner.name == "exec" || ordered::is_raw_write(inner)).then_some(args)
 }
 
-/// The name and the first keys, without any value.
+/// A summary of a command: its name and first keys, without any value.
 pub(super) fn outline(args: &Args) -> String {
     let Ok(spec) = table::resolve(args) else {
         return String::new();
@@ -63,7 +65,7 @@ pub(super) fn outline(args: &Args) -> String {
     words.join(" ")
 }
 
-/// A key as it is typed into redis-cli. Printable ASCII, so it can do nothing to a terminal.
+/// A key as it would be typed into redis-cli. The result is printable ASCII, so it cannot control a terminal.
 pub(super) fn key(key: &[u8]) -> String {
     let key = cut(key, KEY_BYTES_MAX);
     if !key.is_empty()
@@ -85,7 +87,7 @@ pub(super) fn cut(word: &[u8], bytes_max: usize) -> Vec<u8> {
     }
 }
 
-/// Appends a word in Redis's quotes.
+/// Appends a word, quoted and escaped as Redis does it.
 pub(super) fn quote(word: &[u8], out: &mut String) {
     out.push('"');
     for byte in word {

@@ -1,4 +1,5 @@
-//! SLOWLOG. A command is timed as its client sees it, so the waits for the leader, the disks and earlier replies count.
+//! SLOWLOG. Unlike in Redis, a command is timed as its client sees it, including the waits for the leader, the disks
+//! and earlier replies.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -46,7 +47,7 @@ commands! {
     }
 }
 
-/// What an entry keeps of a command, as in Redis.
+/// An entry keeps at most this many words of a command, and this many bytes of each, as in Redis.
 const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
 
@@ -60,7 +61,7 @@ pub(super) struct SlowLog {
 #[derive(Debug, Default)]
 struct Entries {
     next_id: u64,
-    /// Each with its words; the newest first.
+    /// The entries with their commands' words, newest first.
     kept: VecDeque<(SlowCommand, Vec<Vec<u8>>)>,
 }
 
@@ -95,7 +96,7 @@ impl SlowLog {
 }
 
 impl Diagnosis {
-    /// The duration from which a command is slow. The setting -1 becomes one that none reaches.
+    /// The duration from which a command counts as slow. The setting -1 (off) becomes `u64::MAX`.
     #[inline]
     #[must_use]
     pub fn slow_us(&self) -> u64 {

@@ -1,5 +1,7 @@
-//! The totals of `INFO stats`. The node's metrics have the same counters and must never fall, so CONFIG RESETSTAT only notes
-//! where they stand.
+//! The totals of `INFO stats`, and CONFIG RESETSTAT.
+//!
+//! The same counters are Prometheus metrics, which must never decrease. So CONFIG RESETSTAT only records their current
+//! values, and INFO reports the difference.
 
 use quorate_store::RequestId;
 
@@ -20,7 +22,7 @@ macro_rules! totals {
         }
 
         impl Totals {
-            /// Those of both.
+            /// The sum of both.
             #[must_use]
             pub fn plus(self, other: &Self) -> Self {
                 Self { $($name: self.$name + other.$name,)+ }
@@ -48,7 +50,8 @@ totals!(
 );
 
 impl ClientSession {
-    /// Whether the command must wait for the totals. The workers are asked, so that all that was answered is counted.
+    /// Returns whether the command has been postponed until the totals arrive. Each worker is asked, so that every
+    /// command that was already answered is counted.
     pub(crate) fn awaits_totals(&mut self, args: &Args) -> bool {
         let waits = self.diagnosis.totals.is_none();
         if waits {
@@ -59,14 +62,14 @@ impl ClientSession {
         waits
     }
 
-    /// Goes on with the command of an [`PendingAction::Totals`].
+    /// Resumes the command of a [`PendingAction::Totals`].
     pub fn complete_totals(&mut self, id: RequestId, totals: Totals, ctx: &mut ClientContext<'_>) {
         self.diagnosis.totals = Some(Box::new(totals));
         self.complete_pending_action(id, |_| ());
         self.process(ctx);
     }
 
-    /// The totals that the command has waited for, by name.
+    /// The totals that the command has waited for, by name, since the last CONFIG RESETSTAT.
     pub(crate) fn totals(&self, diagnosis: &Diagnosis) -> Vec<(&'static str, u64)> {
         self.diagnosis
             .totals
@@ -80,7 +83,7 @@ pub(crate) fn reset(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     if !session.awaits_totals(args)
         && let Some(now) = session.diagnosis.totals.take()
     {
-        // Held slots are counted as they are now.
+        // `held_slots`, the number of locked slots, is a gauge and is not reset.
         *lock(&ctx.node.diagnosis.reset_at) = Totals {
             held_slots: 0,
             ..*now

@@ -1,4 +1,8 @@
-//! ONCE: writes that run only once however often they are sent (rules S), for plain Redis clients.
+//! ONCE: exactly-once writes for plain Redis clients (rules S).
+//!
+//! After a timeout a client cannot know whether its write ran. So it opens a session and numbers its writes. The shard
+//! stores each write's answer under the session id and sequence number, and answers a retry from that instead of
+//! running it again. ONCE STATUS tells whether a write ran, and makes sure that it never will if it did not.
 
 mod session_ids;
 
@@ -32,7 +36,7 @@ commands! {
     }
 }
 
-/// The most keys of one command. A shard keeps an answer for each, and for a session at least twice as many.
+/// The most keys of one command. A shard stores an answer for each key, and at least twice this many per session.
 const KEYS_MAX: usize = 1024;
 const _: () = assert!(KEYS_MAX * 2 <= HELD_MAX);
 
@@ -67,20 +71,20 @@ fn once(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
         return status(session, args, ctx);
     }
     let handled = write(session, args, ctx);
-    // Like any EXEC, one that is refused ends its transaction.
+    // Like any EXEC, one that ONCE refuses ends its transaction.
     if session.transaction.is_some() {
         session.end_transaction();
     }
     handled
 }
 
-/// Whether the command behind ONCE is EXEC.
+/// Whether the command that ONCE wraps is EXEC.
 pub(crate) fn is_of_exec(args: &Args) -> bool {
     let is = |at: usize, word: &[u8]| at < args.len() && args.get(at).eq_ignore_ascii_case(word);
     !is(1, b"status") && (is(3, b"exec") || is(3, b"ack") && is(5, b"exec"))
 }
 
-/// The command behind ONCE, if it is well-formed.
+/// The command that ONCE wraps, if it is well-formed.
 pub(crate) fn inner(args: &Args) -> Option<(&'static CommandSpec, Args)> {
     let has_ack = args.len() > 3 && args.get(3).eq_ignore_ascii_case(b"ack");
     let at = if has_ack { 5 } else { 3 };
@@ -123,7 +127,7 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     if last_key < 0 && (inner.len() - 1) / step as usize > KEYS_MAX {
         return Err(TOO_MANY_KEYS);
     }
-    // STATUS would ask a shard that knows nothing of the write.
+    // A session belongs to one key space. Otherwise STATUS would ask a shard that knows nothing of the write.
     if session_of_raw(client).is_some() != ordered::is_raw_write(spec) {
         return Err(OTHER_KEY_SPACE);
     }
@@ -133,8 +137,8 @@ fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     handled
 }
 
-/// Replies for each key whether a write has run. If it has not, it never will, because each part goes through the log
-/// of its shard.
+/// Replies for each key whether a write has run. If it has not, it never will, because the question goes through the
+/// shard's log and fences the write.
 fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if args.len() < 5 {
         return Err(Failure::Arity("once"));
@@ -142,7 +146,7 @@ fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     let id = id_of(args.get(2)).ok_or(BAD_ID)?;
     let seq = positive(args.get(3)).ok_or(BAD_SEQ)?;
     let identity = session_ids::identity(id, seq, 0, owner(session)?)?;
-    // Keeps the keys and one word before them, as in other commands.
+    // Keep the keys and one word before them, so that the keys start at index 1 as in other commands.
     let args = args.tail(3);
     let keys = args.len() - 1;
     if keys > KEYS_MAX {
@@ -155,7 +159,7 @@ fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
         }
         (0, 1, |args, _| settle_raw(args.get(1)))
     } else if session.routing.database() > 0 {
-        // There a command on several keys is one write, whatever its keys.
+        // In an unsharded database, a command on several keys is a single write.
         (DATABASES_SLOT, 1, |_, _| settle(DATABASES_SLOT, Bytes::new()))
     } else {
         let slot = multi_key::slot(session, &args, 1)?;
@@ -163,7 +167,7 @@ fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
             settle(slot_of(args.get(part + 1)), args.bytes(part + 1))
         })
     };
-    // Not a write for the reply: an error of this command says nothing about the write in question.
+    // Failures are reported like those of a read, because they say nothing about the write in question.
     let gather = Gather::Statuses(Statuses {
         answers: vec![None; parts],
         question: (args.clone(), make),
@@ -190,18 +194,19 @@ fn settle_raw(key: &[u8]) -> Part {
 /// The reply to ONCE STATUS.
 #[derive(Debug)]
 pub(crate) struct Statuses {
-    /// For each key; `None` if it is forgotten.
+    /// The stored answer for each key; `None` if the shard has forgotten the write.
     answers: Vec<Option<Answer>>,
     question: (Args, MakePart),
-    /// Shards do not keep the keys of an answer, so it may be of others than those that were named and checked.
+    /// Whether the user may see the answers. Shards do not store the keys of an answer, so it may concern other keys
+    /// than those that were named and checked. It is hidden if the user may have lost keys since the session began.
     shows_answers: bool,
 }
 
 impl Statuses {
-    /// Takes what is known of a position in the session, and returns the next question if there is one.
+    /// Takes the status of one position of the write, and returns the next request if there is one.
     ///
-    /// A blocking command that was woken and found nothing tries again at the next position (W3). So a null reply is final only
-    /// once that position will never run.
+    /// A blocking command that was woken and found nothing retries at the next position (W3). So a null reply is final
+    /// only once the next position is known never to run.
     pub(crate) fn take(&mut self, position: usize, outcome: ClientOutcome) -> Option<(usize, Part)> {
         let answer = match outcome {
             ClientOutcome::Done(answer) => Some(answer),
@@ -245,7 +250,7 @@ fn owner(session: &ClientSession) -> Result<&User, Failure> {
         .user())
 }
 
-/// S1: the id contains the time, and cannot be guessed.
+/// ONCE OPEN. The id contains the time, and cannot be guessed (S1).
 fn open(session: &mut ClientSession, ctx: &ClientContext<'_>, name: fn(u128) -> u128) -> Handled {
     let mut id = session_id(ctx.wall_ms, session.identity.next_random(ctx.node.secret));
     if ctx.node.knows(Feature::SessionOwners) {

@@ -1,14 +1,15 @@
-//! The ids of ONCE, which say whose they are (S7).
+//! ONCE session ids, which are bound to the user who opened the session (S7).
 //!
 //! ```text
 //! mark:4  opened_ms:44  random:52  check:28     the check is a hash of the rest and the owner
 //! ```
 //!
-//! In an id of an older version, or of a node, the mark would be a time that no shard takes. So none that has ever run
-//! is mistaken for one with an owner, and all of them reach the shards as they always did.
+//! The mark distinguishes these ids from those of older releases and of nodes, which have no owner. In those the same
+//! bits are part of the time, and would denote a time that no shard accepts. So no id that was ever used is mistaken
+//! for an owned one, and ids without an owner reach the shards unchanged.
 //!
-//! Shards know an owned session by its id without the mark, and by numbers from 2^63 on. Clients cannot send those, so it
-//! gains nothing to take the mark off.
+//! Shards know an owned session by its id without the mark, and by sequence numbers from 2^63 on. Clients cannot send
+//! such numbers, so removing the mark gives no access to another user's answers.
 
 use quorate_acl::User;
 use quorate_proto::Session;
@@ -22,7 +23,7 @@ const MARK: u128 = 0xa << 124;
 const CHECK_BITS: u128 = (1 << 28) - 1;
 const OWNED_NUMBERS: u64 = 1 << 63;
 
-/// Gives a new id its owner.
+/// Binds a new id to its owner.
 pub(crate) fn owned_by(id: u128, user: &User) -> u128 {
     let rest = MARK | id & !MARK_BITS & !CHECK_BITS;
     let check = SipHasher24::new_with_key(&rest.to_le_bytes())
@@ -30,8 +31,9 @@ pub(crate) fn owned_by(id: u128, user: &User) -> u128 {
     rest | u128::from(check) & CHECK_BITS
 }
 
-/// What shards call the write that `user` has named so. It does not depend on the cluster's version: a repeat must find its
-/// first run across the switch, and at a node that has not heard of it.
+/// The identity under which shards know a write that `user` sends with this id and `seq`. It must not depend on the
+/// cluster's version: a retry has to find its first run across an upgrade, and on a node that has not heard of the
+/// upgrade.
 pub(crate) fn identity(id: u128, seq: u64, lowest: u64, user: &User) -> Result<Session, Failure> {
     debug_assert!(seq.max(lowest) < OWNED_NUMBERS);
     let id = session_of_raw(id).unwrap_or(id);

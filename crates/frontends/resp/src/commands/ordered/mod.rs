@@ -1,4 +1,7 @@
-//! RAW and TXN: ordered keys. Each command is one request, which any node forwards. Clients coordinate transactions.
+//! RAW and TXN: commands on the ordered key spaces, which TiKV's clients reach by gRPC.
+//!
+//! Each command is one request, which any node forwards. The TXN commands are the steps of Percolator's two-phase
+//! commit over MVCC data, and the client coordinates them.
 
 mod parse;
 
@@ -164,7 +167,7 @@ fn help(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
 }
 
 impl ClientSession {
-    /// Sends a call on ordered keys, or one for their timestamps or their safe point.
+    /// Sends a request on ordered keys, or one for timestamps or the garbage collection safe point.
     pub(crate) fn send_ordered(
         &mut self,
         ctx: &mut ClientContext<'_>,
@@ -176,9 +179,9 @@ impl ClientSession {
         let target = target_of(&body);
         self.send_one(ctx, 0, Part { target, body }, shape, self.executing.once);
         if let Some(request) = ctx.requests.last_mut() {
-            // MOVED can only name a slot.
+            // Always forward, because MOVED can only name a slot.
             request.mode = RouteMode::Proxy;
-            // A replica that lags would show a part of a transaction.
+            // A stale read could show only a part of a transaction.
             if request.read_from == ReadFrom::Stale && !is_raw_read {
                 request.read_from = ReadFrom::Follower;
             }
@@ -201,7 +204,7 @@ pub(crate) fn is_ordered(spec: &CommandSpec) -> bool {
     spec.name.starts_with("raw|") || spec.name.starts_with("txn|")
 }
 
-/// Whether it needs a session to be repeated safely.
+/// Whether the command is a RAW write, which needs a ONCE session to be retried safely.
 pub(crate) fn is_raw_write(spec: &CommandSpec) -> bool {
     matches!(spec.name, "raw|put" | "raw|del")
 }
@@ -220,7 +223,7 @@ fn shape_of(body: &ForwardBody) -> Shape {
     }
 }
 
-/// Where the request of a command goes.
+/// Where a RAW or TXN request goes: to the shard of its key, or to the controller.
 #[must_use]
 pub fn target_of(body: &ForwardBody) -> Target {
     match body {
@@ -230,7 +233,8 @@ pub fn target_of(body: &ForwardBody) -> Target {
     }
 }
 
-/// The request that a session makes of a command, if that is well-formed. It is for drivers without sessions.
+/// The request that a session would make for a RAW or TXN command, if that is well-formed. For drivers without
+/// sessions, such as the simulator.
 #[must_use]
 pub fn request_of(words: &[Bytes]) -> Option<ForwardBody> {
     let args = Args::of(words);
@@ -238,7 +242,7 @@ pub fn request_of(words: &[Bytes]) -> Option<ForwardBody> {
     body(&args).ok()
 }
 
-/// The reply that a session makes of the answer to such a request.
+/// The RESP2 reply that a session would give for the answer to a request from [`request_of`].
 #[must_use]
 pub fn reply_of(body: &ForwardBody, answer: &Answer) -> Bytes {
     encoded(Protocol::Resp2, |writer| shape_of(body).write(answer, writer))

@@ -1,4 +1,4 @@
-//! Makes requests of RAW and TXN commands.
+//! Parses RAW and TXN commands into requests.
 
 use std::ops::Range;
 
@@ -12,10 +12,10 @@ use quorate_request::end_of_prefix;
 use crate::failure::Failure;
 use crate::wire::Args;
 
-/// The pairs of a scan without LIMIT.
+/// The number of pairs that a scan returns without LIMIT.
 const LIMIT: u32 = 100;
 
-/// The request of a command that has a subcommand.
+/// Parses a RAW or TXN command, which must have a subcommand.
 pub(crate) fn body(args: &Args) -> Result<ForwardBody, Failure> {
     let mut words = Words {
         args,
@@ -120,7 +120,8 @@ fn txn_write(name: &[u8], words: &mut Words<'_>) -> Result<OrderedWrite, Failure
             OrderedWrite::CheckStatus(CheckStatus {
                 start_ts,
                 current_ts,
-                // While the lock that was met lives, the prewrite of its primary key may be on its way.
+                // While the lock that the client has met is within its TTL, the prewrite of the primary key may still
+                // be in flight.
                 rolls_back_missing: current_ts.saturating_sub(start_ts) >> TIMESTAMP_COUNT_BITS >= ttl_ms,
                 primary: words.next()?,
                 met_pessimistic_lock: words.take("pessimistic"),
@@ -145,7 +146,7 @@ impl Words<'_> {
         self.left.by_ref().map(|at| self.args.bytes(at)).collect()
     }
 
-    /// Takes the next one if it is this word.
+    /// Consumes the next argument if it is this keyword.
     fn take(&mut self, word: &str) -> bool {
         let is_next = !self.left.is_empty()
             && self
@@ -171,7 +172,8 @@ impl Words<'_> {
         ))
     }
 
-    /// Each bound narrows the range, so a cursor can be added to the command that has returned it.
+    /// Parses the options of a scan. Each bound narrows the range, so a client can append a cursor to the command that
+    /// returned it.
     fn scan(&mut self) -> Result<Scan, Failure> {
         let mut scan = Scan::new(KeyRange::default(), LIMIT);
         let (mut start, mut ends) = (Bytes::new(), Vec::new());
@@ -194,7 +196,7 @@ impl Words<'_> {
             }
         }
         scan.range = match ends.into_iter().min() {
-            // No key lies below the empty one, but to a `KeyRange` it means that there is no end.
+            // No key sorts below the empty one, but to `KeyRange` an empty end means unbounded.
             Some(end) if end.is_empty() => KeyRange::new("\0", "\0"),
             end => KeyRange::new(start, end.unwrap_or_default()),
         };

@@ -1,4 +1,8 @@
-//! The commands that a script calls, on the thread that runs it: whether it may, and those that the keyspace does not have.
+//! Handles `redis.call` from a running script, on the script's thread at the shard's leader.
+//!
+//! The node that receives an EVAL encodes who sent it, and that travels with the script. [`Caller`] uses it to check
+//! each call against the user's permissions and the script's slot. It answers INFO itself, and passes all other
+//! commands to the Redis model.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -18,7 +22,7 @@ use crate::wire::Args;
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// The flags in the first byte of an encoded caller. With the second, the client's id stands before the user's name.
+/// The flags in the first byte of an encoded caller. With `TRACKS`, the client's id precedes the user's name.
 const IS_SINGLE: u8 = 1;
 const TRACKS: u8 = 2;
 const MAY_CROSS: u8 = 4;
@@ -32,7 +36,8 @@ pub struct Caller {
     is_read_only: bool,
     /// Whether a script that needs more than its slot goes to the coordinator. Otherwise it gets an error.
     may_cross: bool,
-    /// If the client tracks what the script reads: its id, and the keys that its node knows of.
+    /// If the client tracks the keys that the script reads: its id, and the keys that were already reported to its
+    /// node.
     tracker: Option<(u64, RefCell<BTreeSet<Bytes>>)>,
 }
 
@@ -47,7 +52,7 @@ impl Caller {
         }
     }
 
-    /// The caller that a node has encoded.
+    /// Decodes the caller of a script, and looks its user up.
     pub fn decode(call: &ScriptCall<'_>, users: &Table, is_read_only: bool) -> Self {
         let (flags, rest) = call.caller.split_first().unwrap_or((&0, &[]));
         let (client, user) = match rest.split_first_chunk() {
@@ -67,7 +72,7 @@ impl Caller {
         }
     }
 
-    /// Runs a command. `None`: the script must be cut off.
+    /// Runs a command for the script. `None` means that the script must be aborted.
     pub fn call(&self, mut words: Vec<Bytes>, shard: &mut Shard<'_, '_>) -> Option<Reply> {
         if let [first, command @ ..] = &words[..]
             && first == quorate_lua::MAY_RUN
@@ -127,7 +132,8 @@ impl Caller {
             }
             _ => {
                 commands::dump::name_restore(&mut words);
-                // In any version of the cluster, since only the effects reach the log.
+                // Use the corrected form of the command in every cluster version, since only a script's effects reach
+                // the log.
                 commands::correct(&mut words);
                 shard.call(words)
             }
@@ -152,7 +158,7 @@ impl Caller {
         }
     }
 
-    /// The command if the script may call it, and otherwise the error.
+    /// Returns the command's declaration if the script may call it, and otherwise the error.
     fn check_call(&self, args: &Args) -> Result<&'static CommandSpec, String> {
         let spec = table::look_up(args).map_err(|_| "ERR Unknown Redis command called from script")?;
         if !spec.arity_fits(args.len()) {
@@ -203,7 +209,7 @@ impl Caller {
                  {{tag}} or, unless in cluster mode, {USE_DATABASE_1}"
             ));
         }
-        // Those that have no handler say themselves what they cannot reach.
+        // A command without a handler here reports by itself what it cannot reach.
         if !(self.may_cross || spec.handler.is_some()) || !shard.is_too_narrow_for(words) {
             return None;
         }
@@ -220,7 +226,7 @@ fn error(text: &str) -> Reply {
     Reply::of(|reply| reply.error(text.as_bytes()))
 }
 
-/// INFO. A script need not run on its client's node, so it learns only what holds for all of them.
+/// INFO in a script. The script need not run on its client's node, so it gets only what is true of all nodes.
 fn info(args: &Args, cluster_version: u16) -> Reply {
     let is_asked = |section: &str| {
         let names = [section, "default", "all", "everything"];

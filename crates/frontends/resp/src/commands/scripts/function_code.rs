@@ -1,6 +1,9 @@
-//! The code of functions for database 0. It lies in another shard than their keys, so the node reads it and sends it along.
+//! Fetches the code of functions for FCALL.
 //!
-//! X5: that read begins after the FCALL or its EXEC has arrived. So nothing is cached, except for the rest of a pipeline.
+//! Libraries are stored in the shard of slot 0, but a function runs in the shard of its keys. So the node reads the
+//! code first, and sends it along with the call. That read must begin after the FCALL or its EXEC has arrived, or it
+//! could miss an acknowledged FUNCTION LOAD (X5). So the code is cached only for consecutive calls that had already
+//! arrived in the same pipeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,22 +22,23 @@ use crate::failure::{self, Failure, Handled};
 /// More code than this is not kept for the next call.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// What a connection has read of libraries.
+/// The library code that a connection has fetched.
 #[derive(Debug, Default)]
 pub(crate) struct FunctionCodes {
-    /// Empty for a function that does not exist.
+    /// By function name. The code is empty if the function does not exist.
     by_function: BTreeMap<Bytes, Code>,
     bytes: usize,
-    /// Those of the read that is under way.
+    /// The functions of the read in flight.
     asked: BTreeSet<Bytes>,
-    /// The place in the ring behind the last call. Any other command between two calls may change a library, or wait for that.
+    /// The entry id that follows the last call. The cache is valid only for a call with this id, because any command in
+    /// between may have changed a library, or waited for a change.
     next_entry_id: Option<u32>,
-    /// Input has arrived since the first read began.
+    /// Input has arrived since the first read began, so the cached code may be too old for it.
     pub(crate) is_outdated: bool,
 }
 
 impl ClientSession {
-    /// Sees to it that the code of these functions is at hand. Returns whether the command must wait for a request.
+    /// Fetches the code of these functions unless it is cached. Returns whether the command must wait for that.
     pub(crate) fn fetch_functions(
         &mut self,
         mut names: BTreeSet<Bytes>,
@@ -88,7 +92,7 @@ impl ClientSession {
         }
     }
 
-    /// [`ClientSession::run`], with its code in each call of a function.
+    /// Like [`ClientSession::run`], but inserts the fetched code into each function call.
     pub(crate) fn run_with_fetched(
         &mut self,
         ctx: &mut ClientContext<'_>,
@@ -130,7 +134,7 @@ impl ClientSession {
         let entry_id = self.replies.next();
         self.run(ctx, all, watched, Shape::Plain)?;
         self.replies.add_bytes(entry_id, code_bytes);
-        // Only a call has made sure that nothing came between it and the last one.
+        // Keep the code only after a function call, which has verified that no other command came before it.
         if code_bytes > 0 && codes.bytes <= KEPT_BYTES_MAX && !self.input.is_empty() {
             codes.next_entry_id = Some(self.replies.next());
             self.function_codes = Some(codes);

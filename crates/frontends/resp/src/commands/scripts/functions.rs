@@ -1,4 +1,5 @@
-//! FCALL and FUNCTION. A function runs like a script; libraries lie in the shard that has the databases from 1 on.
+//! FCALL and FUNCTION. A function runs like a script. Libraries are stored in the shard of slot 0, with databases 1 to
+//! 15.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::functions::{
@@ -100,7 +101,7 @@ commands! {
     }
 }
 
-/// The name under which a subcommand of FUNCTION goes to the libraries' shard, if it does.
+/// The internal command that carries a FUNCTION subcommand to the libraries' shard. `None` for all other commands.
 pub(crate) fn inner_name(spec: &CommandSpec) -> Option<&'static str> {
     match spec.name.strip_prefix("function|")? {
         "load" | "restore" => Some(ADD_LIBRARIES),
@@ -111,13 +112,14 @@ pub(crate) fn inner_name(spec: &CommandSpec) -> Option<&'static str> {
 }
 
 impl ClientSession {
-    /// `words` begin with the subcommand.
+    /// Builds the internal command `name`. `words` begin with the subcommand of FUNCTION.
     pub(crate) fn prepare_for_libraries(
         &self,
         name: &'static str,
         words: impl IntoIterator<Item = Bytes>,
     ) -> Prepared {
-        // Quorate's own client chooses its mode, and sends the command once.
+        // Cluster clients send the command to every node, so the shard must tolerate repeats. Quorate's own client,
+        // which sets its mode explicitly, sends it once.
         let is_repeated = self.routing.mode() == RouteMode::Redirect && !self.routing.has_chosen_mode();
         let head = [name, if is_repeated { TO_EACH_NODE } else { "" }].map(Bytes::from);
         Prepared::own(
@@ -127,7 +129,7 @@ impl ClientSession {
         )
     }
 
-    /// [`ClientSession::run`] for commands among which FCALL and FUNCTION may be.
+    /// Like [`ClientSession::run`], for commands that may include FCALL and FUNCTION.
     pub(crate) fn run_with_libraries(
         &mut self,
         ctx: &mut ClientContext<'_>,

@@ -1,4 +1,8 @@
-//! EVAL and SCRIPT. A script goes to the leader of its keys' shard, which runs it.
+//! EVAL, EVALSHA and SCRIPT.
+//!
+//! A script is sent with its text to the leader of its keys' shard, which runs it and replicates only its effects.
+//! `text_cache` and `function_code` fetch code that the command does not carry, `functions` has FCALL and FUNCTION, and
+//! `caller` handles the commands that a running script calls.
 
 pub(crate) mod caller;
 pub(crate) mod function_code;
@@ -120,7 +124,7 @@ fn with_digest(source: Bytes) -> Result<(Bytes, Option<Bytes>), Failure> {
     Ok((quorate_lua::digest(&source), Some(source)))
 }
 
-/// The command with which a script's text is kept.
+/// The internal command that stores a script's text.
 pub(crate) fn store_command(mode: ScriptMode, digest: &Bytes, source: Option<&Bytes>) -> Vec<Bytes> {
     ScriptCall {
         caller: &Bytes::new(),
@@ -135,15 +139,15 @@ pub(crate) fn store_command(mode: ScriptMode, digest: &Bytes, source: Option<&By
 }
 
 impl ClientSession {
-    /// Whether a transaction may have this command of the scripts' group.
+    /// Whether this scripting command is allowed in a transaction.
     pub(crate) fn may_queue_script(&self, spec: &CommandSpec, ctx: &ClientContext<'_>) -> bool {
-        // The texts lie with the databases from 1 on.
+        // SCRIPT can be part of a transaction only in the shard that stores the texts.
         let manages = matches!(spec.name, "script|load" | "script|exists" | "script|flush")
             && self.is_in_script_shard(ctx.node);
         ctx.node.has_queues() && (!spec.keys.is_empty() || manages || functions::inner_name(spec).is_some())
     }
 
-    /// Makes of an EVAL, an FCALL, a FUNCTION, or of a SCRIPT that concerns the texts, what a shard takes.
+    /// Translates an EVAL, FCALL, FUNCTION or SCRIPT into the internal command that a shard executes.
     pub(crate) fn prepare_script(
         &mut self,
         spec: &CommandSpec,
@@ -153,7 +157,7 @@ impl ClientSession {
         let found = self.executing.found_script.take();
         let prepared = if let Some(name) = functions::inner_name(spec) {
             if name == ADD_LIBRARIES {
-                // Without the code, which may hold secrets.
+                // Audited without the code, which may contain secrets.
                 self.audit(&Args::of(&[args.bytes(0), args.bytes(1)]));
             }
             Ok(self.prepare_for_libraries(name, (1..args.len()).map(|at| args.bytes(at))))
@@ -199,7 +203,8 @@ impl ClientSession {
         let keys = keys.map_err(|_| Failure::Fixed("ERR Number of keys can't be negative"))?;
         let too_many = Failure::Fixed("ERR Number of keys can't be greater than number of args");
         let (keys, args) = words.split_at_checked(keys).ok_or(too_many)?;
-        // In the other databases it would make every command wait for the scripts before it.
+        // Only scripts of database 0 may run cross-shard. In the others that would make every command wait for the
+        // scripts before it.
         let may_cross = self.routing.database() == 0 && self.allows_cross_shard(ctx);
         let call = ScriptCall {
             caller: &Caller::encode(self.routing.numbering(), may_cross, tracker, self.user_name()),

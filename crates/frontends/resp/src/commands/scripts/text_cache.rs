@@ -1,5 +1,7 @@
-//! The texts of scripts for database 0. They lie in the shard that has the other databases, and a script's keys mostly in
-//! another one. So the node fetches the text, and sends it along.
+//! Fetches and caches the texts of scripts for EVALSHA.
+//!
+//! Texts are stored in the shard of slot 0, but a script runs in the shard of its keys. So the node fetches the text
+//! and sends it along with the call, and caches it for a second. For EVAL it makes sure that the text is stored.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,11 +20,11 @@ use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure;
 use crate::wire::Args;
 
-/// For so long a node goes by what it has fetched, and so may miss a SCRIPT FLUSH on another one.
+/// How long the cache is used. For this long a node may miss a SCRIPT FLUSH on another node.
 const KEPT_US: u64 = 1_000_000;
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
-/// The texts that a node has fetched in the last second.
+/// A node's cache of the script texts that it has fetched in the last second.
 #[derive(Clone, Debug, Default)]
 pub struct ScriptTexts(Arc<Mutex<Texts>>);
 
@@ -50,19 +52,19 @@ impl ScriptTexts {
     }
 }
 
-/// A request for a text, or one that has it kept.
+/// A request in flight that looks a script up, or stores it.
 #[derive(Debug)]
 pub(crate) struct Fetch {
     digest: Bytes,
-    /// That of an EVAL, until it is sent to be kept.
+    /// The text of an EVAL, until it is sent to be stored.
     source: Option<Bytes>,
-    /// The command has its text, so it runs whatever becomes of this.
+    /// The command carries its own text, so it runs even if this request fails.
     is_eval: bool,
 }
 
 impl ClientSession {
-    /// Finds the text for an EVALSHA, or sees to it that that of an EVAL is kept. Returns whether the command must wait for a
-    /// request.
+    /// Looks up the text for an EVALSHA, or makes sure that the text of an EVAL is stored. Returns whether the command
+    /// must wait for a request.
     pub(crate) fn fetch_script(
         &mut self,
         spec: &CommandSpec,
@@ -104,7 +106,7 @@ impl ClientSession {
         let request = Part::to_slot(DATABASES_SLOT, run.into_body(1, writes));
         self.send(entry_id, request, None, ctx);
         ctx.forward_last();
-        // A replica that lags would supply the old code of a function, to run on the newest data.
+        // A lagging replica could supply outdated code of a function, which would then run on the newest data.
         if let Some(request) = ctx.requests.last_mut() {
             request.read_from = ReadFrom::Leader;
         }
@@ -121,7 +123,7 @@ impl ClientSession {
         };
         let found = match outcome {
             ClientOutcome::Done(Answer::Reply(reply)) => match (reply.tokens().next(), fetch.source.take()) {
-                // The reply to keeping a text is its digest, which is no script.
+                // The reply to storing a text is its digest, which must not be mistaken for the text.
                 (Some(Token::Bulk(source)), _) if source != fetch.digest => {
                     let mut texts = ctx.node.scripts.at(self.executing.now_us);
                     texts.bytes += source.len() + fetch.digest.len();

@@ -1,4 +1,6 @@
-//! ACL, and the other commands that change users.
+//! ACL, and the other commands that change users: CONFIG SET requirepass and QUORATE TOKEN.
+//!
+//! Users belong to the cluster, not to a node: a change is replicated, and there is no ACL file.
 
 use quorate_acl::{CATEGORIES, Change, DEFAULT, Denial, PLACEHOLDER, Rules, Selector, commands_in};
 use quorate_proto::Feature;
@@ -174,7 +176,7 @@ pub(crate) fn require_password(
     )
 }
 
-/// `QUORATE TOKEN seconds`: makes a user that may only join nodes, and only for so long.
+/// `QUORATE TOKEN seconds`: creates a user that may only join nodes to the cluster, and expires after that time.
 pub(crate) fn token(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
     if args.len() != 3 {
         return Err(Failure::Arity("quorate|token"));
@@ -270,7 +272,7 @@ fn whoami(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> H
     Ok(())
 }
 
-/// `QUORATE WARNINGS`: what lies open on this node.
+/// `QUORATE WARNINGS`: lists this node's configuration problems and security warnings.
 pub(crate) fn warnings(session: &mut ClientSession, ctx: &ClientContext<'_>) -> Handled {
     let settings = &ctx.node.settings;
     let all = [
@@ -347,7 +349,7 @@ fn dryrun(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     Ok(())
 }
 
-/// ACL LOAD and ACL SAVE. Tools know the first sentence.
+/// ACL LOAD and ACL SAVE. The first sentence of the error is Redis's, which tools match on.
 fn no_file(_: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
     Err(Failure::Fixed(
         "ERR This Redis instance is not configured to use an ACL file. The cluster stores each change of users by itself.",

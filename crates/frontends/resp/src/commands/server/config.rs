@@ -47,8 +47,8 @@ commands! {
     }
 }
 
-/// The settings that clients ask for. Redis's durability settings have the values that come closest to the truth: every
-/// write is on the disks of a majority before it is acknowledged.
+/// The settings that clients ask for. Redis's durability settings get the values that come closest to the truth, which
+/// is that every write is on the disks of a majority before it is acknowledged.
 fn settings(ctx: &ClientContext<'_>) -> Vec<(&'static str, String)> {
     let config = &ctx.node.config;
     let mut all = vec![
@@ -129,8 +129,8 @@ fn get(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
     Ok(())
 }
 
-/// `CONFIG SET parameter value [parameter value ...]`: the settings of the diagnosis can be set, and each by itself
-/// `requirepass` and `notify-keyspace-events`.
+/// `CONFIG SET parameter value [parameter value ...]`. The settings of the slow log and the latency monitor can be set
+/// together; `requirepass` and `notify-keyspace-events` only alone.
 fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if !args.len().is_multiple_of(2) {
         return Err(Failure::Syntax);
@@ -168,7 +168,7 @@ fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
     Ok(())
 }
 
-/// Changes all of these settings, or none.
+/// Changes all of the given settings, or none.
 fn set_all(args: &Args, ctx: &ClientContext<'_>) -> Result<(), Text> {
     let mut changes = Vec::new();
     for at in (2..args.len()).step_by(2) {

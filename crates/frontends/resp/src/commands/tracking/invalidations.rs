@@ -1,7 +1,8 @@
-//! Invalidations on their way to a client (E8).
+//! Delivers cache invalidations to a client, in a safe order relative to its replies (E8).
 //!
-//! A reply under way may hold the value from before a change. If the invalidation overtook it, the client would keep that value
-//! for ever. So an invalidation waits for the replies of all commands that had begun when it came.
+//! A reply in flight may contain the value from before a change. If the invalidation overtook that reply, the client
+//! would cache the old value forever. So an invalidation waits for the replies to all commands that had begun when it
+//! arrived.
 
 use std::collections::VecDeque;
 
@@ -15,10 +16,11 @@ use crate::connection::reply_queue::Entry;
 use crate::connection::{ClientSession, PendingAction};
 use crate::wire::{Protocol, Writer};
 
-/// If more than this waits for replies, one invalidation of all keys replaces it.
+/// If the waiting invalidations exceed this size, one invalidation of all keys replaces them.
 const HELD_BYTES_MAX: usize = 1 << 20;
-/// Each shard reports a flush, and the client needs to hear of it once. Later it is told again even if it has read nothing,
-/// because it may have kept a reply that came together with the first invalidation.
+/// Invalidations of all keys within this time count as one, because every shard reports the same flush. After it the
+/// client is told again even if it has read nothing, since it may have cached a reply that arrived together with the
+/// first invalidation.
 const SAME_CAUSE_US: u64 = 100_000;
 
 /// What a client is to drop from its cache.
@@ -63,7 +65,7 @@ impl Invalidation {
     }
 }
 
-/// Invalidations that wait, each with the place in the ring whose reply must be out before it.
+/// Invalidations that wait, each with the id of the entry whose reply must be sent before it.
 #[derive(Debug, Default)]
 pub(super) struct Held {
     queue: VecDeque<(u32, Invalidation)>,
@@ -94,13 +96,14 @@ impl Held {
 }
 
 impl ClientSession {
-    /// Whether it is not to hear of its own writes.
+    /// Whether the client has set NOLOOP, and so is not told of its own writes.
     #[must_use]
     pub fn skips_own_writes(&self) -> bool {
         self.tracking_options().is_some_and(|options| options.noloop)
     }
 
-    /// These keys have changed; `None`: any may have. Returns false as [`ClientSession::deliver`] does.
+    /// Tells the client that these keys have changed, or with `None` that any key may have. Returns false if the client
+    /// has fallen too far behind; the driver then closes the connection.
     #[must_use]
     pub fn invalidate(&mut self, keys: Option<&[Bytes]>, access: &Access) -> bool {
         let Some(invalidation) = self.choose_invalidation(keys, access) else {
@@ -115,7 +118,7 @@ impl ClientSession {
         true
     }
 
-    /// Keeps it until the commands that have begun have their replies.
+    /// Queues an invalidation until all commands that have begun have their replies.
     pub(super) fn hold_invalidation(&mut self, invalidation: Invalidation) {
         if let Some(tracking) = &mut self.tracking {
             tracking
@@ -124,7 +127,7 @@ impl ClientSession {
         }
     }
 
-    /// What the client is told of a change, if anything.
+    /// The invalidation that a change causes for this client, given its options and permissions.
     pub(super) fn choose_invalidation(
         &mut self,
         keys: Option<&[Bytes]>,
@@ -132,7 +135,7 @@ impl ClientSession {
     ) -> Option<Invalidation> {
         let tracking = self.tracking.as_mut()?;
         let options = tracking.options.as_ref()?;
-        // A slice would keep all that came with the name in memory.
+        // A slice would keep the key's whole source buffer in memory.
         let copy = |key: &Bytes| Bytes::copy_from_slice(key);
         let Some(keys) = keys else {
             let now_us = self.executing.now_us;
@@ -152,7 +155,8 @@ impl ClientSession {
         keys.peek()?;
         let login = self.login_state.login.as_ref()?;
         let before = tracking.login.replace(login.clone());
-        // The cache may hold keys that the user may not hear of any more.
+        // If permissions have changed or are in doubt, the cache may hold keys that the user may no longer be told
+        // about.
         if before.as_ref().map(Login::user) != Some(login.user()) || access.standing != Standing::Current {
             return Some(Invalidation::All);
         }
@@ -163,14 +167,15 @@ impl ClientSession {
         (!keys.is_empty()).then_some(Invalidation::Keys(keys))
     }
 
-    /// A command may block for ever, so invalidations pass it. Instead, what it has read is invalidated right after its reply.
+    /// A command may block forever, so invalidations do not wait for it. Instead, the keys that it reads are
+    /// invalidated right after its reply.
     pub(super) fn invalidate_after_block(&mut self, entry_id: u32, keys: Vec<Bytes>) {
         if let Some(tracking) = self.tracking.as_mut().filter(|_| !keys.is_empty()) {
             tracking.held.after_block = Some((entry_id, Invalidation::Keys(keys)));
         }
     }
 
-    /// Sends the invalidations that wait no longer. It is called after each reply, before any part of the next is out.
+    /// Sends the invalidations that are due. Called after each reply, before any part of the next is written.
     #[cold]
     pub(crate) fn release_invalidations(&mut self) {
         // The output of a session that has ended may stop within a reply.
@@ -203,7 +208,7 @@ impl ClientSession {
         }
     }
 
-    /// How others redirect to this client, while it is served.
+    /// This client as the target of another's REDIRECT. `None` unless it is logged in and connected.
     #[must_use]
     pub fn as_target(&self) -> Option<Redirect> {
         (self.is_logged_in() && !self.ended()).then(|| Redirect {
@@ -212,7 +217,8 @@ impl ClientSession {
         })
     }
 
-    /// Takes an invalidation of another client. Returns false as [`ClientSession::deliver`] does.
+    /// Delivers an invalidation that another client has redirected here. Returns false if this client has fallen too
+    /// far behind.
     #[must_use]
     pub fn take_redirected(&mut self, invalidation: &Invalidation) -> bool {
         let protocol = self.protocol;
@@ -220,7 +226,8 @@ impl ClientSession {
         !can_take || self.push(|writer| invalidation.write(writer, protocol))
     }
 
-    /// An invalidation has not reached the client that it was redirected to. Returns false as [`ClientSession::deliver`] does.
+    /// Reports that the target of this client's REDIRECT is gone. Returns false if this client has fallen too far
+    /// behind.
     #[must_use]
     pub fn break_redirect(&mut self, to: Redirect) -> bool {
         let Some(tracking) = self

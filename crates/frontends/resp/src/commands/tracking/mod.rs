@@ -1,4 +1,8 @@
-//! CLIENT TRACKING: which keys a client keeps in its cache. Its worker has the table of them, and hears of all changes.
+//! CLIENT TRACKING: server-assisted client-side caching.
+//!
+//! The connection's worker keeps the table of which client caches which keys, and hears of the changes in all shards.
+//! The session tells the worker which keys it reads, and `invalidations` delivers the worker's notices to the client in
+//! a safe order (E8).
 
 mod invalidations;
 mod options;
@@ -45,24 +49,25 @@ commands! {
     }
 }
 
-/// What a session that tracks keys leaves to its node.
+/// Work for CLIENT TRACKING that a session asks its driver to do.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum TrackingPendingAction {
-    /// Find the client with this number on this node, and call [`ClientSession::complete_redirect`].
+    /// Find the client with this CLIENT ID on this node, and call [`ClientSession::complete_redirect`].
     Find { id: RequestId, client: u64 },
-    /// Call [`ClientSession::invalidate`] from now on, with all keys or with those that it reads. Go on as for
-    /// [`PendingAction::Confirm`].
+    /// From now on call [`ClientSession::invalidate`] for changed keys: all of them if `wants_all`, otherwise those
+    /// that the connection has read. Then proceed as for [`PendingAction::Confirm`].
     Begin { id: RequestId, wants_all: bool },
-    /// A connection is about to read these keys.
+    /// Record that a connection is about to read these keys.
     Read { connection: u32, keys: Vec<Bytes> },
-    /// Call [`ClientSession::take_redirected`] there. If it is gone, call [`ClientSession::break_redirect`] of `connection`.
+    /// Call [`ClientSession::take_redirected`] on the session `to`. If that is gone, call
+    /// [`ClientSession::break_redirect`] on `connection`.
     Pass {
         connection: u32,
         to: Redirect,
         invalidation: Invalidation,
     },
-    /// A connection tracks no more.
+    /// Forget a connection, which has stopped tracking.
     End { connection: u32 },
 }
 
@@ -71,7 +76,7 @@ pub enum TrackingPendingAction {
 pub struct Redirect {
     /// Its answer to CLIENT ID.
     pub client: u64,
-    /// Its connection. That id is used again after a while.
+    /// The id of its connection. Such ids are reused, so they do not identify a client by themselves.
     pub connection: u32,
 }
 
@@ -79,15 +84,15 @@ pub struct Redirect {
 pub(crate) struct Tracking {
     /// `None` until the first CLIENT TRACKING ON is confirmed.
     options: Option<Options>,
-    /// Those of the one under way.
+    /// The options of a CLIENT TRACKING ON that waits for its confirmation.
     asked: Option<Options>,
     redirect: Option<Redirect>,
     is_redirect_broken: bool,
     /// CLIENT CACHING has reversed the mode for the next command.
     is_caching_reversed: bool,
-    /// When the client was told to drop its cache, if it has read nothing since.
+    /// When the client was last told to drop its whole cache, if it has read nothing since.
     dropped_us: Option<u64>,
-    /// By whose rights the keys of BCAST were chosen.
+    /// The login whose permissions have filtered the BCAST invalidations so far.
     login: Option<Login>,
     held: Held,
 }
@@ -123,7 +128,8 @@ impl ClientSession {
             .map_or(-1, |options| options.redirect.unwrap_or(0))
     }
 
-    /// Goes on with a CLIENT TRACKING ON that redirects. The driver calls [`ClientSession::process`] afterwards.
+    /// Resumes a CLIENT TRACKING ON with REDIRECT, given the target if it was found. The driver calls
+    /// [`ClientSession::process`] afterwards.
     pub fn complete_redirect(&mut self, id: RequestId, found: Option<Redirect>) {
         let Some(tracking) = &mut self.tracking else {
             return;
@@ -145,7 +151,7 @@ impl ClientSession {
         });
     }
 
-    /// Puts a CLIENT TRACKING ON into force, if one was under way.
+    /// Puts a confirmed CLIENT TRACKING ON into effect, if one was pending.
     pub(crate) fn begin_tracking(&mut self) {
         let Some(tracking) = self.tracking.as_mut().filter(|tracking| tracking.asked.is_some()) else {
             return;
@@ -165,7 +171,7 @@ impl ClientSession {
         }
     }
 
-    /// Runs a command of a connection that tracks.
+    /// Runs a command on a connection that has tracking enabled.
     #[cold]
     pub(crate) fn run_tracked(
         &mut self,
@@ -177,26 +183,26 @@ impl ClientSession {
         let handled = self.run_handler(spec, args, ctx);
         if self.is_blocked() {
             let mut keys = self.cached_keys(spec, args);
-            // It will take through the coordinator; see `own_writes`.
+            // The pop will be a cross-shard write, whose keys are invalidated with its reply; see `own_writes`.
             if self.blocks_on_slots() && spec.has_flag("write") && !self.skips_own_writes() {
                 spec.each_key(args, |at, _| keys.push(args.bytes(at)));
             }
             self.invalidate_after_block(entry_id, keys);
         } else {
-            // ONCE has come here with its command already.
+            // ONCE has already passed through here with its inner command.
             if spec.name != "once" {
                 self.invalidate_own_write(self.request_id(entry_id), ctx);
             }
             self.track_keys(spec, args);
         }
         if let Some(tracking) = &mut self.tracking {
-            // As in Redis, it holds for a whole transaction.
+            // As in Redis, CLIENT CACHING applies to a whole transaction.
             tracking.is_caching_reversed &= self.transaction.is_some() || spec.name.starts_with("client|");
         }
         handled
     }
 
-    /// Has the worker note the keys that a command reads. That is done before the read, so no later change is missed.
+    /// Tells the worker which keys a command reads. This happens before the read, so that no later change is missed.
     pub(crate) fn track_keys(&mut self, spec: &CommandSpec, args: &Args) {
         let keys = self.cached_keys(spec, args);
         let may_read = !keys.is_empty() || spec.group == "scripting";
@@ -211,7 +217,7 @@ impl ClientSession {
         }
     }
 
-    /// The client's id, if a script is to tell which keys it reads besides those that it declares.
+    /// The CLIENT ID, if a script must report the keys that it reads in addition to the declared ones.
     pub(crate) fn script_tracker(&self, ctx: &ClientContext<'_>) -> Option<u64> {
         let tracking = self.tracking.as_ref()?;
         let options = tracking.options.as_ref()?;
@@ -219,13 +225,13 @@ impl ClientSession {
         (is_cached && ctx.node.knows(Feature::ScriptReads)).then(|| self.identity.number())
     }
 
-    /// The keys of a command whose reply the client may keep. A script is taken to read the keys that it declares.
+    /// The keys of a command whose reply the client may cache. A script is assumed to read the keys that it declares.
     fn cached_keys(&self, spec: &CommandSpec, args: &Args) -> Vec<Bytes> {
         let is_caching_reversed = self
             .tracking
             .as_ref()
             .is_some_and(|tracking| tracking.is_caching_reversed);
-        // BCAST needs no table, but `invalidate_after_block` holds for it too.
+        // BCAST does not record reads, but a blocked command needs its keys for `invalidate_after_block`.
         let is_cached =
             |options: &Options| (!options.bcast || self.is_blocked()) && options.caches(is_caching_reversed);
         let mut keys = Vec::new();

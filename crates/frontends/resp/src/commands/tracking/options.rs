@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::failure::{self, Failure, Text};
 use crate::wire::{Args, parse_i64};
 
-/// The most prefixes of a connection, and their most bytes together.
+/// The limits on the number of a connection's prefixes, and on their total length.
 const PREFIXES_MAX: usize = 1024;
 const PREFIX_BYTES_MAX: usize = 64 << 10;
 
@@ -16,13 +16,13 @@ pub(super) struct Options {
     pub(super) optout: bool,
     pub(super) noloop: bool,
     pub(super) redirect: Option<i64>,
-    /// Sorted. Only the empty one may begin another.
+    /// Sorted. None is a prefix of another, except for the empty one.
     prefixes: Vec<Bytes>,
     prefix_bytes: usize,
 }
 
 impl Options {
-    /// The options after a command, given those before it. `None`: off.
+    /// Parses CLIENT TRACKING, given the options in effect. `None` means OFF.
     pub(super) fn parse(args: &Args, before: Option<&Self>) -> Result<Option<Self>, Text> {
         let syntax = || Failure::Syntax.to_string().into_bytes();
         let (mut options, mut prefixes) = (Self::default(), Vec::new());
@@ -127,7 +127,7 @@ impl Options {
             .any(|prefix| key.starts_with(prefix))
     }
 
-    /// Whether the client keeps what it reads next, if CLIENT CACHING has come before or not.
+    /// Whether the client caches what it reads next. CLIENT CACHING reverses the default of OPTIN and OPTOUT.
     pub(super) fn caches(&self, is_caching_reversed: bool) -> bool {
         if is_caching_reversed {
             !self.optout

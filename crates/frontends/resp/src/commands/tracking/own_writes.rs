@@ -1,7 +1,8 @@
-//! What a client is told with the reply to its own write over slots (E8).
+//! Invalidates a client's cache together with the reply to its own cross-shard write (E8).
 //!
-//! The coordinator replies one commit before the shards apply the write and report its keys. Until then the client would read the
-//! old values from its cache. So its session invalidates all that the write may change, which is more than it does change.
+//! The coordinator replies one commit before the shards apply the write and report its keys. In between, the client
+//! would read the old values from its cache. So the session invalidates every key that the write may change, which can
+//! be more than it does change.
 
 use bytes::Bytes;
 use quorate_model_redis::commands;
@@ -16,7 +17,8 @@ use crate::connection::{ClientContext, ClientSession};
 const KEYS_MAX: usize = 1024;
 
 impl ClientSession {
-    /// Takes note of a request that was just made, or has come back from its slot.
+    /// Queues the invalidation for a request that was just made, or that its shard has returned for the coordinator, if
+    /// it is a cross-shard write.
     #[cold]
     pub(crate) fn invalidate_own_write(&mut self, id: RequestId, ctx: &ClientContext<'_>) {
         if !self.tracks() || self.skips_own_writes() {
@@ -52,7 +54,7 @@ fn changed_by(run: &Run) -> Option<Invalidation> {
             ScriptCall::of(command),
             command.first().and_then(|name| commands::find(name)),
         ) {
-            // It need not declare its keys.
+            // A script need not declare the keys that it writes.
             (Some(call), _) if call.mode == ScriptMode::Run => return Some(Invalidation::All),
             (None, Some(spec)) if spec.replaces_databases => return Some(Invalidation::All),
             (None, Some(spec)) => writes |= spec.writes,

@@ -1,7 +1,7 @@
-//! Reads whose replies are much longer than the earlier ones let expect.
+//! Backpressure for reads whose replies are much longer than expected.
 //!
-//! A read says how long its answer may be: the more requests are ahead of it, the shorter. If it would be longer, the store
-//! defers the read, and the session resumes it once the client has taken the earlier replies.
+//! Each read carries a limit for its answer: the more requests are ahead of it, the lower. If the answer would exceed
+//! the limit, the store defers the read, and the session resumes it once the client has read the earlier replies.
 
 use quorate_store::{Deferred, RequestId};
 
@@ -16,15 +16,16 @@ pub(super) struct DeferredRead {
     is_resumed: bool,
 }
 
-/// The limit of an answer with so many ahead of it: twice what can be expected when it is sent. The first one has none.
+/// The size limit of an answer that has `ahead` requests before it: twice what flow control allows on average at that
+/// depth. The first request has no limit.
 fn answer_limit(ahead: u32) -> Option<u32> {
     (2 * REPLY_BYTES_EXPECTED_MAX as u32).checked_div(ahead)
 }
 
 impl ClientSession {
-    /// How long the answer to a read that was just made may be.
+    /// The size limit for the answer to a read that was just made. `None` if it has no limit.
     pub fn room_for(&mut self, id: RequestId) -> Option<u32> {
-        // The answered parts of a long MGET keep their places.
+        // The answered parts of a long MGET stay in the reply queue, which can therefore exceed the pipeline depth.
         let limit = answer_limit(self.ahead_of(id).min(self.flow.limits.pipeline_depth_max as u32))?;
         let entry_id = match *self.replies.get_mut(id.0 as u32)? {
             Entry::Single { .. } => return Some(limit),
@@ -39,7 +40,7 @@ impl ClientSession {
         (id.0 as u32).wrapping_sub(self.replies.first())
     }
 
-    /// Notes that the store has deferred a read, perhaps not for the first time.
+    /// Records that the store has deferred a read, possibly again.
     pub fn defer(&mut self, read: Deferred) {
         let ahead = self.ahead_of(read.id);
         let deferred = DeferredRead {
@@ -56,7 +57,7 @@ impl ClientSession {
         }
     }
 
-    /// The position of the next deferred read, if there is room for its answer.
+    /// The index of the next deferred read, if there is capacity for its answer.
     #[inline]
     pub(super) fn resumable(&self) -> Option<usize> {
         let at = self
@@ -65,7 +66,8 @@ impl ClientSession {
             .iter()
             .position(|deferred| !deferred.is_resumed)?;
         let read = self.flow.deferred[at].read;
-        // These end without the read. A group may need it, or make another request behind it.
+        // Wait for memory only if the head of the queue can finish without this read. A group may depend on it, or may
+        // make another request that is ordered after it.
         let can_wait = self.ahead_of(read.id) > 0
             && matches!(self.replies.head(), Some(Entry::Single { .. } | Entry::Long(_)));
         let is_full = self.output.len() > self.flow.limits.output_bytes_max

@@ -1,8 +1,9 @@
-//! Limits how much a session reads and has under way, so that its memory stays bounded whatever its client does.
+//! Backpressure: limits how much a session reads and has in flight, so that its memory stays bounded whatever its
+//! client does.
 //!
 //! Most clients send a whole pipeline before they read a reply. If the session stopped reading while replies wait, both
-//! would wait for ever. So it runs no more commands while too many replies wait, but it reads the client's input ahead,
-//! up to a limit that the driver sets ([`ClientSession::wants_input`]).
+//! sides would deadlock. So it stops running commands while too many replies wait, but keeps reading the client's input
+//! ahead, up to a limit that the driver sets ([`ClientSession::wants_input`]).
 
 mod deferred;
 
@@ -17,24 +18,24 @@ use super::input::Stage;
 use super::output::Output;
 use crate::wire::Args;
 
-/// The expected size of all replies under way on one connection, at most. One reply is always allowed.
+/// The limit on the expected size of all replies in flight on one connection. One reply is always allowed.
 const REPLY_BYTES_EXPECTED_MAX: usize = 8 << 20;
-/// The expected size of a reply on a new connection. A few commands run at once, and soon all if their replies are
-/// small.
+/// The expected size of a reply on a new connection. At first only a few commands run at once; the estimate falls
+/// quickly if their replies are small.
 const REPLY_BYTES_INITIAL: usize = REPLY_BYTES_EXPECTED_MAX / 4;
-/// The memory of all commands under way on one connection, and of answers that wait for earlier replies, at most. One
+/// The limit on the memory of a connection's commands in flight, and of answers that wait for earlier replies. One
 /// command is always allowed.
 const UNDER_WAY_BYTES_MAX: usize = 16 << 20;
-/// The least that is expected of a write which replies with stored data. Unlike a read it cannot be deferred when its reply
-/// turns out long, so only 128 are under way.
+/// The lowest estimate for a write that replies with stored data, such as a pop. Unlike a read, it cannot be deferred
+/// when its reply turns out long, so at most 128 are in flight.
 const WRITE_REPLY_BYTES_MIN: usize = REPLY_BYTES_EXPECTED_MAX / 128;
 
 /// Why parsing stopped before the end of the input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stop {
-    /// Too much is under way or unsent.
+    /// Too much is in flight or unsent.
     Full,
-    /// The driver is to take the requests.
+    /// One call has done enough work, and yields to the driver.
     Paused,
 }
 
@@ -42,11 +43,11 @@ enum Stop {
 pub(crate) struct FlowControl {
     limits: ClientLimits,
     stop: Option<Stop>,
-    /// The expected size of a reply: that of the largest recent one. It falls with each smaller reply.
+    /// The expected size of a reply: that of the largest recent one, decaying with each smaller reply.
     reply_bytes: usize,
-    /// Whether a reply had that size. Otherwise it is only an assumption.
+    /// Whether `reply_bytes` comes from a real reply, and not from the initial guess.
     is_reply_size_known: bool,
-    /// In the order of the ring. No command is parsed until they are answered.
+    /// The deferred reads, in the order of the reply queue. No command is parsed until they are answered.
     deferred: VecDeque<deferred::DeferredRead>,
 }
 
@@ -67,8 +68,8 @@ impl FlowControl {
         self.limits = limits;
     }
 
-    /// Adapts the expected size of a reply to this one, and returns its size. A new connection learns fast that its
-    /// replies are small. One that has had large replies forgets them slowly.
+    /// Adapts the expected size of a reply to this outcome, and returns the outcome's size. A new connection learns
+    /// quickly that its replies are small; after a large reply the estimate falls slowly.
     pub(crate) fn learn_reply_size(&mut self, outcome: &ClientOutcome) -> usize {
         let bytes = match outcome {
             ClientOutcome::Done(answer) => answer.bytes(),
@@ -84,7 +85,7 @@ impl FlowControl {
         bytes
     }
 
-    /// A request has its outcome.
+    /// Removes a request from the deferred reads, because it has its outcome.
     pub(crate) fn forget_deferred(&mut self, id: RequestId) {
         if let Some(at) = self.deferred.iter().position(|deferred| deferred.read.id == id) {
             self.deferred.remove(at);
@@ -119,7 +120,7 @@ impl ClientSession {
         self.can_release_ahead() && self.input.release(bytes_max)
     }
 
-    /// Whether commands can run: not while too much is under way or unsent, and not after the end of the input.
+    /// Whether commands can run: not while too much is in flight or unsent, and not after the end of the input.
     #[must_use]
     #[inline]
     pub fn can_run(&self) -> bool {
@@ -127,8 +128,8 @@ impl ClientSession {
     }
 
     /// Whether the driver should read more: if commands can run, or if the session holds less than `held_max` bytes.
-    /// The driver passes 0 unless replies wait for the client to read, because everything else continues without the
-    /// client.
+    /// The driver passes 0 unless replies wait for the client to read them, because every other wait ends without the
+    /// client's help.
     #[must_use]
     #[inline]
     pub fn wants_input(&self, held_max: usize) -> bool {
@@ -173,7 +174,8 @@ impl ClientSession {
         !self.input.is_empty()
     }
 
-    /// Whether commands wait for their turn, and would be lost with the session. A client may send and go without reading.
+    /// Whether commands still wait to be sent to the store, and would be lost with the session. A client may send
+    /// commands and disconnect without reading the replies.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
         self.pipeline.has_unsent() || self.order.has_waiting() || self.order.is_sending()
@@ -184,8 +186,8 @@ impl ClientSession {
         self.flow.stop.is_some()
     }
 
-    /// Whether [`ClientSession::process`] has stopped early. After any call, the driver then takes the requests,
-    /// returns the outcomes that are there already, and calls it again.
+    /// Whether [`ClientSession::process`] has yielded with work left. If so, the driver takes the requests, returns the
+    /// outcomes that are already available, and calls it again.
     #[must_use]
     #[inline]
     pub fn paused(&self) -> bool {
@@ -199,7 +201,7 @@ impl ClientSession {
         &self.flow.limits
     }
 
-    /// Whether parsing stops before the next command. Remembers why.
+    /// Whether parsing must stop before the next command. Records the reason.
     pub(crate) fn must_stop(&mut self, has_enough_requests: bool) -> bool {
         self.flow.stop = if self.full() {
             Some(Stop::Full)
@@ -209,8 +211,8 @@ impl ClientSession {
         self.stopped()
     }
 
-    /// Whether parsing had stopped for lack of room, and half of the places are free. If it continued after every reply,
-    /// requests would come one by one.
+    /// Whether parsing had stopped for lack of capacity, and the reply queue is at most half full again. If parsing
+    /// resumed after every reply, requests would reach the store one by one instead of in batches.
     pub(crate) fn can_resume_parsing(&self) -> bool {
         self.flow.stop == Some(Stop::Full)
             && !self.order.is_sending()
@@ -249,7 +251,7 @@ impl ClientSession {
         }
     }
 
-    /// Ends the input.
+    /// Ends the session: no further command runs.
     pub fn end(&mut self) {
         self.input.reach(Stage::Ended);
     }

@@ -1,9 +1,9 @@
-//! Tells from the text of a Lua script that it uses only its declared keys.
+//! A static analysis that proves, from the text of a Lua script, that it uses only its declared keys.
 //!
-//! Any other script may turn out to use any slot, so all later commands of its pipeline must wait for it (Q5). The proof
-//! is deliberately narrow. It accepts a script if each `redis.call` and `redis.pcall` has a literal command name and, wherever that
-//! command takes a key, `KEYS[…]` or a variable that never holds anything else. Whatever it does not understand makes it
-//! fail, which only costs the wait.
+//! Any other script may turn out to use any slot, so all later commands of its pipeline must wait for it (Q5). The
+//! proof is deliberately narrow. It accepts a script if each `redis.call` and `redis.pcall` has a literal command name
+//! and, wherever that command takes a key, `KEYS[…]` or a variable that never holds anything else. Anything it does not
+//! understand makes the proof fail, which only costs the wait.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,11 @@ use bytes::Bytes;
 use crate::commands::table;
 use crate::wire::Args;
 
-/// Longer scripts are not examined, because that happens on the thread that serves all connections.
+/// Longer scripts are not examined, because the analysis runs on the event loop.
 const SOURCE_BYTES_MAX: usize = 8 << 10;
 
-/// A last argument such as `unpack(ARGV)` counts as so many. That is past the first key of every command.
+/// A last argument that may expand, such as `unpack(ARGV)`, counts as this many. That reaches the first key of every
+/// command.
 const EXPANDED_ARGUMENTS: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,7 +59,7 @@ fn is_harmless(tokens: &[Token<'_>], at: usize, variables: &Variables<'_>) -> bo
     }
 }
 
-/// The arguments of the call with whose opening parenthesis the tokens begin.
+/// Splits the arguments of a call. `tokens` begins with its opening parenthesis.
 fn arguments<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<Vec<&'t [Token<'a>]>> {
     let inside = tokens[..bracketed(tokens)?].strip_prefix(&[Symbol("(")])?;
     let inside = inside.strip_suffix(&[Symbol(")")])?;
@@ -67,7 +68,7 @@ fn arguments<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<Vec<&'t [Token<'a>]>> {
         depth += nesting(*token);
         depth == 0 && *token == Symbol(",")
     };
-    // The body of a function may have commas that divide no arguments.
+    // The body of a function may contain commas that do not separate arguments.
     (!inside.contains(&Word("function"))).then(|| inside.split(divides).collect())
 }
 
@@ -95,7 +96,7 @@ fn names_declared_keys(arguments: &[&[Token<'_>]], variables: &Variables<'_>) ->
             .is_some_and(|places| places.into_iter().all(is_declared))
 }
 
-/// The names that a script gives values to. Scopes are ignored, so a name may be in both sets.
+/// The variables that a script declares or assigns. Scopes are ignored, so a name may be in both sets.
 #[derive(Default)]
 struct Variables<'a> {
     /// Declared with an element of `KEYS`.
@@ -124,7 +125,8 @@ impl<'a> Variables<'a> {
         variables
     }
 
-    /// Takes what follows `local` or `for`. Returns the length of the list of names, with its `=`.
+    /// Records a declaration; `tokens` is what follows `local` or `for`. Returns the length of the list of names,
+    /// including its `=`.
     fn declare(&mut self, tokens: &[Token<'a>]) -> usize {
         let commas = tokens.iter().skip(1).step_by(2);
         let length = 1 + 2 * commas.take_while(|token| **token == Symbol(",")).count();
@@ -155,7 +157,7 @@ impl<'a> Variables<'a> {
         names.len() + usize::from(rest.first() == Some(&Symbol("=")))
     }
 
-    /// Takes what precedes an `=`, and goes back through the list of targets.
+    /// Records an assignment; `tokens` is what precedes the `=`. Goes backwards through the list of targets.
     fn assign(&mut self, tokens: &[Token<'a>]) {
         let (mut depth, mut is_name_expected) = (0, true);
         for token in tokens.iter().rev() {
@@ -179,7 +181,7 @@ fn word<'a>(token: &Token<'a>) -> Option<&'a str> {
     if let Word(word) = token { Some(word) } else { None }
 }
 
-/// The length of the `KEYS[…]` with which the tokens begin.
+/// The number of tokens of the `KEYS[…]` with which `tokens` begins, if it does.
 fn element_of_keys(tokens: &[Token<'_>]) -> Option<usize> {
     match tokens {
         [KEYS, Symbol("["), ..] => Some(1 + bracketed(&tokens[1..])?),
@@ -205,7 +207,7 @@ fn nesting(token: Token<'_>) -> i32 {
     }
 }
 
-/// Divides Lua source into tokens, without comments. `None` if a string or a comment does not end.
+/// Splits Lua source into tokens, without comments. `None` if a string or a comment is unterminated.
 fn tokens(mut source: &str) -> Option<Vec<Token<'_>>> {
     let is_in_word = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let mut tokens = Vec::new();

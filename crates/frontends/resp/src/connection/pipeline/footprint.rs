@@ -1,4 +1,4 @@
-//! Which requests of a connection must wait for which.
+//! The ordering rules of a pipeline: which request of a connection must wait for which earlier one (rules Q).
 
 use quorate_model_redis::commands;
 use quorate_model_redis::commands::announcer_number;
@@ -7,32 +7,33 @@ use quorate_model_redis::scripts::ScriptCall;
 use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, Work};
 use quorate_store::{ClientRequest, Target};
 
-/// How far the commands of a pipeline keep their order across slots. A command that goes through the coordinator always
-/// does, and so does a script that may use undeclared keys.
+/// How strictly the commands of a pipeline keep their order across slots. A command that goes through the coordinator
+/// always keeps it, and so does a script that may use undeclared keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum PipelineOrder {
-    /// Only within each slot.
+    /// Commands keep their order only within each slot.
     Slot,
-    /// Also, what announces work follows the writes before it, and scripts keep their place.
+    /// In addition, a command that announces work, such as a push to a queue, waits for the writes before it, and
+    /// scripts keep their position.
     #[default]
     Work,
-    /// All of them.
+    /// All commands keep their order.
     Full,
 }
 
-/// Stands for the slot of requests that have none. No two of them count as being in the same slot.
+/// The slot of requests that have none. Two such requests do not count as being in the same slot.
 const NO_SLOT: u16 = u16::MAX;
 
-/// What later requests need to know of one.
+/// What the ordering rules need to know about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Footprint {
     pub(super) slot: u16,
     /// For a script or a transaction at the coordinator, the slot of its first key.
     home: u16,
     pub(super) writes: bool,
-    /// It has a script that may turn out to need other slots.
+    /// The request has a script that may turn out to need other slots.
     pub(super) may_leave_slot: bool,
-    /// The texts of its scripts show that they use only their declared keys. Only the order `Slot` finds that out.
+    /// Its scripts provably use only their declared keys. This is analyzed only with the order `Slot`.
     pub(super) uses_declared_keys: bool,
     role: Role,
 }
@@ -44,7 +45,8 @@ enum Role {
     OptimisticRead,
     /// The wait of a blocking pop, which writes when it is woken.
     Pop,
-    /// The command that has this [`announcer_number`], or its wait if it blocks.
+    /// A command that announces work to other clients, or its wait if it blocks. The number is its
+    /// [`announcer_number`].
     Announces(u8),
     /// A script or a transaction, which may do anything.
     Program,
@@ -102,19 +104,19 @@ impl Footprint {
         }
     }
 
-    /// Whether it may use any slot.
+    /// Whether the request may use any slot.
     #[inline]
     pub(super) fn is_barrier(self) -> bool {
         self.slot == COORDINATOR_SLOT || self.may_leave_slot
     }
 
-    /// Whether it waits only for barriers, unless the order is full.
+    /// Whether the request waits only for barriers, unless the order is `Full`.
     #[inline]
     pub(super) fn is_plain(self) -> bool {
         matches!(self.role, Role::Plain | Role::OptimisticRead | Role::Pop) && self.slot != COORDINATOR_SLOT
     }
 
-    /// Whether they differ at most in their slots.
+    /// Whether two footprints differ at most in their slots.
     pub(super) fn is_like(self, other: Self) -> bool {
         other
             == Self {
@@ -130,21 +132,22 @@ impl Footprint {
         }
     }
 
-    /// Whether it must not be sent while an earlier one is under way.
+    /// Whether this request must be held while `earlier` is in flight.
     pub(super) fn follows(self, earlier: Self, order: PipelineOrder) -> bool {
         if self.shares_slot(earlier) {
-            // Q3: a shard sends back only scripts.
+            // A shard returns only scripts, so any other request would overtake a returned script (Q3).
             return earlier.may_leave_slot && !self.may_leave_slot;
         }
         if [self.slot, earlier.slot] == [COORDINATOR_SLOT; 2] {
-            // The coordinator keeps their order, but would run this one if a shard of the earlier one is down.
+            // The coordinator keeps their order, but would still run this request if the earlier one fails because a
+            // shard is down.
             return self.builds_on(earlier, order);
         }
-        // Q2
+        // A request to the coordinator and a request to a shard are never in flight together (Q2).
         let is_cross_shard = [self.slot, earlier.slot].contains(&COORDINATOR_SLOT);
         is_cross_shard
             || match order {
-                // Q5
+                // Only scripts that may use undeclared keys are waited for (Q5).
                 PipelineOrder::Slot => earlier.may_leave_slot && !earlier.uses_declared_keys,
                 PipelineOrder::Work => {
                     self.may_leave_slot || earlier.may_leave_slot || self.builds_on(earlier, order)
@@ -155,7 +158,7 @@ impl Footprint {
             }
     }
 
-    /// Q1: whether it must not take effect without an earlier write on another slot.
+    /// Whether this request must not take effect unless `earlier`, a write to another slot, has (Q1).
     pub(super) fn builds_on(self, earlier: Self, order: PipelineOrder) -> bool {
         let announces = match (order, self.role) {
             (PipelineOrder::Full, Role::Pop | Role::Announces(_)) => true,

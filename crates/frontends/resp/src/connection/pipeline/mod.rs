@@ -1,11 +1,14 @@
 //! Keeps a connection's requests in order across slots (rules Q). Within a slot the store does that.
 //!
-//! Each request leaves a [`Footprint`] in its place of the ring until it has its outcome. One that must follow an earlier one
-//! is held here. Held requests go on in their order, and plain ones for other slots may pass them. So a pipeline of pairs
-//! of HSET and LPUSH takes two commits, not two for each pair.
+//! Requests to different shards run concurrently, so a pipelined LPUSH could become visible before the HSET that it
+//! announces. To prevent that, each request leaves a [`Footprint`] in its entry of the reply queue until it has its
+//! outcome, and a request that must follow an earlier one is held here. Held requests are released in order, and plain
+//! ones for other slots may pass them. So a pipeline of pairs of HSET and LPUSH takes two commits in all, not two for
+//! each pair.
 //!
-//! A script that leaves its slot comes back from its shard, and so do the scripts that were sent behind it. They are held
-//! again, now for the coordinator. So commands for other slots wait for a script, unless its text shows that it stays.
+//! A script may turn out to need keys outside its slot. Its shard then returns it without running it, along with the
+//! scripts that were sent after it (its chain). They are held again, and sent to the coordinator of cross-shard
+//! transactions. So commands for other slots wait for a script, unless its text proves that it stays in its slot.
 
 mod declared_keys;
 mod footprint;
@@ -24,52 +27,54 @@ use declared_keys::uses_only_declared_keys;
 pub(crate) use footprint::Footprint;
 pub use footprint::PipelineOrder;
 
-/// The most scripts of which a connection remembers that they leave their slot.
+/// The capacity of `Pipeline::leaving`.
 const LEAVING_MAX: usize = 64;
 
-/// The most scripts of which a connection remembers what their text has shown.
+/// The capacity of `Pipeline::examined`.
 const EXAMINED_MAX: usize = 64;
 
-/// Invariants: `held` is sorted by place, and `held_slots` counts its traces' slots.
+/// Invariants: `held` is sorted by entry id, and `held_slots` counts the held requests of each slot.
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
     order: PipelineOrder,
-    /// Whether scripts may leave their slot.
+    /// Whether scripts may leave their slot and run at the coordinator.
     allows_cross_shard: bool,
-    /// How many traces are [barriers](Trace::is_barrier).
+    /// How many unfinished requests are [barriers](Trace::is_barrier).
     barriers: usize,
     held: VecDeque<Held>,
     held_slots: BTreeMap<u16, usize>,
-    /// The place for which the first of the held ones waits, if that is known.
+    /// The entry that the first held request waits for, if known.
     awaited: Option<u32>,
     failed: Option<Failed>,
     refused: VecDeque<(RequestId, Refusal)>,
-    /// Copies of the requests under way that may come back, by place.
+    /// Copies of the script requests in flight that their shard may return, by entry id.
     scripts: BTreeMap<u32, ClientRequest>,
-    /// What their chains are derived from.
+    /// The random value from which the ids of their chains are derived.
     chain: u64,
+    /// Scripts that have left their slot before. Later calls go straight to the coordinator.
     leaving: BTreeSet<ScriptName>,
     /// By digest, whether a script provably uses only its declared keys.
     examined: BTreeMap<Bytes, bool>,
 }
 
-/// A digest, and a function of that library.
+/// The digest of a script, or that of a library with the name of a function.
 type ScriptName = (Bytes, Option<Bytes>);
 
 #[derive(Debug)]
 struct Held {
     request: ClientRequest,
     footprint: Footprint,
-    /// The slot from which it has come back.
+    /// The slot whose shard has returned this script, if any.
     left: Option<u16>,
 }
 
-/// Writes that have failed. What the client has sent behind them, it has sent without knowing that.
+/// Writes that have failed. Commands that the client sent before it could have seen the error must not run if they
+/// depend on them.
 #[derive(Clone, Copy, Debug)]
 struct Failed {
     footprint: Footprint,
     entry_id: u32,
-    /// The next place at the time when more input came.
+    /// The first entry id that is not affected: the next one at the time when more input arrived.
     until: Option<u32>,
 }
 
@@ -77,7 +82,7 @@ fn entry_id_of(request: &ClientRequest) -> u32 {
     request.id.0 as u32
 }
 
-/// Places wrap around.
+/// Compares entry ids, which wrap around.
 fn is_before(one: u32, other: u32) -> bool {
     one.wrapping_sub(other).cast_signed() < 0
 }
@@ -88,7 +93,7 @@ impl Pipeline {
         (self.order, self.allows_cross_shard) = (order, allows_cross_shard);
     }
 
-    /// The client has sent more, and may have seen all errors so far.
+    /// Called when more input arrives. The client may have seen all errors so far, so they do not affect that input.
     #[inline]
     pub(crate) fn input_arrived(&mut self, replies: &ReplyQueue) {
         if let Some(failed) = &mut self.failed
@@ -98,7 +103,7 @@ impl Pipeline {
         }
     }
 
-    /// Takes out those of the requests from `first` on that cannot go yet.
+    /// Examines the new requests, from index `first` on, and takes out and holds those that must wait.
     #[inline(always)]
     pub(crate) fn admit(
         &mut self,
@@ -115,7 +120,7 @@ impl Pipeline {
         }
     }
 
-    /// Whether it can go whatever is under way.
+    /// Whether a request can be sent without comparing it with those in flight.
     #[inline]
     pub(crate) fn is_free(&self, footprint: Footprint) -> bool {
         footprint.is_plain()
@@ -150,7 +155,7 @@ impl Pipeline {
             request = for_coordinator(request);
             footprint = Footprint::of(&request, self.allows_cross_shard);
         }
-        // In the other orders everything waits for a script anyway.
+        // With the other orders, everything waits for a script anyway.
         footprint.uses_declared_keys = footprint.may_leave_slot
             && self.order == PipelineOrder::Slot
             && calls_of(&request).all(|call| self.uses_declared_keys(&call));
@@ -185,7 +190,7 @@ impl Pipeline {
         is_proved
     }
 
-    /// Whether a write has failed of which the client may not know yet.
+    /// Whether a write has failed, and the client may not know that yet.
     pub(crate) fn has_failure(&self) -> bool {
         self.failed.is_some()
     }
@@ -235,23 +240,25 @@ impl Pipeline {
         Some(held)
     }
 
-    /// The last place before this one whose request must end first. None of those is held.
+    /// The nearest earlier entry whose request must end before this one is sent. No earlier request may be held.
     fn blocker(&self, replies: &ReplyQueue, entry_id: u32, footprint: Footprint) -> Option<u32> {
-        // The links of a chain are the low bits of its places, so it must end before those repeat.
+        // A chain numbers its scripts by the low 16 bits of their entry ids, so it must end before those wrap around.
         if footprint.may_leave_slot
             && let Some((&last, _)) = self.scripts.last_key_value()
             && last >> u16::BITS != entry_id >> u16::BITS
         {
             return Some(last);
         }
-        // In this order requests of other slots may pass a script that uses only its declared keys, so they prove nothing.
+        // With the order `Slot`, requests for other slots may pass a script that uses only its declared keys, so their
+        // having been sent proves nothing about that script.
         let trusts_other_slots = self.order != PipelineOrder::Slot || self.barriers == 0;
         let mut alike_at = None;
         for (at, earlier) in replies.footprints_before(entry_id) {
             if footprint.follows(earlier, self.order) {
                 return Some(at);
             }
-            // One of its like has waited for the same, except on its own slot. That keeps long pipelines linear.
+            // An earlier request of the same kind has already waited for the same requests, except those of its own
+            // slot. Stopping here keeps long pipelines linear.
             if footprint.is_like(earlier)
                 && (earlier.slot == footprint.slot
                     || trusts_other_slots && *alike_at.get_or_insert(earlier.slot) != earlier.slot)
@@ -276,7 +283,7 @@ impl Pipeline {
                 && footprint.builds_on(failed.footprint, self.order)
         };
         if self.failed.is_some_and(follows_failure) {
-            // What builds on this one must not run either.
+            // Requests that depend on this refused one must not run either.
             if let Some(failed) = &mut self.failed {
                 failed.footprint = Footprint::ANY_WRITE;
             }
@@ -294,19 +301,21 @@ impl Pipeline {
         out.push(request);
     }
 
-    /// It does not prolong a failure, or a connection that is never idle would be refused for ever.
+    /// Refuses a request. That does not extend the failure, or a connection that is never idle would be refused
+    /// forever.
     fn refuse(&mut self, replies: &mut ReplyQueue, request: &ClientRequest, refusal: Refusal) {
         self.end(replies, entry_id_of(request));
         self.refused.push_back((request.id, refusal));
     }
 
-    /// A request that will not be sent.
+    /// Takes the next request that was refused and will not be sent.
     #[inline]
     pub(crate) fn next_refused(&mut self) -> Option<(RequestId, Refusal)> {
         self.refused.pop_front()
     }
 
-    /// Takes note of an outcome, and sends what has waited for it. Returns false if the request is made again.
+    /// Records an outcome, and sends the requests that waited for it. Returns false if the outcome is not final,
+    /// because the request will be sent again to the coordinator.
     #[inline]
     pub(crate) fn complete(
         &mut self,
@@ -336,7 +345,7 @@ impl Pipeline {
         outcome: &ClientOutcome,
     ) {
         use Refusal::{KeyTooLong, OtherCommand, SessionFromFuture};
-        // As in Redis, a pipeline goes on after a mistake of its client.
+        // As in Redis, a pipeline continues after an error that the client itself has caused.
         if let ClientOutcome::NotApplied(KeyTooLong | OtherCommand | SessionFromFuture) = outcome {
             return;
         }
@@ -359,7 +368,7 @@ impl Pipeline {
         });
     }
 
-    /// Returns false if the script has left its slot, and is held for the coordinator.
+    /// Handles the outcome of a script. Returns false if it has left its slot, and is now held for the coordinator.
     fn script_ended(
         &mut self,
         replies: &mut ReplyQueue,
@@ -371,7 +380,7 @@ impl Pipeline {
             |held: &Held| held.left == Some(slot) && is_before(entry_id_of(&held.request), entry_id);
         match (self.scripts.remove(&entry_id), outcome) {
             (Some(request), ClientOutcome::NotApplied(Refusal::LeavesSlot)) => {
-                // Those behind the first one have not even begun.
+                // Only the first returned script has left its slot. The later ones of its chain have not even started.
                 if !self.held.iter().any(was_ahead) {
                     let capacity = LEAVING_MAX - self.leaving.len();
                     let copy = |name: Bytes| Bytes::copy_from_slice(&name);
@@ -385,7 +394,8 @@ impl Pipeline {
                 self.hold(request, footprint, Some(slot));
                 return false;
             }
-            // A new leader does not know that the chain is broken.
+            // This script may have run although an earlier one was returned, because a new leader does not know that
+            // the chain is broken. The earlier ones can no longer run in order.
             (_, ClientOutcome::Done(_) | ClientOutcome::Unknown(_)) => {
                 while let Some(held) = self.find_left(was_ahead).and_then(|at| self.take_held(at)) {
                     self.refuse(replies, &held.request, Refusal::Overtaken);
@@ -397,7 +407,8 @@ impl Pipeline {
         true
     }
 
-    /// Those that have come back are the first, since scripts are sent in order.
+    /// Finds a returned script among the held requests. Such scripts are at the front, because scripts are sent in
+    /// order.
     fn find_left(&self, which: impl Fn(&Held) -> bool) -> Option<usize> {
         self.held
             .iter()
@@ -408,7 +419,7 @@ impl Pipeline {
     fn release(&mut self, replies: &mut ReplyQueue, out: &mut Vec<ClientRequest>) {
         while let Some(first) = self.held.front() {
             let entry_id = entry_id_of(&first.request);
-            // Q3: the scripts behind one that has come back must be back too.
+            // A returned script goes to the coordinator only when the scripts after it are back too (Q3).
             let script = self.scripts.keys().next().filter(|_| first.left.is_some());
             self.awaited = script
                 .copied()
@@ -416,14 +427,14 @@ impl Pipeline {
             if self.awaited.is_some() {
                 return;
             }
-            // A blocked command gives up its place when its client hangs up.
+            // A blocked command gives up its entry when its client disconnects.
             if let Some(held) = self.take_held(0).filter(|_| replies.awaits(entry_id)) {
                 self.send(replies, held.request, held.footprint, out);
             }
         }
     }
 
-    /// Whether a request has yet to be sent, or may have to be sent on.
+    /// Whether a request has yet to be sent, or may have to be sent again to the coordinator.
     pub(crate) fn has_unsent(&self) -> bool {
         !self.held.is_empty() || !self.scripts.is_empty()
     }

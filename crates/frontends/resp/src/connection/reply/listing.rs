@@ -5,7 +5,7 @@ use quorate_api::{Field, Listing};
 
 use crate::wire::Writer;
 
-/// Writes the controller's answer.
+/// Decodes the controller's answer, and writes it.
 pub(crate) fn write_answer(listing: Listing, bytes: &Bytes, writer: &mut Writer<'_>) {
     match listing.read(bytes) {
         Ok(field) => write_field(field, writer),
@@ -13,7 +13,7 @@ pub(crate) fn write_answer(listing: Listing, bytes: &Bytes, writer: &mut Writer<
     }
 }
 
-/// Writes what a listing holds.
+/// Writes a field of a listing, with all that it contains.
 pub fn write_field(field: Field, writer: &mut Writer<'_>) {
     match field {
         Field::Number(Some(number)) => writer.int(i64::try_from(number).unwrap_or(i64::MAX)),

@@ -1,6 +1,8 @@
-//! Replies that come in parts. A part is asked for once the client has taken the earlier ones, so that a reply of any length
-//! takes little memory. It is encoded in slices, between which the driver serves other clients; so is a long reply that
-//! comes whole.
+//! Streams long replies, so that they neither take much memory nor stall other clients.
+//!
+//! The store returns a very long answer in parts, and the session requests the next part only when the client has read
+//! the earlier ones. Each part, like a long answer that arrives whole, is encoded in slices, between which the driver
+//! serves other clients.
 
 use std::iter::{Peekable, once};
 
@@ -16,26 +18,26 @@ use crate::connection::statistics::Failures;
 use crate::connection::{ClientContext, ClientSession, Part};
 use crate::wire::{Protocol, Writer, encoded};
 
-/// Bytes of tokens that are encoded at a time. Short members with scores take about a millisecond.
+/// How many bytes of an answer are encoded at a time. For short members with scores this takes about a millisecond.
 pub(crate) const SLICE_BYTES: usize = 32 << 10;
 
-/// A reply of which a part is still to come, or to be encoded.
+/// A reply of which a part has yet to arrive or to be encoded.
 pub(crate) struct LongReply {
     pub(crate) protocol: Protocol,
     rest: Option<Rest>,
-    /// What has come, until it is in the output.
+    /// The part that has arrived, until all of it is in the output.
     unwritten: Option<Unwritten>,
     has_begun: bool,
     is_asked: bool,
 }
 
 pub(crate) enum Unwritten {
-    /// With what counts the errors, if it is of a transaction.
+    /// A shard's reply, the position reached in it, and for a transaction the counter of its errors.
     Tokens(Reply, ReplyCursor, Option<Failures>),
     Pieces(Peekable<Box<dyn Iterator<Item = Piece> + Send + Sync>>),
 }
 
-/// What is written in one step.
+/// An element of a long reply, which is encoded in one step.
 pub(crate) enum Piece {
     Array(usize),
     Encoded(Bytes),
@@ -59,7 +61,7 @@ impl Unwritten {
         }))
     }
 
-    /// Writes a slice, in which large strings are not copied. Returns whether it was the last.
+    /// Encodes one slice, without copying large strings. Returns whether it was the last.
     fn write(&mut self, protocol: Protocol, output: &mut Output) -> bool {
         match self {
             Self::Tokens(reply, cursor, failures) => {
@@ -112,7 +114,7 @@ impl std::fmt::Debug for LongReply {
 }
 
 impl ClientSession {
-    /// Takes a part of a command's reply.
+    /// Takes one part of a reply. `rest` says how to request the next.
     pub(crate) fn take_part(&mut self, entry_id: u32, protocol: Protocol, tokens: Reply, rest: Option<Rest>) {
         if let Some(entry) = self.replies.get_mut(entry_id) {
             *entry = Unwritten::Tokens(tokens, ReplyCursor::default(), None).into_entry(protocol, rest);
@@ -166,12 +168,12 @@ impl ClientSession {
             && self.output.len() <= self.limits().output_bytes_max
     }
 
-    /// Writes the first slice of the oldest reply. Returns whether that has ended it.
+    /// Encodes the first slice of the reply at the head of the queue. Returns whether that has completed the reply.
     pub(crate) fn begin_slices(&mut self) -> bool {
         matches!(self.replies.head(), Some(Entry::Long(long)) if !long.has_begun) && self.write_slice()
     }
 
-    /// Writes a further one.
+    /// Encodes the next slice of the reply at the head of the queue.
     #[cold]
     pub(crate) fn write_next_slice(&mut self) {
         if self.write_slice() {
@@ -196,8 +198,7 @@ impl ClientSession {
         long.unwritten.is_none() && long.rest.is_none()
     }
 
-    /// The rest of a reply cannot be had, of which the client has the beginning. Nothing but the end of the connection tells
-    /// it that.
+    /// Ends the session because the rest of a partly sent reply is unavailable. RESP has no other way to report that.
     pub(crate) fn abort_reply(&mut self) {
         self.replies = ReplyQueue::default();
         self.pipeline = Pipeline::default();
@@ -207,14 +208,14 @@ impl ClientSession {
         self.end();
     }
 
-    /// Whether the next part of a reply can be asked for.
+    /// Whether the next part of a reply can be requested.
     pub(crate) fn can_ask_rest(&self) -> bool {
         let is_waiting = |long: &LongReply| !long.is_asked && long.unwritten.is_none();
         matches!(self.replies.head(), Some(Entry::Long(long)) if is_waiting(long))
             && self.output.len() <= self.limits().output_bytes_max
     }
 
-    /// Asks for it.
+    /// Requests the next part of the reply at the head of the queue, if it is due.
     pub(crate) fn ask_rest(&mut self, ctx: &mut ClientContext<'_>) {
         if !self.can_ask_rest() {
             return;
@@ -227,8 +228,8 @@ impl ClientSession {
         long.is_asked = true;
         let request = Part::to_slot(rest.slot, ForwardBody::Read(Query::Rest(rest)));
         self.send(entry_id, request, None, ctx);
-        // It reads a snapshot, so it needs no order. In the connection's stream it would wait behind deferred reads, which
-        // wait for it.
+        // The request reads a snapshot, so it needs no ordering and gets a stream of its own. In the connection's
+        // stream it would deadlock with deferred reads, which wait for this reply.
         if let Some(request) = ctx.requests.last_mut() {
             request.stream |= 1 << 32;
         }

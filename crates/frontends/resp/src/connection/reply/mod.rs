@@ -1,4 +1,7 @@
-//! Turns the answer to a request into a reply.
+//! Turns the store's answer to a request into a RESP reply.
+//!
+//! Several commands share one kind of answer: TTL, PTTL and EXPIRETIME all get a deadline. A [`Shape`] remembers, while
+//! the request is in flight, how its answer is to be presented.
 
 pub(crate) mod listing;
 pub(crate) mod long;
@@ -31,15 +34,15 @@ pub(crate) enum Shape {
     BulkOrEmpty,
     /// A list from the controller (QUORATE MAP, REGISTRY and the like).
     Controller(Listing),
-    /// OK. The session keeps the marks of the keys (WATCH).
+    /// OK. The session keeps the marks that the answer contains (WATCH).
     Watched,
     /// The marks of the keys (WATCHMARK).
     Marks,
-    /// As `Plain`. If the transaction has run, it has selected this database.
+    /// As `Plain`, for a transaction that contains a SELECT. If it has run, the connection switches to this database.
     Selecting(u8),
-    /// A page of ordered keys whose rest lies below it (REV).
+    /// A page of ordered keys in descending order (REV).
     Descending,
-    /// As `Plain`, but an answer about ordered keys in its wire form (QUORATE BACKUP ORDERED).
+    /// As `Plain`, but an answer about ordered keys stays in its binary encoding (QUORATE BACKUP ORDERED).
     Encoded,
 }
 
@@ -59,7 +62,8 @@ impl From<Form> for Shape {
 }
 
 impl Shape {
-    /// Turns a deadline into the number that is replied, as of now. The reply may then wait for earlier ones.
+    /// Converts a deadline into the number to reply with. This happens when the answer arrives, because the reply may
+    /// then wait for earlier ones.
     pub(crate) fn resolve_time(self, answer: Answer, wall_ms: u64) -> Answer {
         let Answer::Int(deadline_ms) = answer else {
             return answer;
@@ -134,8 +138,8 @@ impl Shape {
     }
 }
 
-/// Seconds, rounded as in Redis. For the largest values the sum exceeds the signed range. Redis then has the result of
-/// unsigned numbers, and so has this.
+/// Milliseconds as seconds, rounded as in Redis. The sum is unsigned, as there, because it overflows `i64` for the
+/// largest values.
 fn rounded_s(ms: i64) -> i64 {
     ((ms.max(0) as u64 + 500) / 1000) as i64
 }

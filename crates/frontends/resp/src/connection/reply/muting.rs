@@ -1,4 +1,4 @@
-//! CLIENT REPLY. A reply that is not wanted is still written, counted and audited, and then taken out of the output.
+//! CLIENT REPLY OFF and SKIP. A muted reply is still encoded, counted and audited, and then removed from the output.
 
 use std::collections::VecDeque;
 
@@ -12,21 +12,21 @@ enum ReplyMode {
     #[default]
     On,
     Off,
-    /// This command gets none, and neither does the next.
+    /// Neither this command nor the next gets a reply.
     SkipNext,
-    /// This command gets none.
+    /// This command gets no reply.
     Skip,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Muting {
     mode: ReplyMode,
-    /// The places in the ring whose replies are not wanted, in order.
+    /// The entries of the reply queue whose replies are muted, in order.
     muted: VecDeque<u32>,
 }
 
 impl Muting {
-    /// Another command has come.
+    /// Advances a SKIP. Called for each command that arrives.
     #[inline]
     pub(crate) fn next_command(&mut self) {
         match self.mode {
@@ -40,13 +40,13 @@ impl Muting {
         self.mode = ReplyMode::On;
     }
 
-    /// Whether the reply of the ring's oldest place is not wanted.
+    /// Whether the reply at the head of the reply queue is muted.
     #[inline]
     pub(crate) fn covers(&self, head: u32) -> bool {
         self.muted.front() == Some(&head)
     }
 
-    /// The same when that place is freed.
+    /// Like `covers`, but also forgets the entry, which is leaving the queue.
     #[inline]
     pub(crate) fn take(&mut self, head: u32) -> bool {
         self.covers(head) && self.muted.pop_front().is_some()
@@ -54,7 +54,7 @@ impl Muting {
 }
 
 impl ClientSession {
-    /// Drops the reply to what was just executed, now or when it comes, if the client wants none.
+    /// If replies are off, drops the reply to the command that was just executed, now or when it arrives.
     #[inline]
     pub(crate) fn mute(&mut self, reply_start: ReplyStart) {
         if self.replies.muting.mode != ReplyMode::On {
@@ -64,7 +64,7 @@ impl ClientSession {
 
     #[cold]
     fn drop_reply(&mut self, reply_start: ReplyStart) {
-        // Confirmations of subscriptions are messages, not replies.
+        // Confirmations of subscriptions are pushed messages, not replies, so they are not muted.
         let confirms = self
             .statistics
             .last()

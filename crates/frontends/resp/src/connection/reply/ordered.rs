@@ -1,4 +1,5 @@
-//! The replies to RAW and TXN commands. What a client must act on has keys in it, and so is no error reply.
+//! Encodes the replies to RAW and TXN commands. Refusals that a client must act on, such as a lock that it has to
+//! resolve, contain keys, so they are arrays and not error replies.
 
 use quorate_proto::ordered::{Found, LockInfo, LockKind, OrderedAnswer, OrderedError, ScanPage, TxnStatus};
 
@@ -42,7 +43,7 @@ pub(crate) fn write(answer: &OrderedAnswer, shape: Shape, writer: &mut Writer<'_
     }
 }
 
-/// Writes what stands before its pairs.
+/// Writes the part of a page that precedes its pairs: the cursor and the array header.
 pub(crate) fn begin_page(page: &ScanPage, shape: Shape, writer: &mut Writer<'_>) {
     writer.array(2);
     match &page.rest {

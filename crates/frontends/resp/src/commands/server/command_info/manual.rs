@@ -1,4 +1,4 @@
-//! What COMMAND DOCS says, for a shell that shows it while one types.
+//! The content of COMMAND DOCS as Rust values, for the hints and help of `quorate shell`.
 
 use super::syntax;
 use crate::commands::admin::SUBCOMMANDS;
@@ -14,11 +14,11 @@ pub struct CommandHelp {
     pub group: &'static str,
     /// What it does, in one line.
     pub summary: &'static str,
-    /// How its time grows. It may be empty.
+    /// Its time complexity. May be empty.
     pub complexity: &'static str,
-    /// Whether it certainly changes nothing but its connection.
+    /// Whether it certainly changes nothing but the state of its connection.
     pub changes_nothing: bool,
-    /// In their order.
+    /// Its arguments, in order.
     pub arguments: Vec<ArgumentHelp>,
 }
 
@@ -28,8 +28,8 @@ pub struct CommandHelp {
 pub struct ArgumentHelp {
     /// As Redis's manual writes it: `[EX seconds|KEEPTTL]`.
     pub text: String,
-    /// The ways to give it, word by word, without optional words: `EX seconds`, `KEEPTTL`. There is one at least, and none
-    /// is empty. Names of values are in lower case.
+    /// The alternative ways to write the argument, word by word and without optional words: `EX seconds`, `KEEPTTL`.
+    /// There is at least one, and none is empty. Placeholders for values are in lower case.
     pub forms: Vec<Vec<&'static str>>,
     /// Whether it can be left out.
     pub is_optional: bool,

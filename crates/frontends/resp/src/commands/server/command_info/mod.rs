@@ -1,4 +1,4 @@
-//! COMMAND: the table of commands in Redis's form.
+//! COMMAND and its subcommands: describes the command table in Redis's format.
 
 pub(crate) mod manual;
 mod syntax;
@@ -108,7 +108,7 @@ fn write_info(spec: &CommandSpec, writer: &mut Writer<'_>) {
         .for_each(|tip| writer.bulk(tip.as_bytes()));
     writer.set(spec.keys.len());
     spec.keys.iter().for_each(|keys| write_keys(keys, writer));
-    // In RESP3, Redis writes no subcommands as a set, and some as an array.
+    // In RESP3, Redis writes an empty list of subcommands as a set, and a non-empty one as an array.
     if spec.subcommands.is_empty() {
         writer.set(0);
     } else {
@@ -128,7 +128,7 @@ fn write_flags(flags: &str, writer: &mut Writer<'_>) {
     flags.split_whitespace().for_each(|flag| writer.simple(flag));
 }
 
-/// A key specification.
+/// Writes a key specification.
 fn write_keys(keys: &KeySpec, writer: &mut Writer<'_>) {
     writer.map(if keys.notes.is_empty() { 3 } else { 4 });
     if !keys.notes.is_empty() {
@@ -139,7 +139,7 @@ fn write_keys(keys: &KeySpec, writer: &mut Writer<'_>) {
     write_flags(keys.flags, writer);
     let range = |last, step, limit| ("range", [("lastkey", last), ("keystep", step), ("limit", limit)]);
     let (kind, numbers) = match keys.find {
-        // The last key counts from the first one here.
+        // In Redis's format the last key is relative to the first.
         Find::Range { last, step } => range(if last > 0 { last - keys.at } else { last }, step, 0),
         Find::Behind(_) => range(0, 1, 0),
         Find::Streams => range(-1, 1, 2),
@@ -156,7 +156,7 @@ fn write_keys(keys: &KeySpec, writer: &mut Writer<'_>) {
     write_find(kind, &numbers, writer);
 }
 
-/// Where the search for keys begins.
+/// Writes `begin_search`: where the search for keys begins.
 fn write_begin(keys: &KeySpec, writer: &mut Writer<'_>) {
     writer.bulk(b"begin_search");
     let find = if keys.find == Find::Streams {
@@ -176,7 +176,7 @@ fn write_begin(keys: &KeySpec, writer: &mut Writer<'_>) {
     writer.int(i64::from(keys.at));
 }
 
-/// Where the keys are from there.
+/// Writes `find_keys`: how the keys are found from there.
 fn write_find(kind: &str, numbers: &[(&str, i32)], writer: &mut Writer<'_>) {
     writer.bulk(b"find_keys");
     write_search(kind, numbers.len(), writer);
@@ -186,7 +186,7 @@ fn write_find(kind: &str, numbers: &[(&str, i32)], writer: &mut Writer<'_>) {
     }
 }
 
-/// A kind of search, of which so many fields follow.
+/// Writes the head of a search. The caller then writes its `fields` fields.
 fn write_search(kind: &str, fields: usize, writer: &mut Writer<'_>) {
     writer.map(2);
     writer.bulk(b"type");
@@ -300,7 +300,7 @@ fn reply_keys(session: &mut ClientSession, keys: &[&[u8]]) {
     });
 }
 
-/// The request for the keys of the command that ONCE runs, if the request is about ONCE: both have the same keys.
+/// For `COMMAND GETKEYS ONCE ...`, the equivalent request about the wrapped command, which has the same keys.
 fn inner_request(args: &Args) -> Option<Args> {
     let is = |at: usize, word: &[u8]| at < args.len() && args.get(at).eq_ignore_ascii_case(word);
     if !is(2, b"once") {

@@ -1,5 +1,5 @@
-//! Reads the syntax of a declaration, whose notation `docs/internals/commands.md` describes. From this part of COMMAND
-//! DOCS, redis-cli makes its help and the hints while one types.
+//! Parses the syntax string of a command's declaration into the argument tree of COMMAND DOCS, from which redis-cli
+//! makes its help and hints. `docs/internals/commands.md` describes the notation.
 
 use super::manual::ArgumentHelp;
 use crate::wire::Writer;
@@ -7,19 +7,19 @@ use crate::wire::Writer;
 /// An argument, or a group of arguments.
 #[derive(Default)]
 pub(super) struct Argument {
-    /// In upper case if it is the argument's word.
+    /// In upper case if the argument is a bare keyword.
     name: &'static str,
     /// The type, by Redis's name.
     kind: &'static str,
-    /// The word before the argument, or the word that the argument consists of.
+    /// The keyword that precedes the argument, or that is the whole argument.
     token: &'static str,
     since: &'static str,
     is_optional: bool,
     is_multiple: bool,
-    /// Its word stands before each of them.
+    /// The keyword is repeated before each occurrence.
     repeats_token: bool,
     parts: Vec<Argument>,
-    /// Of a key, which of the command's key specifications finds it.
+    /// For a key: the index of the key specification that finds it.
     key_spec: u8,
 }
 
@@ -59,7 +59,7 @@ impl Argument {
             "pure-token" => vec![vec![]],
             "oneof" => self.parts.iter().flat_map(Self::forms).collect(),
             "block" => {
-                // Its first part counts in any case, so that no form is empty.
+                // The first part is included even if it is optional, so that no form is empty.
                 let parts = self
                     .parts
                     .iter()
@@ -117,7 +117,7 @@ pub(super) fn write_arguments(arguments: &[Argument], writer: &mut Writer<'_>) {
     arguments.iter().for_each(|argument| argument.write(writer));
 }
 
-/// The arguments of a declaration. It panics at a wrong one, which the test `every_command_is_documented` would meet.
+/// Parses a syntax string. Panics if it is malformed; the test `every_command_is_documented` parses all of them.
 pub(super) fn parse(syntax: &'static str) -> Vec<Argument> {
     let (mut rest, mut arguments) = (Rest(syntax), Vec::new());
     while !rest.0.is_empty() {
@@ -126,7 +126,7 @@ pub(super) fn parse(syntax: &'static str) -> Vec<Argument> {
     arguments
 }
 
-/// What is left to read. It never begins with a space.
+/// The unparsed rest of a syntax string. It never begins with a space.
 struct Rest(&'static str);
 
 impl Rest {

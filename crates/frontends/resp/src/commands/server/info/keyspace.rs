@@ -1,5 +1,7 @@
-//! The number of keys, for INFO. Each shard is asked for one page, which has all of its keys if it keeps counts or is
-//! small. Otherwise the rest is estimated from that, because keys lie in the order of their hashes.
+//! The keyspace section of INFO: the number of keys in each database.
+//!
+//! Each shard is asked for one page, which counts all its keys if it maintains key statistics or is small. Otherwise
+//! the total is extrapolated from that page, which works because keys are stored in the order of their hashes.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +14,13 @@ use crate::connection::scatter_gather::Gather;
 use crate::connection::{ClientContext, ClientSession, Part};
 use crate::wire::Writer;
 
-/// How many keys all shards together look at, and the least and the most for one of them.
+/// How many keys are sampled in all shards together, and the bounds for one shard.
 const KEYS: usize = 16_384;
 const KEYS_PER_SHARD: std::ops::RangeInclusive<usize> = 256..=4096;
-/// How many shards are asked. The others are asked only if these hold nothing.
+/// How many shards are asked. The others are asked only if these are empty.
 const SHARDS: usize = 64;
-/// The same once shards keep counts. There is still a bound, because a question wakes a shard that sleeps.
+/// How many shards are asked once they maintain key statistics. There is still a limit, because a request wakes a
+/// hibernating shard.
 const COUNTED_SHARDS: usize = 1024;
 /// The timeout of the requests. Monitoring needs INFO even if shards do not answer.
 const TIMEOUT_MS: u32 = 500;
@@ -26,18 +29,18 @@ const TIMEOUT_MS: u32 = 500;
 #[derive(Debug)]
 pub(crate) struct Keyspace {
     text: String,
-    /// Where the line about the keys belongs.
+    /// The offset in `text` at which the key counts are inserted.
     at: usize,
     limit: u32,
-    /// What was asked for, by part.
+    /// What each request in flight has asked for, by its index in the group.
     asked: Vec<Asked>,
-    /// Ranges that are asked for only if the others hold nothing.
+    /// Slot ranges that are asked for only if the others are empty.
     left: Vec<(u16, u16)>,
-    /// The slots of all shards, and of those that have answered.
+    /// The number of slots of all shards, and of the shards that have answered.
     slots: u32,
     answered: u32,
     found: Found,
-    /// The databases from 1 on.
+    /// The counts of databases 1 to 15.
     others: BTreeMap<u8, Found>,
     numbering: Numbering,
 }
@@ -45,9 +48,9 @@ pub(crate) struct Keyspace {
 /// What a request asks for.
 #[derive(Clone, Copy, Debug)]
 enum Asked {
-    /// Keys of database 0: the first slot and the slot behind the last one.
+    /// The keys of database 0 in the slots `[start, end)`.
     Slots(u16, u16),
-    /// Keys of another one.
+    /// The keys of an unsharded database.
     Database(u8),
 }
 
@@ -56,7 +59,7 @@ enum Asked {
 struct Found {
     keys: f64,
     expiring: f64,
-    /// Milliseconds until the deadlines.
+    /// The sum of the remaining times to live, in milliseconds.
     left_ms: f64,
 }
 

@@ -1,4 +1,4 @@
-//! INFO, TIME, WAIT and DEBUG.
+//! INFO, TIME and DEBUG.
 
 mod keyspace;
 
@@ -38,7 +38,7 @@ commands! {
     }
 }
 
-/// The sections of INFO, in their order. The keyspace has no function here, because the shards are asked for it.
+/// The sections of INFO, in order. The keyspace section has an empty function, because its lines come from the shards.
 const SECTIONS: [(&str, Section); 13] = [
     ("Server", server),
     ("Clients", clients),
@@ -55,7 +55,7 @@ const SECTIONS: [(&str, Section); 13] = [
     ("Quorate", quorate),
 ];
 const KEYSPACE: &str = "Keyspace";
-/// Given only if a client asks for them, or for all.
+/// Sections that are included only if the client names them, or asks for all.
 const NOT_BY_DEFAULT: [&str; 2] = ["Commandstats", "Latencystats"];
 
 /// 40 random digits, by which clients notice a restart.
@@ -101,7 +101,8 @@ fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     Ok(())
 }
 
-/// The text of an INFO that is queued. It lacks the keyspace, which only the shards know. `None`: the command waits.
+/// The text of an INFO that is queued in a transaction. It lacks the keyspace section, which only the shards know.
+/// `None` if the command was postponed.
 pub(crate) fn for_transaction(
     session: &mut ClientSession,
     args: &Args,
@@ -110,7 +111,8 @@ pub(crate) fn for_transaction(
     sections(session, args, ctx).map(|(text, _)| text)
 }
 
-/// The text, and where the numbers of keys belong. `None`: the command waits for the other workers' figures.
+/// The text of INFO, and the offset at which the key counts are to be inserted. `None` if the command was postponed
+/// until the other workers' counters arrive.
 fn sections(
     session: &mut ClientSession,
     args: &Args,
@@ -216,8 +218,8 @@ fn stats(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
     lines.add("evicted_keys", 0);
 }
 
-/// Every node accepts writes, which is what "master" tells clients. There are no replicas that follow one master, as in
-/// Redis.
+/// Every node accepts writes, which is what "master" tells clients. Replication is per shard, so no node is a replica
+/// in Redis's sense.
 fn replication(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContext<'_>) {
     lines.add("role", "master");
     lines.add("connected_slaves", 0);
