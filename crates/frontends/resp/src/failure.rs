@@ -32,7 +32,7 @@ pub(crate) enum Failure {
         "CROSSSLOT Keys in request don't hash to the same slot; nothing was run. Give them a common {{tag}}, or {USE_DATABASE_1}"
     )]
     CrossSlotExplained,
-    #[error("LOADING the new cluster takes this command as soon as all its first nodes have connected")]
+    #[error("LOADING the cluster is new, and accepts this command once all its initial nodes have connected")]
     Loading,
     /// Any other error: the whole text, including the code.
     #[error("{0}")]

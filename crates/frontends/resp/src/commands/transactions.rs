@@ -113,7 +113,7 @@ impl Size {
         }
         if bytes > max {
             return Err(format!(
-                "ERR the transaction is longer than the {max} bytes that are taken (frame_bytes_max)"
+                "ERR the transaction is longer than the {max} bytes that are allowed (frame_bytes_max)"
             )
             .into());
         }
@@ -129,7 +129,7 @@ impl Size {
         if watched_bytes > WATCHED_BYTES_MAX {
             let each = watches::WATCH_BYTES;
             return Err(format!(
-                "ERR the watched keys take more than {WATCHED_BYTES_MAX} bytes, each {each} and its name"
+                "ERR the watched keys take more than {WATCHED_BYTES_MAX} bytes; each counts {each} plus its length"
             )
             .into());
         }

@@ -175,8 +175,8 @@ impl ClientSession {
         }
         if self.routing.database() > 0 && !ctx.node.knows(Feature::Databases) && !spec.has_flag("loading") {
             return Err(Failure::Fixed(
-                "LOADING the cluster does not have this database yet: a new one gets it in a moment, and an older one when \
-                 all nodes are upgraded",
+                "LOADING the cluster does not have this database yet; retry in a moment if the cluster is new, and \
+                 otherwise upgrade all nodes",
             ));
         }
         if self.tracking.is_some() {

@@ -50,7 +50,7 @@ const RANGES_KEPT_MAX: usize = 1024;
 pub enum ProtocolError {
     /// An argument longer than [`Limits::argument_bytes_max`].
     #[error(
-        "ERR an argument of {bytes} bytes is longer than the {max} that are taken (frame_bytes_max); nothing was run"
+        "ERR an argument of {bytes} bytes is longer than the {max} that are allowed (frame_bytes_max); nothing was run"
     )]
     LongArgument {
         /// Its length.
@@ -60,14 +60,14 @@ pub enum ProtocolError {
     },
     /// Arguments that are allowed one by one but together exceed [`Limits::frame_bytes_max`].
     #[error(
-        "ERR the command is longer than the {max} bytes that are taken (frame_bytes_max); nothing was run"
+        "ERR the command is longer than the {max} bytes that are allowed (frame_bytes_max); nothing was run"
     )]
     LongRequest {
         /// The longest that is allowed.
         max: usize,
     },
     /// More arguments than a request may have.
-    #[error("ERR a command of {0} arguments has more than the 1048576 that are taken; nothing was run")]
+    #[error("ERR a command of {0} arguments has more than the 1048576 that are allowed; nothing was run")]
     ManyArguments(u32),
     /// An inline request that is too long.
     #[error("ERR Protocol error: too big inline request")]

@@ -62,8 +62,8 @@ impl AddReplicas {
             let why = match row.service {
                 Service::Active => continue,
                 Service::Draining => format!(
-                    "ERR store {store} is draining, and is to hold nothing more; QUORATE STORE UNDRAIN {store} (ctl \
-                     undrain {store}) lets it"
+                    "ERR store {store} is draining, so it takes no new replicas; QUORATE STORE UNDRAIN {store} (ctl \
+                     undrain {store}) ends the drain"
                 ),
                 Service::Removed => {
                     format!("ERR store {store} was removed and its id is gone for good; choose another")

@@ -134,8 +134,8 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
         },
         (b"functions", _) if !ctx.node.knows(Feature::Functions) => {
             return Err(Failure::Fixed(
-                "LOADING the cluster has no functions yet: a new one gets them in a moment, and an older one when all nodes \
-                 are upgraded",
+                "LOADING the cluster has no functions yet; retry in a moment if the cluster is new, and \
+                 otherwise upgrade all nodes",
             ));
         }
         (b"functions", 5 | 6) => {
@@ -156,8 +156,8 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
 pub(crate) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
     if !ctx.node.knows(Feature::RestoredUsers) {
         return Err(Failure::Fixed(
-            "LOADING backups cannot hold users yet: in a new cluster they can in a moment, and in an older one when all nodes \
-             are upgraded",
+            "LOADING backups cannot hold users yet; retry in a moment if the cluster is new, and \
+             otherwise upgrade all nodes",
         ));
     }
     let (table, cluster) = (&ctx.node.access.users, ctx.node.cluster.0);
@@ -214,8 +214,8 @@ fn step_and_slot(args: &Args, ctx: &ClientContext<'_>, usage: Failure) -> Result
     }
     if !ctx.node.knows(Feature::Backups) {
         return Err(Failure::Fixed(
-            "LOADING the cluster has no backups yet: a new one gets them in a moment, and an older one when all nodes are \
-             upgraded",
+            "LOADING the cluster has no backups yet; retry in a moment if the cluster is new, and \
+             otherwise upgrade all nodes",
         ));
     }
     let slot = u16::try_from(integer(args.get(3))?)

@@ -25,7 +25,7 @@ pub(crate) const BETWEEN_SCANS_MS: u64 = 10_000;
 
 /// The code is `CLUSTERDOWN` because that makes cluster clients reload the slot map.
 pub(crate) const LEADERS_CHANGED: Failure = Failure::Fixed(
-    "CLUSTERDOWN the leaders of shards have changed, so the nodes together may miss keys; read CLUSTER SLOTS and ask all again",
+    "CLUSTERDOWN the leaders of shards have changed, so keys may be missed; read CLUSTER SLOTS and ask all nodes again",
 );
 
 /// When the leaders of shards have last changed, as seen by this node.

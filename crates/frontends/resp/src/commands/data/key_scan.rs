@@ -123,7 +123,7 @@ impl KeyScan {
             .filter(|numbers| numbers.start + 1 < numbers.end)
         else {
             return Next::Failed(failure::unavailable(
-                "shards keep changing their leaders or borders",
+                "shards keep splitting or changing their leaders",
             ));
         };
         numbers.start += 1;
@@ -285,7 +285,7 @@ impl KeyScan {
             ClientOutcome::Done(_) if self.awaits_views => self.awaits_views = false,
             ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => return self.restart(ctx),
             ClientOutcome::Done(_) => {
-                return Next::Failed(failure::unavailable("the shard gave no page"));
+                return Next::Failed(failure::unavailable("the shard did not return a page of keys"));
             }
             ClientOutcome::Redirect { .. } => return Next::Failed(LEADERS_CHANGED.to_string().into_bytes()),
             ClientOutcome::NotApplied(refusal) => return Next::Failed(failure::unavailable(refusal)),

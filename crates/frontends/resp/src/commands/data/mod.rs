@@ -43,7 +43,7 @@ commands! {
 }
 
 const TEXT_NEEDED: Failure = Failure::Fixed(
-    "EXECABORT a transaction that reaches beyond this database takes scripts only by EVAL; nothing was run",
+    "EXECABORT a transaction that uses other databases cannot contain EVALSHA; use EVAL; nothing was run",
 );
 
 /// A command with its keys identified, ready to be sent to a shard.

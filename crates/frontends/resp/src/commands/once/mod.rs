@@ -47,12 +47,14 @@ const BAD_ID: Failure =
 const BAD_SEQ: Failure = Failure::Fixed("ERR invalid seq, must be an integer from 1 to 9223372036854775807");
 const BAD_LOWEST: Failure =
     Failure::Fixed("ERR invalid ACK, must be an integer from 1 to the seq of this command");
-const NO_WRITE: Failure =
-    Failure::Fixed("ERR ONCE takes commands that write keys; send others without it, they may be repeated");
-const OTHER_KEY_SPACE: Failure = Failure::Fixed(
-    "ERR RAW PUT and RAW DEL need a session of ONCE OPEN RAW, and other writes one of ONCE OPEN",
+const NO_WRITE: Failure = Failure::Fixed(
+    "ERR ONCE takes commands that write keys; send other commands without it, since they are safe to retry",
 );
-const BAD_RAW_KEY: Failure = Failure::Fixed("ERR a write of RAW has one key, of at most 8192 bytes");
+const OTHER_KEY_SPACE: Failure = Failure::Fixed(
+    "ERR RAW PUT and RAW DEL need a session from ONCE OPEN RAW, and other writes one from ONCE OPEN",
+);
+const BAD_RAW_KEY: Failure =
+    Failure::Fixed("ERR ONCE STATUS of a RAW write takes one key, of at most 8192 bytes");
 const TOO_MANY_KEYS: Failure = Failure::Fixed("ERR ONCE takes at most 1024 keys in one command");
 
 /// `ONCE OPEN [RAW]`, `ONCE STATUS session seq key [key ...]`, and `ONCE session seq [ACK lowest] command [arg ...]`

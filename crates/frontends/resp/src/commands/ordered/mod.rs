@@ -193,8 +193,8 @@ impl ClientSession {
 pub(crate) fn check_version(ctx: &ClientContext<'_>) -> Handled {
     if !ctx.node.knows(Feature::OrderedKeys) {
         return Err(Failure::Fixed(
-            "CLUSTERDOWN the cluster has no ordered keys yet: a new one gets them in a moment, and an older one when \
-             all nodes are upgraded",
+            "CLUSTERDOWN the cluster has no ordered keys yet; retry in a moment if the cluster is new, and \
+             otherwise upgrade all nodes",
         ));
     }
     Ok(())

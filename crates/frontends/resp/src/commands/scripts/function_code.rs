@@ -128,7 +128,7 @@ impl ClientSession {
             .sum::<usize>();
         if code_bytes > 0 && bytes > ctx.node.config.wire.frame_bytes_max {
             return Err(Failure::Fixed(
-                "ERR with a library for each FCALL the request is too long (frame_bytes_max); nothing was run",
+                "ERR the request is too long with the library code of each FCALL (frame_bytes_max); nothing was run",
             ));
         }
         let entry_id = self.replies.next();

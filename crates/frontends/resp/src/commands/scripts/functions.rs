@@ -148,8 +148,8 @@ impl ClientSession {
         }
         if on_libraries < all.len() || watched.as_ref().is_some_and(|watched| !watched.is_empty()) {
             return Err(Failure::Fixed(
-                "EXECABORT in a database that is spread over shards or has its own, a transaction with FUNCTION can have no \
-                 other command and no watched key; nothing was run",
+                "EXECABORT in a database that is sharded or has a dedicated shard, a transaction with FUNCTION cannot \
+                 contain other commands or watch keys; nothing was run",
             ));
         }
         let selected = self.routing.database();

@@ -115,7 +115,8 @@ fn change(
     if !ctx.node.knows(Feature::Users) {
         ctx.node.refuse_if_loading()?;
         return Err(Failure::Fixed(
-            "ERR the cluster cannot keep users yet: a new one can in a moment, and an older one when all nodes are upgraded",
+            "ERR the cluster cannot keep users yet; retry in a moment if the cluster is new, and \
+             otherwise upgrade all nodes",
         ));
     }
     match change {
@@ -183,7 +184,9 @@ pub(crate) fn token(session: &mut ClientSession, args: &Args, ctx: &ClientContex
     }
     let seconds = integer(args.get(2))?;
     if !(1..=TOKEN_S_MAX).contains(&seconds) {
-        return Err(Failure::Fixed("ERR a token lasts from 1 to 604800 seconds"));
+        return Err(Failure::Fixed(
+            "ERR the lifetime of a token must be from 1 to 604800 seconds",
+        ));
     }
     if !ctx.node.access.needs_token {
         return Err(Failure::Fixed(
@@ -201,10 +204,9 @@ pub(crate) fn token(session: &mut ClientSession, args: &Args, ctx: &ClientContex
 }
 
 fn random_digits(count: usize, ctx: &ClientContext<'_>) -> Result<String, Failure> {
-    ctx.node
-        .system
-        .random_digits(count)
-        .ok_or(Failure::Fixed("ERR the system gives no random numbers"))
+    ctx.node.system.random_digits(count).ok_or(Failure::Fixed(
+        "ERR the operating system provides no random numbers",
+    ))
 }
 
 /// `ACL GENPASS [bits]`

@@ -123,16 +123,16 @@ fn a_request_that_is_too_large_is_skipped_and_the_next_one_served() {
     let cases = [
         (
             bulks(2, (1 << 20) + 1),
-            "ERR an argument of 1048577 bytes is longer than the 1048576 that are taken (frame_bytes_max); \
+            "ERR an argument of 1048577 bytes is longer than the 1048576 that are allowed (frame_bytes_max); \
              nothing was run",
         ),
         (
             bulks(4, 1_000_000),
-            "ERR the command is longer than the 2097152 bytes that are taken (frame_bytes_max); nothing was run",
+            "ERR the command is longer than the 2097152 bytes that are allowed (frame_bytes_max); nothing was run",
         ),
         (
             bulks(1_048_577, 0),
-            "ERR a command of 1048577 arguments has more than the 1048576 that are taken; nothing was run",
+            "ERR a command of 1048577 arguments has more than the 1048576 that are allowed; nothing was run",
         ),
         (
             [&[b'x'; 70_000][..], b"\r\n"].concat(),
