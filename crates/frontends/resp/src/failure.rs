@@ -4,6 +4,7 @@
 //! them.
 
 use quorate_api::arguments::Invalid;
+use quorate_proto::Token;
 use quorate_store::RouteMode;
 
 pub(crate) use quorate_store::error_replies::not_applied;
@@ -127,3 +128,20 @@ pub(crate) fn partial(reason: &str) -> Text {
 /// What a command's handler returns. `Ok`: it has replied, or has made a request that will. `Err`: the error is the
 /// reply.
 pub(crate) type Handled = Result<(), Failure>;
+
+/// A shard's error for a command that cannot use the sharded database. Shards store it in ONCE sessions, so it cannot
+/// change, although flushes in transactions and MOVE work at the coordinator.
+const STORED_SPREAD: &[u8] =
+    b"ERR one of the databases is spread over the cluster: it cannot be flushed in a transaction, \
+    nor swapped, nor can a key go from it to another database or back";
+const SPREAD: &[u8] =
+    b"ERR one of the databases is spread over the cluster, so it cannot be swapped; to flush it, or to \
+    move a key to or from it, send that command in proxy mode";
+
+/// The text that clients get in place of a token of a shard's reply, if that is an error whose stored text is outdated.
+#[inline]
+pub(crate) fn reworded(token: &Token) -> Option<Text> {
+    let Token::Error(text) = token else { return None };
+    // A script's error ends with the position in the script.
+    Some([SPREAD, text.strip_prefix(STORED_SPREAD)?].concat())
+}

@@ -1,7 +1,7 @@
 //! Encoding of replies.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_proto::{Reply, Resp};
+use quorate_proto::{Reply, ReplyCursor, Resp, Token};
 
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -11,6 +11,15 @@ pub enum Protocol {
     Resp2,
     /// After `HELLO 3`.
     Resp3,
+}
+
+impl From<Protocol> for Resp {
+    fn from(protocol: Protocol) -> Self {
+        match protocol {
+            Protocol::Resp2 => Self::Two,
+            Protocol::Resp3 => Self::Three,
+        }
+    }
 }
 
 /// Appends replies to a buffer. Types that RESP2 lacks are written as Redis does it: a map as an array of twice the
@@ -29,11 +38,22 @@ impl<'a> Writer<'a> {
 
     /// The reply of a command that ran in a shard.
     pub fn reply(&mut self, reply: &Reply) {
-        let version = match self.protocol {
-            Protocol::Resp2 => Resp::Two,
-            Protocol::Resp3 => Resp::Three,
-        };
-        reply.write(version, self.out);
+        reply.write(self.protocol.into(), self.out);
+    }
+
+    /// Like [`Writer::reply`], but writes an error in place of each token for which `reword` returns a text.
+    #[inline]
+    pub(crate) fn reworded_reply(&mut self, reply: &Reply, reword: impl Fn(&Token) -> Option<Vec<u8>>) {
+        let mut cursor = ReplyCursor::default();
+        loop {
+            let mut error = None;
+            cursor.write(reply, self.protocol.into(), usize::MAX, self.out, |token, _| {
+                error = reword(token);
+                error.is_some()
+            });
+            let Some(text) = error else { return };
+            self.error(&text);
+        }
     }
 
     /// Appends bytes that are already encoded.

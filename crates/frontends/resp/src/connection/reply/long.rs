@@ -8,7 +8,7 @@ use std::iter::{Peekable, once};
 
 use bytes::Bytes;
 use quorate_proto::ordered::{Found, OrderedAnswer};
-use quorate_proto::{Answer, ForwardBody, Query, Reply, ReplyCursor, Resp, Rest, Token};
+use quorate_proto::{Answer, ForwardBody, Query, Reply, ReplyCursor, Rest, Token};
 
 use super::{Shape, ordered};
 use crate::connection::output::Output;
@@ -16,6 +16,7 @@ use crate::connection::pipeline::Pipeline;
 use crate::connection::reply_queue::{Entry, ReplyQueue};
 use crate::connection::statistics::Failures;
 use crate::connection::{ClientContext, ClientSession, Part};
+use crate::failure;
 use crate::wire::{Protocol, Writer, encoded};
 
 /// How many bytes of an answer are encoded at a time. For short members with scores this takes about a millisecond.
@@ -62,27 +63,32 @@ impl Unwritten {
     }
 
     /// Encodes one slice, without copying large strings. Returns whether it was the last.
-    fn write(&mut self, protocol: Protocol, output: &mut Output) -> bool {
+    pub(super) fn write(&mut self, protocol: Protocol, output: &mut Output) -> bool {
         match self {
             Self::Tokens(reply, cursor, failures) => {
-                let version = match protocol {
-                    Protocol::Resp2 => Resp::Two,
-                    Protocol::Resp3 => Resp::Three,
-                };
-                let mut large = None;
-                let is_last = cursor.write(reply, version, SLICE_BYTES, output.tail(), |token, depth| {
-                    if let Some(failures) = failures {
-                        failures.note(token, depth);
-                    }
-                    if let Token::Bulk(value) = token
-                        && Output::shares(value.len())
-                    {
-                        large = Some(value.clone());
-                    }
-                    large.is_some()
-                });
+                let (mut large, mut error) = (None, None);
+                let is_last = cursor.write(
+                    reply,
+                    protocol.into(),
+                    SLICE_BYTES,
+                    output.tail(),
+                    |token, depth| {
+                        if let Some(failures) = failures {
+                            failures.note(token, depth);
+                        }
+                        if let Token::Bulk(value) = token
+                            && Output::shares(value.len())
+                        {
+                            large = Some(value.clone());
+                        }
+                        error = failure::reworded(token);
+                        large.is_some() || error.is_some()
+                    },
+                );
                 if let Some(value) = large {
                     output.bulk(value);
+                } else if let Some(text) = error {
+                    Writer::new(output.tail(), protocol).error(&text);
                 }
                 is_last
             }

@@ -13,6 +13,7 @@ use quorate_model_redis::commands::Form;
 use quorate_proto::Answer;
 
 use super::output::Output;
+use crate::failure;
 use crate::wire::{Protocol, Writer};
 
 /// How the answer to a request becomes a command's reply.
@@ -126,7 +127,7 @@ impl Shape {
                 }
             }
             (Shape::Watched, Answer::Reply(_)) => writer.ok(),
-            (_, Answer::Reply(reply)) => writer.reply(reply),
+            (_, Answer::Reply(reply)) => writer.reworded_reply(reply, failure::reworded),
             (_, Answer::Page { .. } | Answer::Part { .. } | Answer::NeverRuns | Answer::ReadIndex(_)) => {
                 debug_assert!(
                     false,
@@ -142,4 +143,38 @@ impl Shape {
 /// largest values.
 fn rounded_s(ms: i64) -> i64 {
     ((ms.max(0) as u64 + 500) / 1000) as i64
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::{Reply, ReplyCursor};
+
+    use super::long::Unwritten;
+    use super::*;
+
+    /// MULTI, SWAPDB 0 1, EXEC must not tell the client that transactions cannot flush or move keys.
+    #[test]
+    fn an_outdated_stored_error_is_reworded_in_short_and_long_replies() {
+        let stored = "ERR one of the databases is spread over the cluster: it cannot be flushed in a transaction, nor \
+                      swapped, nor can a key go from it to another database or back";
+        let shown = "ERR one of the databases is spread over the cluster, so it cannot be swapped; to flush it, or to \
+                     move a key to or from it, send that command in proxy mode";
+        let reply = Reply::of(|reply| {
+            reply.array(4);
+            reply.error(stored.as_bytes());
+            reply.bulk(stored.as_bytes());
+            reply.error(b"ERR other");
+            reply.error(format!("{stored} script: 1").as_bytes());
+        });
+        let length = stored.len();
+        let want = format!("*4\r\n-{shown}\r\n${length}\r\n{stored}\r\n-ERR other\r\n-{shown} script: 1\r\n");
+
+        let mut output = Output::default();
+        Shape::Plain.put(Answer::Reply(reply.clone()), Protocol::Resp2, &mut output);
+        assert_eq!(output.split(), want);
+
+        let mut long = Unwritten::Tokens(reply, ReplyCursor::default(), None);
+        while !long.write(Protocol::Resp2, &mut output) {}
+        assert_eq!(output.split(), want);
+    }
 }
