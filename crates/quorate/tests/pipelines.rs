@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate::client::slots::slot_of;
 use quorate::client::{Client, Reply};
+use quorate_testing::resp::{self, encode};
 use rustix::process::Signal;
 
 use crate::support::{Cluster, ask};
@@ -17,16 +18,6 @@ fn connect(cluster: &Cluster, node: usize) -> TcpStream {
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream.set_write_timeout(Some(PATIENCE)).unwrap();
     stream
-}
-
-fn command(words: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        bytes.extend_from_slice(word);
-        bytes.extend_from_slice(b"\r\n");
-    }
-    bytes
 }
 
 /// Sends everything, then compares the replies with `want`. A wrong one is shown at once.
@@ -55,19 +46,15 @@ fn talk(stream: &mut TcpStream, pipeline: &[u8], want: &[u8]) {
 fn talk_until_served(stream: &mut TcpStream, pipeline: &[u8], count: usize, wants: &[&[u8]]) {
     let mut replies = BufReader::new(stream.try_clone().unwrap());
     let since = Instant::now();
-    let mut reply = Vec::new();
     loop {
         stream.write_all(pipeline).expect("the node reads on");
         let mut refusal = None;
         for want in wants.iter().cycle().take(count) {
-            reply.clear();
-            replies.read_until(b'\n', &mut reply).expect("all replies come");
+            let reply = resp::Reply::read(&mut replies).into_bytes();
             if reply.first() == Some(&b'-') {
                 refusal = Some(String::from_utf8_lossy(&reply).into_owned());
                 continue;
             }
-            let rest = want.len().saturating_sub(reply.len()) as u64;
-            (&mut replies).take(rest).read_to_end(&mut reply).unwrap();
             assert!(reply == *want, "a reply of {} bytes", reply.len());
         }
         let Some(refusal) = refusal else {
@@ -77,11 +64,9 @@ fn talk_until_served(stream: &mut TcpStream, pipeline: &[u8], count: usize, want
     }
 }
 
-fn line(stream: &TcpStream) -> String {
-    let mut line = String::new();
+fn next_reply(stream: &TcpStream) -> String {
     // The server sends nothing else, so the reader buffers nothing that a later reader needs.
-    BufReader::new(stream).read_line(&mut line).unwrap();
-    line
+    String::from_utf8(resp::Reply::read(&mut BufReader::new(stream)).into_bytes()).unwrap()
 }
 
 /// The reply to a command that reads a value of `v`s.
@@ -95,8 +80,8 @@ fn pairs(count: usize, bytes: usize) -> Vec<u8> {
     let pair = |n: usize| {
         let key = format!("key-{n}");
         [
-            command(&[b"SET", key.as_bytes(), &value]),
-            command(&[b"GET", key.as_bytes()]),
+            encode(&[b"SET", key.as_bytes(), &value]),
+            encode(&[b"GET", key.as_bytes()]),
         ]
         .concat()
     };
@@ -111,9 +96,9 @@ fn long_pipelines_are_answered() {
         let wants = [b"+OK\r\n", &value_reply(bytes)[..]];
         talk_until_served(&mut stream, &pairs(count, bytes), 2 * count, &wants);
     }
-    let set = command(&[b"SET", b"small", &[b'v'; 100]]);
+    let set = encode(&[b"SET", b"small", &[b'v'; 100]]);
     talk_until_served(&mut stream, &set, 1, &[b"+OK\r\n"]);
-    let gets = command(&[b"GET", b"small"]).repeat(400_000);
+    let gets = encode(&[b"GET", b"small"]).repeat(400_000);
     talk_until_served(&mut stream, &gets, 400_000, &[&value_reply(100)]);
 }
 
@@ -144,10 +129,10 @@ fn large_replies_that_are_not_read_take_little_memory() {
     let cluster = Cluster::alone();
     let mut stream = connect(&cluster, 0);
     let value = vec![b'v'; BYTES];
-    talk(&mut stream, &command(&[b"SET", b"large", &value]), b"+OK\r\n");
+    talk(&mut stream, &encode(&[b"SET", b"large", &value]), b"+OK\r\n");
     let before = cluster.nodes[0].memory("VmHWM");
     stream
-        .write_all(&command(&[b"GET", b"large"]).repeat(GETS))
+        .write_all(&encode(&[b"GET", b"large"]).repeat(GETS))
         .unwrap();
     // The node has time to run all the commands.
     std::thread::sleep(Duration::from_secs(1));
@@ -174,9 +159,9 @@ fn long_replies_take_little_memory(cluster: &Cluster, node: usize, database: u8)
     let array = |count: usize| [format!("*{count}\r\n").into_bytes(), reply.repeat(count)].concat();
     let fill = [
         format!("SELECT {database}\r\nDEL {{k}}h {{k}}l\r\n").into_bytes(),
-        command(&[b"SET", b"k", &value]),
-        command(&[b"HSET", b"{k}h", b"f", &value]),
-        command(&[b"RPUSH", b"{k}l", &value, &value, &value, &value, &value]),
+        encode(&[b"SET", b"k", &value]),
+        encode(&[b"HSET", b"{k}h", b"f", &value]),
+        encode(&[b"RPUSH", b"{k}l", &value, &value, &value, &value, &value]),
     ];
     talk(stream, &fill.concat(), b"+OK\r\n:0\r\n+OK\r\n:1\r\n:5\r\n");
     for (read, want) in [
@@ -241,10 +226,10 @@ fn many_large_values_from_another_node_break_no_connection() {
         panic!("a slot is a number")
     };
     let mut stream = connect(&cluster, (cluster.wait_leader_of(slot as u16) + 1) % 3);
-    let set = command(&[b"SET", b"large", &vec![b'v'; BYTES]]);
+    let set = encode(&[b"SET", b"large", &vec![b'v'; BYTES]]);
     talk_until_served(&mut stream, &set, 1, &[b"+OK\r\n"]);
     talk_until_served(&mut stream, &b"GET none\r\n".repeat(1000), 1000, &[b"$-1\r\n"]);
-    let gets = command(&[b"GET", b"large"]).repeat(GETS);
+    let gets = encode(&[b"GET", b"large"]).repeat(GETS);
     talk_until_served(&mut stream, &gets, GETS, &[&value_reply(BYTES)]);
     for node in &cluster.nodes {
         let log = std::fs::read_to_string(node.log()).unwrap();
@@ -256,7 +241,7 @@ fn many_large_values_from_another_node_break_no_connection() {
 fn a_client_that_sends_for_ever_and_reads_nothing_is_closed_and_logged() {
     let cluster = Cluster::alone_with(&["--pipeline-bytes-max", "20MiB"]);
     let mut stream = connect(&cluster, 0);
-    let echo = command(&[b"ECHO", &vec![b'x'; 1 << 20]]);
+    let echo = encode(&[b"ECHO", &vec![b'x'; 1 << 20]]);
     let mut sent = 0;
     while stream.write_all(&echo).is_ok() {
         sent += 1;
@@ -274,11 +259,11 @@ fn commands_that_are_too_large_get_an_error_and_the_connection_goes_on() {
     let stream = &mut connect(&cluster, 0);
     let cases = [
         (
-            command(&[b"SET", b"big", &vec![b'x'; 65 << 20]]),
+            encode(&[b"SET", b"big", &vec![b'x'; 65 << 20]]),
             "-ERR an argument of 68157440 bytes is longer",
         ),
         (
-            command(&[b"MSET", b"a", &vec![b'x'; 40 << 20], b"b", &vec![b'x'; 40 << 20]]),
+            encode(&[b"MSET", b"a", &vec![b'x'; 40 << 20], b"b", &vec![b'x'; 40 << 20]]),
             "-ERR the command is longer than the 67108864 bytes",
         ),
         (
@@ -292,7 +277,7 @@ fn commands_that_are_too_large_get_an_error_and_the_connection_goes_on() {
     ];
     for (request, reason) in cases {
         stream.write_all(&request).unwrap();
-        let reply = line(stream);
+        let reply = next_reply(stream);
         assert!(reply.starts_with(reason), "{reply}");
         talk(stream, b"EXISTS big a b\r\n", b":0\r\n");
     }

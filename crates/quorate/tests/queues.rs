@@ -2,11 +2,12 @@
 //! with Redis.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufReader, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use quorate::client::{Client, Reply};
+use quorate_testing::resp;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 use crate::support::control::{done, shards};
@@ -15,7 +16,7 @@ use crate::support::{Cluster, ask, bulk, metric, ok};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A connection on which sending and reading are apart.
+/// A connection on which a test sends commands and reads replies as separate steps.
 pub(crate) struct Line(BufReader<TcpStream>);
 
 impl Line {
@@ -37,22 +38,7 @@ impl Line {
 
     /// The next reply, with spaces between its parts. Empty if the connection has ended.
     pub(crate) fn read(&mut self) -> String {
-        let mut head = String::new();
-        self.0.read_line(&mut head).unwrap();
-        let head = head.trim_end();
-        match (
-            head.bytes().next(),
-            head.get(1..).and_then(|count| count.parse::<usize>().ok()),
-        ) {
-            (Some(b'%'), Some(count)) => (0..2 * count).map(|_| self.read()).collect::<Vec<_>>().join(" "),
-            (Some(b'*' | b'>'), Some(count)) => (0..count).map(|_| self.read()).collect::<Vec<_>>().join(" "),
-            (Some(b'$'), Some(length)) => {
-                let mut bytes = vec![0; length + 2];
-                self.0.read_exact(&mut bytes).unwrap();
-                String::from_utf8_lossy(&bytes[..length]).into_owned()
-            }
-            _ => head.to_owned(),
-        }
+        resp::Reply::read_unless_closed(&mut self.0).map_or_else(String::new, |reply| reply.to_string())
     }
 }
 

@@ -6,9 +6,11 @@
 use std::time::Instant;
 
 use quorate_store::Standing;
+use quorate_testing::resp::encode;
+use quorate_testing::setting;
 
-use crate::client_support::redis::{Pair, Redis, setting};
-use crate::client_support::{FakeStore, Harness, Random, encode, view};
+use crate::client_support::redis::{Pair, Redis};
+use crate::client_support::{FakeStore, Harness, Random, view};
 
 /// An administrator's connection and a client's, to both servers.
 struct Scene {

@@ -4,8 +4,9 @@ use quorate_proto::{CLUSTER_VERSION_MAX, SAMPLED_ONE_IN};
 use quorate_resp::client::{ClientSession, LatencyEvent, SUBSCRIBER_BYTES_MAX};
 use quorate_resp::latency::{Latencies, Throttle};
 use quorate_store::{ClientOutcome, RouteMode};
+use quorate_testing::resp::encode;
 
-use crate::client_support::{FakeStore, Harness, encode, view};
+use crate::client_support::{FakeStore, Harness, view};
 
 struct Node {
     client: Harness,

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use quorate_client::resp::{Reply, decode};
+use quorate_testing::resp::encode;
 
 use crate::client_support::redis::{Pair, Redis};
-use crate::client_support::{FakeStore, Harness, encode, view};
+use crate::client_support::{FakeStore, Harness, view};
 
 /// Every command on keys, with valid and invalid arguments. Times are either far away or in the past, so that the few
 /// milliseconds between the two sides do not matter.

@@ -3,8 +3,11 @@
 //! Needs `redis-server` in the path, as `resp_parity.rs` does. `QUORATE_PARITY_COMMANDS` sets the number of commands
 //! per protocol (default 5000), and `QUORATE_PARITY_SEED` the seed.
 
-use crate::client_support::redis::{Pair, Redis, setting};
-use crate::client_support::{FakeStore, Harness, Random, encode, view};
+use quorate_testing::resp::encode;
+use quorate_testing::setting;
+
+use crate::client_support::redis::{Pair, Redis};
+use crate::client_support::{FakeStore, Harness, Random, view};
 
 fn pick<'a>(random: &mut Random, from: &[&'a str]) -> &'a str {
     from[random.below(from.len())]

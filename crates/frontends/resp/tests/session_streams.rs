@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use quorate_proto::Answer;
 use quorate_resp::client::ClientSession;
 use quorate_store::{ClientOutcome, ClientRequest};
+use quorate_testing::resp::encode;
 
-use crate::client_support::{FakeStore, Harness, Random, encode, view};
+use crate::client_support::{FakeStore, Harness, Random, view};
 
 const ARGUMENT_BYTES_MAX: usize = 3000;
 const LINE_BYTES_MAX: usize = 64 << 10;

@@ -11,16 +11,13 @@ mod generator;
 mod large;
 #[path = "../../../frontends/resp/tests/resp_parity_types/mix.rs"]
 mod mix;
-#[path = "../../../models/redis/tests/redis/reply.rs"]
-#[allow(dead_code, reason = "other test programs use the rest")]
-mod reply;
 
-use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use quorate_testing::RedisServer;
+use quorate_testing::resp::exchange;
+use quorate_testing::{RedisServer, setting};
 
 use crate::support::Cluster;
 
@@ -33,50 +30,27 @@ pub(crate) struct Pair {
 
 impl Pair {
     fn new(cluster: &Cluster, redis: &RedisServer) -> Self {
+        let ours = TcpStream::connect(cluster.nodes[0].addr()).unwrap();
+        // Otherwise the ECHO that follows each request waits for a delayed ACK.
+        ours.set_nodelay(true).unwrap();
         Self {
-            ours: TcpStream::connect(cluster.nodes[0].addr()).unwrap(),
+            ours,
             redis: redis.connect(),
             begun: Instant::now(),
         }
     }
 
     fn ask_ours(&mut self, request: &[u8]) -> Vec<u8> {
-        ask(&mut self.ours, request)
+        exchange(&mut self.ours, request)
     }
 
     fn ask_redis(&mut self, request: &[u8]) -> Vec<u8> {
-        ask(&mut self.redis, request)
+        exchange(&mut self.redis, request)
     }
 
     fn age(&self) -> Duration {
         self.begun.elapsed()
     }
-}
-
-/// The replies end where that of an ECHO begins.
-fn ask(stream: &mut (impl Read + Write), request: &[u8]) -> Vec<u8> {
-    stream
-        .write_all(&[request, b"ECHO the-end\r\n"].concat())
-        .unwrap();
-    let (mut replies, mut piece) = (Vec::new(), [0; 4096]);
-    loop {
-        let length = stream.read(&mut piece).unwrap();
-        assert!(length > 0, "closed after {}", request.escape_ascii());
-        replies.extend_from_slice(&piece[..length]);
-        if let Some(replies) = replies.strip_suffix(b"$7\r\nthe-end\r\n") {
-            return replies.to_vec();
-        }
-    }
-}
-
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
-
-fn encode(words: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    quorate_client::resp::encode(&mut bytes, words);
-    bytes
 }
 
 #[test]

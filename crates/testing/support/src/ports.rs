@@ -1,18 +1,18 @@
 //! TCP ports on loopback that no other test gets, in this process or in another.
 //!
-//! A process claims a block of them by binding the *UDP* port of the block's first number until it ends. So a port stays
+//! A process claims a block of ports by binding the *UDP* port of the block's first number until it ends. So a port stays
 //! reserved while its node is down, and a process that is killed leaves no claim behind.
 
 use std::net::{TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-/// Below those of `scripts/`, and the range from which the system takes the ports of outgoing connections.
+/// The ports for tests. They are below the ports that `scripts/` uses, and below the ephemeral ports.
 const ALL: Range<u16> = 10_000..24_000;
 /// `quorate dev` needs ports that are 100 and 200 above its first one.
 const BLOCK: u16 = 250;
 
-/// One port.
+/// Reserves one port.
 pub fn one() -> u16 {
     static LEFT: Mutex<Range<u16>> = Mutex::new(0..0);
     let mut left = LEFT.lock().unwrap_or_else(PoisonError::into_inner);
@@ -24,7 +24,7 @@ pub fn one() -> u16 {
     }
 }
 
-/// 250 ports in a row.
+/// Reserves 250 consecutive ports.
 ///
 /// # Panics
 /// If all blocks are taken.
@@ -39,7 +39,7 @@ pub fn block() -> Range<u16> {
         .expect("a free block of ports")
 }
 
-/// Whether a program that is no test has the port.
+/// Whether some other program listens on the port.
 fn is_in_use(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_err()
 }

@@ -1,4 +1,4 @@
-//! A Redis to compare with.
+//! Starts a real Redis, whose replies tests compare with those of Quorate.
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -6,26 +6,26 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-/// A `redis-server` without persistence, on a socket of its own.
+/// A `redis-server` without persistence, on a private Unix socket. It is killed when this value is dropped.
 pub struct RedisServer {
     process: Child,
     directory: PathBuf,
 }
 
 impl RedisServer {
-    /// Starts the one on the `PATH`.
+    /// Starts the `redis-server` on the `PATH`.
     ///
     /// # Panics
-    /// If there is none.
+    /// If the program is missing.
     #[must_use]
     pub fn start() -> Self {
         Self::of("redis-server")
     }
 
-    /// Starts the one that a variable of the environment names: `QUORATE_REDIS_8` or `QUORATE_VALKEY`.
+    /// Starts the server whose path is in an environment variable: `QUORATE_REDIS_8` or `QUORATE_VALKEY`.
     ///
     /// # Panics
-    /// If there is none.
+    /// If the program is missing.
     #[must_use]
     pub fn named_by(variable: &str) -> Self {
         Self::of(&std::env::var(variable).unwrap_or_else(|error| panic!("{variable}: {error}")))
@@ -56,7 +56,7 @@ impl RedisServer {
         Self { process, directory }
     }
 
-    /// A new connection.
+    /// Opens a new connection.
     ///
     /// # Panics
     /// If the server does not listen within a minute.

@@ -1,12 +1,12 @@
-//! A bound on the tests that have nodes running.
+//! Limits how many tests with running nodes execute at once, by a first-come, first-served semaphore.
 //!
-//! Such tests mostly wait, so there are more of them than cores. With too many, nodes miss their heartbeats. A test has its
-//! turn until its thread ends, and turns come in the order of asking.
+//! Such tests mostly wait, so two of them run for each core. With more, nodes miss their heartbeats. A test holds its
+//! permits ("places") until its thread ends.
 
 use std::cell::OnceCell;
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// Places that were asked for, and that were given back, since the start.
+/// How many places have been requested, and how many released, since the process started.
 static COUNTS: Mutex<(usize, usize)> = Mutex::new((0, 0));
 static GIVEN_BACK: Condvar = Condvar::new();
 
@@ -14,12 +14,12 @@ thread_local! {
     static TURN: OnceCell<Turn> = const { OnceCell::new() };
 }
 
-/// Waits until this test may run beside others. Returns at once if it has its turn already.
+/// Waits until this test may run in parallel with others. Returns at once if it holds a place already.
 pub fn beside_others() {
     take(1);
 }
 
-/// Waits until no other test has nodes running, for one that keeps all cores busy. It must come first in the test.
+/// Waits until no other test has nodes running. A test that keeps all cores busy calls this before anything else.
 pub fn alone() {
     assert_eq!(
         take(all_places()),

@@ -191,7 +191,7 @@ fn large_commands_go_a_few_at_a_time() {
         node.complete(&request, ClientOutcome::Done(Answer::Nil));
     }
     let value = vec![b'v'; BYTES];
-    let set = crate::client_support::encode(&[b"SET", b"a", &value]);
+    let set = quorate_testing::resp::encode(&[b"SET", b"a", &value]);
     (0..100).for_each(|_| node.send(&set));
     let mut stored = 0;
     while stored < 100 {

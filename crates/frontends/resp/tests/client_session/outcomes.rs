@@ -256,7 +256,9 @@ fn outcomes_have_their_error_texts() {
 
 #[test]
 fn a_large_write_has_more_time() {
-    use crate::client_support::{Harness, encode, view};
+    use quorate_testing::resp::encode;
+
+    use crate::client_support::{Harness, view};
     let mut node = Harness::new(view(&[0]), 1);
     for (bytes, times) in [(1000, 1), (32 << 20, 3)] {
         node.view.config.request_timeout_ms = 1600;

@@ -2,8 +2,9 @@
 
 use quorate_proto::{CLUSTER_VERSION_MAX, ForwardBody};
 use quorate_store::{ClientOutcome, Refusal};
+use quorate_testing::resp::encode;
 
-use crate::client_support::{FakeStore, Harness, encode, view};
+use crate::client_support::{FakeStore, Harness, view};
 
 const ONCE: &str = "ONCE 018bcfe568000000000000000000002a";
 

@@ -2,8 +2,6 @@
 #![allow(unreachable_pub, reason = "part of a test program")]
 
 pub mod redis;
-#[path = "../../../../models/redis/tests/redis/reply.rs"]
-pub mod reply;
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -353,17 +351,6 @@ impl Harness {
 fn quick_hash(user: &[u8], password: Digest) -> SlowHash {
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((user, password));
     SlowHash(hash.to_le_bytes().repeat(4).try_into().unwrap())
-}
-
-/// A request as an array of bulk strings.
-pub fn encode(args: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
-    for arg in args {
-        bytes.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        bytes.extend_from_slice(arg);
-        bytes.extend_from_slice(b"\r\n");
-    }
-    bytes
 }
 
 /// Xorshift: the same numbers for the same seed.

@@ -1,13 +1,14 @@
 //! A real Redis beside a session of ours.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_testing::RedisServer;
+use quorate_testing::parity::are_bytes_alike;
+use quorate_testing::resp::{Reply, exchange};
 
-use super::reply::are_bytes_alike;
-use super::{FakeStore, Harness, encode, view};
+use super::{FakeStore, Harness, view};
 
 /// A Redis for one test, killed at the end. It listens on a socket file and not on a port, because another test could
 /// take a free port before Redis binds it.
@@ -21,45 +22,18 @@ impl Redis {
     pub fn connect(&self) -> Peer {
         let socket = self.0.connect();
         socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        Peer { socket, marks: 0 }
+        Peer(socket)
     }
 }
 
 /// A connection to Redis.
-pub struct Peer {
-    socket: UnixStream,
-    marks: u32,
-}
+pub struct Peer(UnixStream);
 
 impl Peer {
-    /// The raw reply. An ECHO is sent after the request, so the reply ends where the ECHO's begins, or with the
-    /// connection.
+    /// Sends a request, and returns the bytes of all its replies.
     pub fn ask(&mut self, request: &[u8]) -> Vec<u8> {
-        self.marks += 1;
-        let mark = format!("end of reply {}", self.marks);
-        let end = format!("${}\r\n{mark}\r\n", mark.len()).into_bytes();
-        self.socket.write_all(request).unwrap();
-        // After a protocol error the other side may be closed already.
-        let _ = self.socket.write_all(&encode(&[b"ECHO", mark.as_bytes()]));
-        let mut reply = Vec::new();
-        let mut piece = [0; 65536];
-        while !reply.ends_with(&end) {
-            match self.socket.read(&mut piece) {
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                    panic!("Redis does not end its reply to {}", request.escape_ascii())
-                }
-                Ok(0) | Err(_) => return reply,
-                Ok(length) => reply.extend_from_slice(&piece[..length]),
-            }
-        }
-        reply.truncate(reply.len() - end.len());
-        reply
+        exchange(&mut self.0, request)
     }
-}
-
-/// A number from the environment.
-pub fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
 fn wall_ms() -> u64 {
@@ -118,31 +92,10 @@ impl Pair {
         self.peer.ask(request)
     }
 
-    /// For a connection that may not send ECHO.
+    /// Sends one command without the ECHO that `ask_redis` adds, for a user who may not run ECHO.
     pub fn ask_redis_alone(&mut self, request: &[u8]) -> Vec<u8> {
-        self.peer.socket.write_all(request).unwrap();
-        let (mut reader, mut reply, mut missing) = (BufReader::new(&self.peer.socket), String::new(), 1);
-        while missing > 0 {
-            let at = reply.len();
-            assert!(
-                reader.read_line(&mut reply).unwrap() > 0,
-                "Redis has closed the connection"
-            );
-            match (&reply[at..=at], reply[at + 1..].trim_end().parse::<usize>()) {
-                ("$", Ok(length)) => {
-                    _ = reader
-                        .by_ref()
-                        .take(length as u64 + 2)
-                        .read_to_string(&mut reply)
-                        .unwrap()
-                }
-                ("*" | "~", Ok(count)) => missing += count,
-                ("%", Ok(count)) => missing += 2 * count,
-                _ => {}
-            }
-            missing -= 1;
-        }
-        reply.into_bytes()
+        self.peer.0.write_all(request).unwrap();
+        Reply::read(&mut BufReader::new(&self.peer.0)).into_bytes()
     }
 
     /// The first word of `shown` chooses the rule by which the replies are compared.

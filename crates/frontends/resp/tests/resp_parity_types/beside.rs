@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::reply::{Reply, Rule, is_alike, rule_of};
-use super::{Pair, encode};
+use quorate_testing::parity::{Rule, is_alike, rule_of};
+use quorate_testing::resp::{Reply, encode};
+
+use super::Pair;
 
 pub(crate) struct Beside {
     pair: Pair,
@@ -77,7 +79,7 @@ impl Beside {
     /// Compares the replies of a transaction or a script.
     fn compare_each(&mut self, commands: &[Vec<String>], ours: &Reply, theirs: &Reply) {
         match (ours, theirs) {
-            (Reply::Many(header, ours), Reply::Many(other, theirs)) if header == other => {
+            (Reply::Aggregate(header, ours), Reply::Aggregate(other, theirs)) if header == other => {
                 for ((command, ours), theirs) in commands.iter().zip(ours).zip(theirs) {
                     self.compare(command, ours, theirs);
                 }
@@ -166,14 +168,11 @@ impl Beside {
     }
 
     fn ask_all(&mut self, side: Side, commands: &[Vec<String>]) -> Vec<Reply> {
-        let encoded =
-            |command: &Vec<String>| encode(&command.iter().map(String::as_bytes).collect::<Vec<_>>());
-        let bytes = side(
-            &mut self.pair,
-            &commands.iter().map(encoded).collect::<Vec<_>>().concat(),
-        );
+        let encoded = |command: &Vec<String>| encode(&Vec::from_iter(command.iter().map(String::as_bytes)));
+        let request: Vec<u8> = commands.iter().flat_map(encoded).collect();
+        let bytes = side(&mut self.pair, &request);
         let mut rest = &bytes[..];
-        let replies = commands.iter().map(|_| Reply::take(&mut rest)).collect();
+        let replies = commands.iter().map(|_| Reply::read(&mut rest)).collect();
         assert!(rest.is_empty(), "more than one reply for each of {commands:?}");
         replies
     }

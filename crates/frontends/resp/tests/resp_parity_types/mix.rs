@@ -1,8 +1,9 @@
 //! Commands, watches and transactions in random order. The tests of real nodes use this too.
 
+use quorate_testing::parity::{Rule, rule_of};
+
 use super::beside::{Beside, words};
 use super::generator::Generator;
-use super::reply::{Rule, rule_of};
 
 /// A command that can be compared there.
 fn command(generator: &mut Generator, sees_all: bool, is_queued: bool) -> Vec<String> {

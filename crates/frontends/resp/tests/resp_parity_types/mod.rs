@@ -9,10 +9,10 @@ mod mix;
 
 use beside::Beside;
 use generator::Generator;
+use quorate_testing::resp::Reply;
+use quorate_testing::setting;
 
-use crate::client_support::encode;
-use crate::client_support::redis::{Pair, Redis, setting};
-use crate::client_support::reply::{self, Reply};
+use crate::client_support::redis::{Pair, Redis};
 
 #[test]
 #[ignore = "needs redis-server"]
@@ -45,7 +45,7 @@ fn the_generator_has_every_command_of_these_families() {
         let list = redis
             .connect()
             .ask(format!("COMMAND LIST FILTERBY ACLCAT {family}\r\n").as_bytes());
-        let names = Reply::take(&mut &list[..]).texts();
+        let names = Reply::read(&mut &list[..]).texts();
         assert!(names.len() > 2, "{family}");
         for name in names {
             assert!(known.contains(&name.split('|').next().unwrap()), "{name}");

@@ -8,18 +8,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Resp};
 use quorate_testing::RedisServer;
+use quorate_testing::parity::is_alike;
+use quorate_testing::resp::Reply;
+use quorate_testing::setting;
 
 use super::generator::Large;
 use super::shards::{Part, Shards};
 use super::{run_of, script_of};
 use crate::redis::peer::Redis;
-use crate::redis::reply::{Reply, is_alike};
 
 type Commands = Vec<Vec<Bytes>>;
-
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap())
-}
 
 fn bytes_of(reply: &quorate_proto::Reply) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -44,14 +42,10 @@ impl Drop for Progress {
 
 /// `reference` returns a fresh database, as a function from commands to their replies.
 fn compare<R: FnMut(&Commands) -> Vec<u8>>(first_seed: u64, commands: u64, reference: impl Fn() -> R) {
-    let seed = setting("QUORATE_SEED").unwrap_or(first_seed);
+    let seed = setting("QUORATE_SEED", first_seed);
     println!("QUORATE_SEED={seed}");
     let mut progress = Progress { seed, commands: 0 };
-    for seed in (seed..).take(
-        setting("QUORATE_COMMANDS")
-            .unwrap_or(commands)
-            .div_ceil(Large::COMMANDS) as usize,
-    ) {
+    for seed in (seed..).take(setting("QUORATE_COMMANDS", commands).div_ceil(Large::COMMANDS) as usize) {
         progress.seed = seed;
         compare_seed(&mut progress, reference());
     }
@@ -78,7 +72,7 @@ fn compare_seed(progress: &mut Progress, mut reference: impl FnMut(&Commands) ->
             let (ours, theirs) = (bytes_of(&reply), reference(commands));
             let mut rests = [&ours[..], &theirs[..]];
             for command in commands {
-                let [ours, theirs] = rests.each_mut().map(Reply::take);
+                let [ours, theirs] = rests.each_mut().map(Reply::read);
                 let name = String::from_utf8_lossy(&command[0]);
                 assert!(
                     is_alike(&name, &ours, &theirs, Duration::ZERO),

@@ -3,15 +3,15 @@
 use quorate_model_redis::commands;
 use quorate_proto::Resp;
 use quorate_random::Rng;
+use quorate_testing::resp::Reply;
 
 use super::peer::Ours;
-use super::reply::Reply;
 use super::{Beside, line};
 
 fn ask(ours: &mut Ours, text: &str) -> Vec<String> {
     let mut args = line(text);
     commands::correct(&mut args);
-    Reply::take(&mut &ours.run(&args, Resp::Two)[..]).texts()
+    Reply::read(&mut &ours.run(&args, Resp::Two)[..]).texts()
 }
 
 /// Redis 7.0 is wrong here, so the entries are counted.

@@ -18,7 +18,6 @@ mod lcs;
 mod list;
 mod newer;
 pub(crate) mod peer;
-pub(crate) mod reply;
 mod set;
 mod sort;
 mod sorted_set;
@@ -32,6 +31,8 @@ use bytes::Bytes;
 use peer::{Ours, Redis};
 use quorate_proto::Resp;
 use quorate_random::Rng;
+use quorate_testing::parity::are_bytes_alike;
+use quorate_testing::setting;
 
 /// Commands of one generator in a default run.
 const COMMANDS: u64 = 20_000;
@@ -117,7 +118,7 @@ impl Beside {
         };
         let ours = self.ours.run(args, self.version);
         let name = String::from_utf8_lossy(&args[0]);
-        if !reply::are_bytes_alike(&name, &ours, &theirs, self.begin.elapsed())
+        if !are_bytes_alike(&name, &ours, &theirs, self.begin.elapsed())
             && !stream::are_alike(&name, &ours, &theirs)
         {
             let from = self.sent.len().saturating_sub(30);
@@ -147,7 +148,7 @@ pub(crate) fn compare(seed: u64, table: &[&str], generate: impl Fn(&mut Rng) -> 
         }
         beside.run(&line("flushall"));
         let mut rng = Rng::new(seed);
-        let count = std::env::var("QUORATE_COMMANDS").map_or(COMMANDS, |count| count.parse().unwrap());
+        let count = setting("QUORATE_COMMANDS", COMMANDS);
         for _ in 0..count / 2 {
             beside.run(&generate(&mut rng));
         }

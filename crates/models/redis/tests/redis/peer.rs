@@ -1,7 +1,7 @@
 //! The two that are compared: a real Redis on a socket of its own, and the commands of this crate on a map.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,6 +12,7 @@ use quorate_model_redis::{
 use quorate_proto::{Publication, ReplyWriter, Resp};
 use quorate_storage::engine::{EngineError, Pairs, View};
 use quorate_testing::RedisServer;
+use quorate_testing::resp::{Reply, encode};
 
 const SPACE: Space = Space(3);
 
@@ -52,35 +53,9 @@ impl Redis {
 
     /// The reply as it came.
     pub(crate) fn run(&mut self, args: &[Bytes]) -> Vec<u8> {
-        let mut request = format!("*{}\r\n", args.len()).into_bytes();
-        for arg in args {
-            request.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-            request.extend_from_slice(arg);
-            request.extend_from_slice(b"\r\n");
-        }
+        let request = encode(&Vec::from_iter(args.iter().map(|arg| &arg[..])));
         self.stream.get_mut().write_all(&request).unwrap();
-        let mut reply = Vec::new();
-        let mut open = 1;
-        while open > 0 {
-            open -= 1;
-            let start = reply.len();
-            self.stream.read_until(b'\n', &mut reply).unwrap();
-            let count = || {
-                let text = std::str::from_utf8(&reply[start + 1..reply.len() - 2]).unwrap();
-                text.parse::<i64>().unwrap()
-            };
-            match reply[start] {
-                b'*' | b'~' => open += count().max(0),
-                b'%' => open += 2 * count(),
-                b'$' if count() >= 0 => {
-                    let length = count() as u64 + 2;
-                    let read = (&mut self.stream).take(length).read_to_end(&mut reply).unwrap();
-                    assert_eq!(read as u64, length);
-                }
-                _ => {}
-            }
-        }
-        reply
+        Reply::read(&mut self.stream).into_bytes()
     }
 }
 

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use quorate_model_redis::commands::{self, StreamRead, dump};
 use quorate_proto::Resp;
 use quorate_random::Rng;
+use quorate_testing::resp::Reply;
 
 use super::peer::Ours;
-use super::reply::Reply;
 use super::{Beside, compare, line, word};
 
 const TABLE: &str = include_str!("stream.txt");
@@ -21,11 +21,11 @@ const TOLERANCE_MS: u64 = 3_600_000;
 pub(crate) fn are_alike(name: &str, mut ours: &[u8], mut theirs: &[u8]) -> bool {
     let is_pending = name == "xpending";
     (is_pending || name == "xinfo")
-        && is_alike(&Reply::take(&mut ours), &Reply::take(&mut theirs), is_pending)
+        && is_alike(&Reply::read(&mut ours), &Reply::read(&mut theirs), is_pending)
 }
 
 fn is_alike(ours: &Reply, theirs: &Reply, is_pending: bool) -> bool {
-    let (Reply::Many(our_header, ours), Reply::Many(header, theirs)) = (ours, theirs) else {
+    let (Reply::Aggregate(our_header, ours), Reply::Aggregate(header, theirs)) = (ours, theirs) else {
         return ours == theirs;
     };
     let number = |reply: &Reply| reply.texts()[0].parse::<i64>().unwrap();
