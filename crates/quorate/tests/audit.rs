@@ -1,4 +1,4 @@
-//! The audit log tells how administrative commands end.
+//! The audit log records each administrative command with its outcome.
 
 use crate::support::{Cluster, ask};
 

@@ -160,7 +160,7 @@ fn bank(database: u8, faults: usize, work_between: u64) {
                 let (_closing, client) = (Closing(is_closed), library(addrs, database));
                 let mut node = 0;
                 for turn in (0..).take_while(|_| !is_closed.load(Relaxed)) {
-                    // Otherwise those who watch would starve beside those who need not.
+                    // Otherwise the tellers that use WATCH would be starved by those that need no retries.
                     let own = done[teller as usize].load(Relaxed);
                     while done.iter().any(|other| own > 3 * other.load(Relaxed) + 6)
                         && !is_closed.load(Relaxed)

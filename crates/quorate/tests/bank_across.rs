@@ -1,4 +1,5 @@
-//! A bank whose accounts lie in all shards. Every MGET and every backup has the right sum while nodes are killed.
+//! A bank whose accounts are spread over all shards. Every MGET and every backup has the right sum while nodes are
+//! killed.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use crate::bank::{Closing, balance, transfer_at};
 use crate::support::{Cluster, ask, quorate, until};
 
 const ACCOUNTS: u64 = 16;
-/// It declares only one of its keys.
+/// A transfer script that declares only one of its two keys.
 const MOVE: &str = "redis.call('decr',KEYS[1])redis.call('incr',ARGV[1])";
 
 /// Gets a node and two accounts. Returns whether the work is done, or `None` if the node has failed.

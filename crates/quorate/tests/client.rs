@@ -181,7 +181,7 @@ fn a_status_reports_writes_that_ran_and_prevents_the_others() {
     assert_eq!(value, crate::support::bulk("abc"));
 }
 
-/// Databases lie together, and only a node in proxy mode has them, whatever mode it offers to others.
+/// The client library can use any database, whether the nodes offer proxy mode or cluster mode by default.
 #[test]
 fn a_client_uses_the_database_that_it_names() {
     for mode in ["proxy", "cluster"] {

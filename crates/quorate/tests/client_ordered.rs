@@ -194,7 +194,7 @@ async fn dead_clients_are_finished(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// With more keys than a batch and a page have.
+/// Runs transactions with more keys than fit into one batch or one page.
 async fn large_transactions(client: &Client) -> Result<(), Error> {
     let (mut txn, range) = (client.txn().begin().await?, Range::prefix("many/").reversed());
     (0..1100).for_each(|key| txn.put(format!("many/{key}"), ""));

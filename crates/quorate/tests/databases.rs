@@ -1,4 +1,4 @@
-//! All databases hold the same keys with the same deadlines, and what happens to one leaves the others whole.
+//! The same keys are written to all databases. Changing one database leaves the others intact.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -11,7 +11,7 @@ use crate::support::{Cluster, ask, bulk, ok};
 const PATIENCE: Duration = Duration::from_secs(60);
 const DATABASES: u8 = 16;
 const KEYS: i64 = 30;
-/// So many elements have rows of their own.
+/// Enough elements that a collection stores each in a row of its own.
 const ELEMENTS: i64 = 1000;
 
 fn key(n: i64) -> String {

@@ -1,4 +1,5 @@
-//! What leads clients to a living node: Sentinel's commands and `/servez`. Libraries are in `scripts/failover-check`.
+//! How clients find a live node: Sentinel's commands and `/servez`. `scripts/clients/failover-check` tests real client
+//! libraries.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! HTTP and RESP judge and audit alike.
+//! The HTTP API and RESP commands check permissions and write the audit log in the same way.
 
 use quorate_client::resp::Reply;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::support::http::send;
 use crate::support::{Cluster, ask, ok, until};
 
-/// The command behind `QUORATE`, the path behind `/v1/`, and the body. None of them changes anything.
+/// The subcommand of `QUORATE`, the path after `/v1/`, and the body. None of these requests changes anything.
 const ROUTES: [(&str, &str, &str); 14] = [
     ("REGISTRY 9", "stores?store=9", ""),
     ("MAP SHARD 99", "shards?shard=99", ""),

@@ -1,4 +1,4 @@
-//! Replies of whole collections, far longer than the memory that a node gives them.
+//! Replies of whole collections that are far longer than a node's buffer for them.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

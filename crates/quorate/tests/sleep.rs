@@ -1,4 +1,4 @@
-//! Idle shards sleep (rules Z).
+//! Idle shards hibernate: they stop their Raft heartbeats (rules Z).
 
 use crate::support::{Cluster, SHARDS, ask, bulk, metric, ok, until};
 

@@ -1,4 +1,4 @@
-//! Clients' caches and subscribers' connections on real nodes.
+//! Client-side caching (CLIENT TRACKING) and subscribers' connections on real nodes.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};

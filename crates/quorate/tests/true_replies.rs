@@ -1,4 +1,4 @@
-//! Replies and figures for which several workers or nodes must work together.
+//! Replies and statistics that need several workers or nodes to cooperate, such as CLIENT LIST and command counts.
 
 use crate::queues::{Line, await_blocked};
 use crate::support::{Cluster, metric, until};

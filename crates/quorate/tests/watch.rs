@@ -1,4 +1,4 @@
-//! What operators watch a cluster with: the HTTP routes, the metrics, the files in `ops/`, and the page.
+//! Monitoring: the HTTP routes, the metrics, the files in `ops/`, and the status page.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

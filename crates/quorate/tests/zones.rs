@@ -1,5 +1,5 @@
-//! Nodes join in the zones a, a, b and c. The cluster once said that all was well while zone a still had two replicas
-//! of half of its shards.
+//! Nodes join in the zones a, a, b and c. The cluster may report itself healthy only when it would survive the loss of
+//! any zone.
 
 use serde_json::{Value, json};
 

@@ -1,7 +1,8 @@
-//! Users and rules: beside a real Redis, for the commands that Redis lacks, and with random bytes before a login.
+//! ACL users and rules: compared with a real Redis, checked for the commands that Redis lacks, and fuzzed before a
+//! login.
 //!
-//! `QUORATE_ACL_USERS` says how many random users are compared, `QUORATE_FUZZ_SECONDS` for how long bytes are sent, and
-//! `QUORATE_SEED` which.
+//! `QUORATE_ACL_USERS` sets how many random users are compared, `QUORATE_FUZZ_SECONDS` how long the fuzzing lasts, and
+//! `QUORATE_SEED` the seed.
 
 use std::time::Instant;
 
@@ -274,7 +275,7 @@ fn random_rules_judge_random_commands_as_in_redis() {
                 0 => pick(&mut random, SHAPED).to_owned(),
                 _ => pick(&mut random, &ours).replace('|', ",") + &",K".repeat(random.below(5)),
             };
-            // Redis forgets to judge this key.
+            // Redis does not check the permission for this key.
             if shape == "pfmerge,K" {
                 continue;
             }

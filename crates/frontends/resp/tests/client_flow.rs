@@ -1,4 +1,5 @@
-//! How many commands a session has under way, by the size of their replies.
+//! Backpressure: the size of their replies limits how many commands a session has in flight, and long replies are
+//! encoded in slices.
 
 use quorate_proto::ordered::{Found, OrderedAnswer, ScanPage, Stop};
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Reply};

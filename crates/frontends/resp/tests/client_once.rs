@@ -1,4 +1,4 @@
-//! ONCE: the requests that a session's writes make, and the replies.
+//! ONCE (exactly-once writes): the requests that a session sends to the store, and the replies that the client gets.
 
 use quorate_proto::{Answer, CommandError, ForwardBody, Op, Session, UnknownReason};
 use quorate_request::opened_ms;

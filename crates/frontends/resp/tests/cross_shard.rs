@@ -1,4 +1,4 @@
-//! What a session sends, and when, for commands and pipelines over several slots (rules Q).
+//! Which requests a session sends, and in which order, for commands and pipelines that span several slots (rules Q).
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ fn session(order: PipelineOrder) -> Harness {
     node
 }
 
-/// One of the cases, for the search for mutants.
+/// Runs one of the cases. The search for mutants calls this.
 #[allow(dead_code, reason = "only that search calls it")]
 pub(crate) fn run(seed: u64) {
     let cases = [

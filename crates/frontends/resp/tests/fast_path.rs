@@ -1,4 +1,4 @@
-//! Which commands a session offers to the store's fast path, and that their replies keep their places.
+//! Which commands a session offers to the store's fast path, and that their replies stay in order.
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, PlainSet, Query};
 use quorate_resp::client::ClientContext;

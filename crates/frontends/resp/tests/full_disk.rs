@@ -1,4 +1,5 @@
-//! Which writes a full disk takes. Redis's flags, with which another test compares ours, show the commands to think of.
+//! Which writes are accepted when the disk is full. The candidates are the commands that Redis allows when it is out of
+//! memory.
 
 use bytes::Bytes;
 use quorate_proto::{CLUSTER_VERSION_MAX, ForwardBody, Op};

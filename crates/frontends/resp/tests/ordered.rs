@@ -1,4 +1,5 @@
-//! Which requests RAW and TXN make, whatever the connection has chosen.
+//! The requests that RAW and TXN send: none before the cluster is upgraded, and no redirected or stale reads, whatever
+//! the connection's mode.
 
 use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_store::{ReadFrom, RouteMode};

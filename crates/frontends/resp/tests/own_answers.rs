@@ -1,4 +1,4 @@
-//! No user gets an answer that is another's, or to which it has lost the right (S7, W4).
+//! A user never gets another user's stored reply, nor a reply that the user has lost the permission for (S7, W4).
 
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, Outcome, Query, SessionTotals, SessionWrite,

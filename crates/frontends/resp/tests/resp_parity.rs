@@ -1,6 +1,6 @@
-//! The same commands, sent to a real Redis and to a session. Their replies are compared byte by byte.
+//! Fixed lists of commands, sent to a real Redis and to a session. The replies are compared byte for byte.
 //!
-//! Needs `redis-server` in the path. Without it the tests say so and do nothing, unless `CI` is set.
+//! The tests that need `redis-server` in the path are ignored by default; `.ci/run outside` runs them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! What must be up to date even on a connection that accepts stale data.
+//! Reads that must be up to date even on a connection that accepts stale data: those under WATCH, and lookups of Lua
+//! code.
 
 use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_store::ReadFrom;

@@ -1,4 +1,4 @@
-//! CLIENT TRACKING in a session: its options, and where invalidations stand among the replies (E8).
+//! CLIENT TRACKING in a session: its options, and the order of invalidations among the replies (E8).
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Topic, TopicKind};

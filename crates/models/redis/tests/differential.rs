@@ -1,5 +1,5 @@
-//! Random commands against a plain map with the rules written down once more, and the same commands gathered into
-//! turns of other sizes.
+//! Differential tests: random commands are compared with an independent model on a plain map, and with the same
+//! commands applied in batches of other sizes.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! A script that just fitted with the old forms of large keys fits with the new ones, and its entry makes the same rows.
+//! A script whose writes just fit into a log entry with the old encodings of large keys also fits with the new ones,
+//! and applying its entry produces the same rows.
 
 use bytes::Bytes;
 use quorate_model_redis::scripts::{self, Runner, ScriptCall, Setting, Shard};
@@ -120,7 +121,7 @@ impl Subject {
     }
 }
 
-/// As the limit of older releases counts.
+/// The size of a script's writes, as the limit of older releases counts it.
 fn bytes_of(ran: &Ran) -> usize {
     let rows = ran
         .changes

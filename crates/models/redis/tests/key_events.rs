@@ -1,4 +1,5 @@
-//! What entries publish, where Redis cannot be asked: sweeps, transactions, and that events change nothing that is stored.
+//! Keyspace notifications that cannot be compared with Redis: those of expiry and of transactions. Events never change
+//! what is stored.
 
 use bytes::Bytes;
 use quorate_model_redis::{

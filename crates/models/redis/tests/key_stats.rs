@@ -1,4 +1,4 @@
-//! The counts of keys give what a scan gives, without reading the keys.
+//! The key statistics agree with a full scan, although they read no keys.
 
 use std::ops::Range;
 

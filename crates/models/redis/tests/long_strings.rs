@@ -1,4 +1,5 @@
-//! Strings in chunks answer as those that lie whole, before, during and after their conversion.
+//! Strings that are stored in chunks give the same replies as those in one row: before, during and after their
+//! conversion.
 
 use bytes::Bytes;
 use quorate_model_redis::{Generations, Space, Spaces, Stored, Txn, commands, feature_of_pair, forms};

@@ -1,4 +1,4 @@
-//! What each command answers and leaves, as Redis 7 does it.
+//! The reply of each operation and the data that it leaves, which follow Redis 7.
 
 use bytes::Bytes;
 use quorate_model_redis::VALUE_BYTES_MAX;

@@ -8,7 +8,7 @@ use quorate_storage::engine::{ModelDisk, ModelEngine};
 
 use crate::redis::line;
 
-/// Its scripts call their arguments.
+/// A fake interpreter, whose scripts run their arguments as a command.
 struct Caller;
 
 impl Runner for Caller {

@@ -1,4 +1,5 @@
-//! The session table (rules S): what ran does not run again, what was dropped is refused, and the totals are exact.
+//! The session table behind exactly-once writes (rules S): a repeated write does not run again, a forgotten one is
+//! refused, and the size totals are exact.
 
 use quorate_model_redis::sessions::{
     FUTURE_MS_MAX, Standing, count, expire, fingerprint, oldest, put_totals, record, standing, totals,

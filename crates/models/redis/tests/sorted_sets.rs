@@ -103,7 +103,7 @@ fn op_of(line: &str) -> Op {
     }))
 }
 
-/// So many words, with their number in place of `#`.
+/// Repeats `pattern` `count` times, with a running number in place of `#`.
 fn many(count: u64, pattern: &str) -> String {
     Vec::from_iter((0..count).map(|nth| pattern.replace('#', &nth.to_string()))).join(" ")
 }

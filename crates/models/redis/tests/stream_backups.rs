@@ -1,4 +1,4 @@
-//! Streams in backups, and what keeps them from clusters that do not know them.
+//! Streams in backups. A cluster that is too old for streams does not restore them.
 
 use std::collections::BTreeMap;
 

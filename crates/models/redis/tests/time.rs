@@ -1,4 +1,5 @@
-//! The time rules (T): deadlines, the shard's time against the wall clock, sweeps.
+//! Expiry (rules T): deadlines, the shard's replicated time compared with the wall clock, and the removal of expired
+//! keys.
 
 use bytes::Bytes;
 use quorate_model_redis::{EntryTime, Read, ReadTime, Space, data_key, due, expiry_key, resolve};
@@ -316,7 +317,7 @@ fn t2_keys_of_version_1_do_not_come_back_with_the_switch() {
     view.run(10, &set_with("k", "v", Set(At(20))));
     assert_eq!(get_at(&view, 11), Read::Answer(Nil), "as version 1 has answered");
     assert_eq!(view.clone().run(at(11), &Op::Delete { key: "k".into() }), Int(0));
-    // One that is alive by both clocks goes on by the wall clock once it is written again.
+    // A key that is alive by both clocks expires by the wall clock once it is written again.
     let later = AHEAD as i64 + 5;
     view.run(10, &set_with("k", "v", Set(At(later))));
     let append = Op::Append {
@@ -330,7 +331,7 @@ fn t2_keys_of_version_1_do_not_come_back_with_the_switch() {
     assert_eq!(read(AHEAD, AHEAD + 5), expired("k"));
 }
 
-/// A leader that has not heard of the switch may write entries of version 1 behind such of version 2.
+/// A leader that has not heard of the switch may write entries of version 1 after entries of version 2.
 #[test]
 fn an_entry_of_version_1_goes_by_the_shards_time_wherever_it_stands() {
     let mut view = MapView::default();

@@ -1,4 +1,4 @@
-//! A database that has a shard of its own: what clients and tools can do there.
+//! A database with a dedicated shard: clients, backups and exports work as with any other.
 
 use quorate::client::Reply;
 use serde_json::{Value, json};

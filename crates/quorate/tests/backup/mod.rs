@@ -75,7 +75,7 @@ fn patient(cluster: &Cluster) -> Client {
     Client::connect(&cluster.nodes[0].addr(), Duration::from_secs(120)).unwrap()
 }
 
-/// For commands that may run twice.
+/// Repeats a command until it succeeds. Only for commands that may run twice.
 fn insist(client: &mut Client, words: &[&[u8]]) -> Reply {
     let mut reply = Reply::Nil;
     until("an answer", || {

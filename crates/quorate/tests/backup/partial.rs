@@ -1,4 +1,4 @@
-//! Some keys of a backup come back into a cluster that has others.
+//! Partial restores: some keys of a backup are restored into a cluster that holds other data.
 
 use std::fs;
 

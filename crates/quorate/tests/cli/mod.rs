@@ -60,7 +60,7 @@ fn typed(line: &str) -> Command {
     command
 }
 
-/// The same for the node at a port, with time for a busy machine.
+/// A command for the node at `port`, with a timeout that allows for a busy machine.
 fn at(port: u16, line: &str) -> Command {
     typed(&format!("-p {port} --timeout-ms 60000 {line}"))
 }

@@ -1,4 +1,4 @@
-//! The gRPC front end, judged by other people's clients. The scripts beside this file start their own nodes.
+//! The gRPC front end, tested with third-party clients. The Python scripts in this folder start their own nodes.
 
 use std::process::Command;
 

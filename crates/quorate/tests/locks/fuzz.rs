@@ -1,5 +1,6 @@
-//! Damaged handshakes, certificates and requests at the ports of a locked node. Nobody gets in, every connection ends, and the
-//! node goes on. `QUORATE_FUZZ_SECONDS` says for how long each test goes on, and `QUORATE_SEED` where it begins.
+//! Fuzzes a secured node's ports with damaged handshakes, certificates and requests. No client gets in, every
+//! connection ends, and the node keeps serving. `QUORATE_FUZZ_SECONDS` sets how long each test runs, and `QUORATE_SEED`
+//! the first seed.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};

@@ -39,7 +39,7 @@ impl Keys {
         text.split_whitespace().map(word).collect()
     }
 
-    /// Those for TLS and a password, and more.
+    /// The flags of a node with TLS and a password, followed by `more`.
     pub(crate) fn locked(&self, more: &str) -> Vec<String> {
         self.flags(&format!(
             "--tls-cert @node.crt --tls-key @node.key --requirepass {PASSWORD} {more}"

@@ -1,4 +1,4 @@
-//! Locked clusters of real processes.
+//! Security on real processes: TLS, passwords, users, and authentication between nodes.
 
 mod foreign;
 mod fuzz;

@@ -1,4 +1,4 @@
-//! Locks between nodes.
+//! Authentication between nodes: cluster secrets, certificates and join tokens.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,4 +1,4 @@
-//! Users on several nodes, of which some are away.
+//! ACL users on several nodes, some of which are down or unreachable.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

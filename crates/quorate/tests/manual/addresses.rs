@@ -1,4 +1,4 @@
-//! Addresses and directories that one page has for itself.
+//! Gives each page its own ports and directories, so that pages can be tested in parallel.
 
 use std::net::TcpListener;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Deadlines of hash fields on every way out of a cluster and back.
+//! The TTLs of hash fields survive every way of moving data out of a cluster and back.
 
 use quorate::client::{Client, Reply};
 

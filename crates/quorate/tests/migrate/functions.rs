@@ -1,4 +1,4 @@
-//! Libraries of functions on every way into a cluster and out of it.
+//! Function libraries survive every way of moving data into and out of a cluster.
 
 use quorate::client::{Client, Reply};
 

@@ -1,4 +1,4 @@
-//! What arrives, and what is refused or left out.
+//! Which keys an import or export transfers, and which it refuses or skips.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Append-only files give what their server loads from them.
+//! Importing an append-only file gives the same data as its server loads from it.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -54,7 +54,7 @@ impl Redis {
         replies.fold(Reply::Nil, |_, reply| reply)
     }
 
-    /// Of all keys and values, and of which keys have deadlines.
+    /// A digest of all keys and values, and of which keys have a TTL.
     pub(crate) fn digest(&self) -> Reply {
         self.run(&["DEBUG DIGEST"])
     }

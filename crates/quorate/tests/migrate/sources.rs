@@ -1,4 +1,4 @@
-//! Servers and files from which keys could be missed without a word.
+//! Unusual source servers and files. An import must not silently miss any of their keys.
 
 use std::fs;
 use std::io::{Read as _, Write as _};

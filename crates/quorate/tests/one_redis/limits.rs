@@ -1,4 +1,4 @@
-//! Transactions over slots that are long, wide or large. Each is all or nothing, and leaves no slot held.
+//! Cross-slot transactions that are long, wide or large. Each is atomic, and leaves no slot locked.
 
 use super::{PATIENT, expect, open};
 use crate::support::{Cluster, until};

@@ -1,4 +1,4 @@
-//! Database 0 on real nodes behaves like one Redis. The keys `a` to `d` lie in four shards.
+//! Database 0 on real nodes behaves like a single Redis. The keys `a` to `d` are in four different shards.
 
 mod limits;
 mod random;

@@ -21,7 +21,7 @@ use quorate_testing::{RedisServer, setting};
 
 use crate::support::Cluster;
 
-/// A connection to a node beside one to Redis.
+/// A connection to a node, and one to Redis.
 pub(crate) struct Pair {
     ours: TcpStream,
     redis: UnixStream,

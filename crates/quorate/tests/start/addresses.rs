@@ -1,4 +1,5 @@
-//! The store with the lowest id gets other addresses. The others connect to it, and know only the old ones.
+//! The store with the lowest id changes its addresses. The other stores open the connections to it, and know only the
+//! old addresses.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Commands that add replicas: the controller is asked first what the stores are used for.
+//! Commands that add replicas first ask the controller whether the target store is active, draining or removed.
 
 use bytes::Bytes;
 use quorate_proto::{

@@ -1,4 +1,4 @@
-//! Commands from one database to another.
+//! Commands that move data between databases are refused where the cluster cannot run them.
 
 use quorate_proto::{Feature, Unsplittable};
 

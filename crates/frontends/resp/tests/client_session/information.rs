@@ -72,7 +72,7 @@ fn information_commands_answer_plausibly() {
         node.ask(&mut store, "CONFIG GET Save maxm*m?ry"),
         "*4\r\n$9\r\nmaxmemory\r\n$1\r\n0\r\n$4\r\nsave\r\n$0\r\n\r\n"
     );
-    // Three voters: two of them hold every acknowledged write, one beside the leader.
+    // With three voters, every acknowledged write is on the leader and on one follower.
     assert_eq!(node.ask(&mut store, "WAIT 2 100"), ":1\r\n");
     assert_eq!(
         node.ask(&mut store, "TIME"),

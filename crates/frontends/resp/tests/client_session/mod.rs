@@ -1,4 +1,4 @@
-//! Sessions on a store that answers in any order.
+//! Tests of `ClientSession` against a fake store that answers requests in any order.
 
 mod add_replicas;
 mod cluster;

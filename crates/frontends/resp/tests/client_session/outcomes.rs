@@ -1,4 +1,4 @@
-//! The replies for the outcomes of requests.
+//! How each outcome of a request to the store becomes a reply or an error text.
 
 use quorate_proto::{Answer, UnknownReason};
 use quorate_storage::{ShardId, StoreId};

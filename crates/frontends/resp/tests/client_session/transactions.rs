@@ -1,4 +1,4 @@
-//! Transactions where Redis is no guide: limits, failures, slots and ONCE.
+//! The parts of MULTI and EXEC that cannot be compared with Redis: limits, failures, slots and ONCE.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, ForwardBody};
 use quorate_store::{ClientOutcome, Refusal};

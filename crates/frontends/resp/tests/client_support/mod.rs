@@ -1,4 +1,5 @@
-//! Sessions on the real key-value state machine, without sockets and consensus.
+//! The test harness: a `ClientSession` and a fake store that runs the real Redis state machine, without sockets or
+//! Raft.
 #![allow(unreachable_pub, reason = "part of a test program")]
 
 pub mod redis;

@@ -1,4 +1,4 @@
-//! A real Redis beside a session of ours.
+//! Sends the same requests to a real Redis and to a `ClientSession`, and compares the replies.
 
 use std::io::{BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -40,7 +40,7 @@ fn wall_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
-/// A session of ours beside a connection to Redis.
+/// A `ClientSession` and a connection to Redis, which get the same requests.
 pub struct Pair {
     peer: Peer,
     pub ours: Harness,

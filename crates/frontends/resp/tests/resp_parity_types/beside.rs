@@ -1,4 +1,5 @@
-//! Sends commands to both sides, and checks each reply by the rule of its command.
+//! Sends each command to Quorate and to Redis, and compares the replies by the command's rule. Random picks and scans
+//! are verified with further commands.
 
 use std::collections::BTreeSet;
 

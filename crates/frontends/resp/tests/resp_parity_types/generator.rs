@@ -41,7 +41,7 @@ const SHAPES: &str = "
 /// A list that no command changes.
 const OTHER_TYPE: &str = "{k}other";
 
-/// They take another argument in later versions of Redis.
+/// Commands that take an additional argument in later versions of Redis.
 const EXTENDED: [&str; 2] = ["zrank", "zrevrank"];
 
 pub(crate) struct Generator {

@@ -1,4 +1,4 @@
-//! Commands, watches and transactions in random order. The tests of real nodes use this too.
+//! Mixes commands, watches and transactions in random order. The tests on real nodes include this file too.
 
 use quorate_testing::parity::{Rule, rule_of};
 

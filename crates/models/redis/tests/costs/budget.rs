@@ -1,4 +1,4 @@
-//! The reactor's budget sees the elements that share a row.
+//! The work budget of the event loop counts each element, also where many elements are packed into one row.
 
 use super::shard::Shard;
 

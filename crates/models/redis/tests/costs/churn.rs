@@ -1,4 +1,4 @@
-//! What keeps readers away from removed rows changes no reply, also while a key is converted.
+//! The mechanisms that let readers skip tombstones change no reply, even while a key is converted to a new encoding.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A command costs what it reads and changes, whatever the collection holds or has held.
+//! The cost of a command depends on what it reads and changes, not on the collection's size or its earlier deletes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! An engine that never forgets a removed row, and counts what is touched.
+//! A fake engine that keeps every tombstone forever, and counts the rows and bytes that are touched.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

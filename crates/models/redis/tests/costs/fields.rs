@@ -1,4 +1,5 @@
-//! However many fields of a hash expire at once, each entry does little, and no command sees the rows that are left.
+//! When many fields of a hash expire at once, each log entry removes only a few, and no command sees the remaining
+//! ones.
 
 use std::collections::BTreeMap;
 

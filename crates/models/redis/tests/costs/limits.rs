@@ -1,4 +1,4 @@
-//! A short command cannot ask for a reply without bounds.
+//! A short command cannot cause an unbounded reply or unbounded work.
 
 use quorate_proto::Token;
 

@@ -1,4 +1,4 @@
-//! Commands on all keys, where the counts of buckets do not keep them away from deleted ones.
+//! The cost of commands that list or count all keys, where they have to skip tombstones.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ fn deleted_keys_and_deadlines_are_passed_once() {
             for (request, words) in [("keys *", 3), ("dbsize", 1), ("scan 0", 4), ("randomkey", 1)] {
                 let before = engine.figures().skipped_deletes;
                 shard.probe(line(request));
-                // As in a transaction. Those of database 0 fetch their ranges by the same scans.
+                // As in a transaction. Transactions in database 0 fetch their ranges by the same scans.
                 if database > 0 {
                     assert_eq!(shard.run(request).len(), words, "{request}");
                 }

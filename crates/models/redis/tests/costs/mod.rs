@@ -1,4 +1,5 @@
-//! What commands and sweeps cost, in rows of an engine that passes over all that was ever removed.
+//! Tests of algorithmic cost. They count the rows that commands and garbage collection touch, in an engine that never
+//! compacts its tombstones.
 
 mod budget;
 mod churn;

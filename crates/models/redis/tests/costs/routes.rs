@@ -1,4 +1,4 @@
-//! Sends a command to a shard as the operations and queries that a node makes of it.
+//! Translates a command into the operations and queries that a node would send, and runs them on a shard.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::listing::{PAGE_KEYS, position, scan_options};

@@ -1,4 +1,4 @@
-//! A shard on the [engine](super::engine) that counts.
+//! A shard on the [engine](super::engine) that counts touched rows.
 
 use bytes::Bytes;
 use quorate_model_common::Budgeted;
@@ -38,7 +38,7 @@ impl Default for Shard {
 }
 
 impl Shard {
-    /// One that creates the new forms.
+    /// A shard that writes large keys in the new encodings.
     pub(crate) fn in_database(database: u8) -> Self {
         Self {
             generations: Generations::new(SPACE).with_new_forms(true),
@@ -46,7 +46,7 @@ impl Shard {
         }
     }
 
-    /// One that writes what cluster version 10 does, until it is upgraded.
+    /// A shard that writes the encodings of cluster version 10, until it is upgraded.
     pub(crate) fn of_old_forms(database: u8) -> Self {
         Self {
             database,
@@ -169,7 +169,7 @@ impl Shard {
         !ops.is_empty()
     }
 
-    /// The same for what has expired in database 0.
+    /// Removes expired keys in database 0. Returns whether there were any.
     pub(crate) fn sweep_keys(&mut self) -> bool {
         let mut found = quorate_model_redis::due(&self.rows, SPACE, self.now_ms, None, 256).unwrap();
         found.reach(self.now_ms);
@@ -183,7 +183,7 @@ impl Shard {
         self.full_cost().rows
     }
 
-    /// The same with their bytes.
+    /// The rows that were touched, and their bytes.
     pub(crate) fn full_cost(&self) -> Cost {
         self.rows.touched.take()
     }

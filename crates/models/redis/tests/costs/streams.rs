@@ -1,4 +1,5 @@
-//! A command costs what it touches of a stream, whatever that holds or has held.
+//! The cost of a stream command depends on the entries that it touches, not on the stream's size or its earlier
+//! deletes.
 
 use quorate_proto::Token;
 

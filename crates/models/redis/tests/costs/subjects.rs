@@ -1,4 +1,4 @@
-//! What the key `k` holds in the cases of the table, and how it has come to that.
+//! The values that the key `k` holds in the cases of `cases.txt`, and the histories of writes that produce them.
 
 use super::shard::Shard;
 
@@ -18,9 +18,9 @@ pub(super) enum History {
     Rewritten,
     /// The oldest elements are gone.
     Queue,
-    /// Those that are left are evenly far apart.
+    /// Most elements were removed, and the remaining ones are evenly spaced.
     Thinned,
-    /// Those that are left are ten runs, with wide holes between them.
+    /// Most elements were removed, and the remaining ones form ten runs with wide holes between them.
     Holes,
 }
 

@@ -1,4 +1,4 @@
-//! Removing what is gone costs the same in each batch.
+//! Each batch of garbage collection costs the same, however many tombstones the earlier batches have left.
 
 use quorate_proto::Token;
 

@@ -90,7 +90,7 @@ impl Case {
         database > 0 || !["flushdb", "flushall", "swapdb", "move"].contains(&self.spec().name)
     }
 
-    /// Its cost, or why it has not done its work.
+    /// Returns the cost of the case, or why its command had no effect.
     fn measure(&self, shard: &mut Shard, elements: &[usize]) -> Result<Cost, String> {
         let mut args = line(&filled_in(self.request, elements));
         if let Some(payload) = args.iter_mut().find(|word| *word == "$dump") {

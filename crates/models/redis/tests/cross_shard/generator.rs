@@ -69,7 +69,7 @@ const TYPES: [(char, &str, &str); 6] = [
 /// Commands for keys of any type.
 const ANY_TYPE: &str = "del K; rename K K; copy K K replace; exists K K; dbsize; pexpireat K AT; persist K";
 
-/// With the one to three digits of a member, these lengths lie around the limits for members.
+/// With the one to three digits of a member, these lengths are close to the limits for members.
 const PADDINGS: [usize; 10] = [0, 0, 0, 0, 0, 0, 30, 30, 118, 510];
 const REPEATS: [u64; 10] = [2, 3, 5, 20, 20, 64, 127, 128, 129, 300];
 const STRING_BORDERS: [u64; 5] = [100, 16 << 10, 64 << 10, 64 << 10, 80 << 10];

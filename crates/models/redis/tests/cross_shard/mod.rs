@@ -1,4 +1,5 @@
-//! Transactions over shards, as their coordinator runs them. None declares a key, so all rows are found by misses.
+//! Cross-shard transactions, run as their coordinator runs them. They declare no keys, so every row is fetched after a
+//! read has missed it.
 
 mod generator;
 mod large;
@@ -56,7 +57,7 @@ fn ask(shards: &mut Shards, text: &str) -> String {
     text_of(&shards.run(&[parse(text)])[0])
 }
 
-/// So many words, with their number in place of `#`.
+/// Repeats `pattern` `count` times, with a running number in place of `#`.
 fn many(count: u64, pattern: &str) -> String {
     Vec::from_iter((0..count).map(|nth| pattern.replace('#', &nth.to_string()))).join(" ")
 }

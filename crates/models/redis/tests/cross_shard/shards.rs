@@ -1,4 +1,4 @@
-//! Shards that are nothing but their rows, and a coordinator without faults.
+//! Shards as plain maps of rows, and a coordinator that never fails.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ impl Part {
         }
     }
 
-    /// Runs commands in database 1, where all keys lie together.
+    /// Runs commands in database 1, whose keys are all in one shard.
     pub(super) fn run(&mut self, run: &Run, now_ms: u64) -> Reply {
         let ran = with_setting(self.spaces, now_ms, |setting| {
             scripts::run(
@@ -220,7 +220,7 @@ pub(super) struct Shards {
     parts: [Part; 3],
     pub(super) now_ms: u64,
     pub(super) cluster_version: u16,
-    /// Of the last call.
+    /// How many passes the last batch needed.
     pub(super) passes: usize,
     pub(super) fetched_bytes: usize,
     /// The commands that scripts have called, in all passes.

@@ -1,4 +1,4 @@
-//! Strings as rows of bits.
+//! Bitmap commands, compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;

@@ -1,4 +1,4 @@
-//! Blocking commands, as they are in a transaction.
+//! Blocking commands, compared with Redis inside a transaction, where they do not block.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{feature_of, timeout_ms};

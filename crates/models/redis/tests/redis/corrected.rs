@@ -1,4 +1,4 @@
-//! The corrected forms of commands.
+//! Commands whose behavior was corrected in a later cluster version. Old log entries keep the first behavior.
 
 use quorate_model_redis::commands;
 use quorate_proto::Resp;

@@ -1,4 +1,4 @@
-//! Databases from 1 on: keys with the same names in each, moved, copied, swapped and flushed.
+//! Databases 1 to 15, compared with Redis: keys of the same names in each are moved, copied, swapped and flushed.
 
 use bytes::Bytes;
 use quorate_proto::Resp;
@@ -96,7 +96,7 @@ fn databases() {
     compare(11, TABLE, generate);
 }
 
-/// Whatever was done, nothing is left of databases that are flushed but the row that says where they lie.
+/// Whatever was done before, a flushed database leaves only the row that says where it is stored.
 #[test]
 fn what_is_gone_is_removed() {
     let mut ours = Ours::default();

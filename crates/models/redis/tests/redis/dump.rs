@@ -103,7 +103,7 @@ fn string(bytes: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes(), bytes].concat()
 }
 
-/// Entries behind the length of the one before.
+/// Encodes a ziplist, in which each entry starts with the length of the previous one.
 fn ziplist(entries: &[&[u8]]) -> Vec<u8> {
     let (mut body, mut last, mut before) = (Vec::new(), 0, 0);
     for entry in entries {
@@ -125,7 +125,7 @@ fn ziplist(entries: &[&[u8]]) -> Vec<u8> {
     list
 }
 
-/// With version and checksum.
+/// Appends the RDB version and the checksum to a value.
 fn sealed(value: &[u8]) -> Bytes {
     let mut payload = value.to_vec();
     payload.extend_from_slice(&[10, 0]);

@@ -1,4 +1,4 @@
-//! Events of keys: the commands must publish what a subscriber of Redis gets, in the same order.
+//! Keyspace notifications: commands must publish what a subscriber of Redis gets, in the same order.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! Places.
+//! Geospatial commands, compared with Redis.
 
 use bytes::Bytes;
 use quorate_proto::Resp;

@@ -1,4 +1,4 @@
-//! Hashes.
+//! Hash commands, compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;

@@ -1,6 +1,7 @@
-//! Estimates of how many different elements there are.
+//! HyperLogLog commands, compared with Redis.
 //!
-//! PFCOUNT of one key stores its estimate in Redis, and not here. So where it is called, the strings are not compared.
+//! PFCOUNT of one key caches its estimate in the value in Redis, but not here. So the stored strings are not compared
+//! after it.
 
 use bytes::Bytes;
 use quorate_random::Rng;

@@ -1,4 +1,4 @@
-//! Keys.
+//! Commands on keys of any type, compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;

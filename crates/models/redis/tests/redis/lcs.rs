@@ -1,4 +1,4 @@
-//! The longest row of bytes that two strings have in common.
+//! LCS (longest common subsequence), compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;

@@ -1,4 +1,4 @@
-//! Lists.
+//! List commands, compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;

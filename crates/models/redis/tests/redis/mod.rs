@@ -1,8 +1,8 @@
-//! The commands beside a real Redis 7.0: the same sequences must get the same replies, byte for byte, in both versions of the
-//! protocol.
+//! Differential tests against a real Redis 7.0: the same commands must get the same replies, byte for byte, in RESP2
+//! and RESP3.
 //!
-//! Each family has a generator of commands over few keys, so that types meet, and a table of cases that chance would not
-//! find. `QUORATE_COMMANDS` says how many commands each generator sends.
+//! Each family has a generator of random commands over a few keys, so that commands meet keys of other types. A table
+//! adds the cases that a generator would rarely find. `QUORATE_COMMANDS` sets how many commands each generator sends.
 
 mod bits;
 mod blocking;
@@ -39,7 +39,7 @@ const COMMANDS: u64 = 20_000;
 
 pub(crate) type Generator = Box<dyn Fn(&mut Rng) -> Vec<Bytes>>;
 
-/// Those of the families that have collections, or commands on several keys.
+/// The generators of the families that have collections, or commands on several keys.
 pub(crate) fn generators() -> Vec<Generator> {
     vec![
         Box::new(bits::generate),
@@ -61,7 +61,7 @@ pub(crate) fn key(rng: &mut Rng) -> String {
     format!("{{k}}{}", rng.below(6))
 }
 
-/// One of some words.
+/// Picks one of the words at random.
 pub(crate) fn word(rng: &mut Rng, words: &[&str]) -> String {
     (*rng.pick(words)).to_owned()
 }

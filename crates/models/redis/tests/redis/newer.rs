@@ -1,4 +1,5 @@
-//! Commands and options that Redis 7.0 lacks, with their events, beside the server that has brought them.
+//! Commands and options that Redis 7.0 lacks, and their notifications, compared with the server that introduced them:
+//! Redis 8 or Valkey.
 
 use quorate_proto::Resp;
 use quorate_random::Rng;

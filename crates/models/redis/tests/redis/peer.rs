@@ -1,4 +1,4 @@
-//! The two that are compared: a real Redis on a socket of its own, and the commands of this crate on a map.
+//! The two sides of the comparison: a real Redis, and this crate's commands on an in-memory map.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Write as _};

@@ -1,4 +1,4 @@
-//! Sets.
+//! Set commands, compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;

@@ -1,4 +1,4 @@
-//! SORT.
+//! SORT, compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;

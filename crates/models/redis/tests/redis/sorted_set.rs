@@ -1,4 +1,4 @@
-//! Sorted sets.
+//! Sorted set commands, compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;

@@ -1,4 +1,4 @@
-//! Streams.
+//! Stream commands, compared with Redis.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{self, StreamRead, dump};

@@ -1,4 +1,4 @@
-//! Strings.
+//! String commands, compared with Redis.
 
 use bytes::Bytes;
 use quorate_random::Rng;
