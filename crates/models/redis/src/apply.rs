@@ -1,92 +1,21 @@
 //! Applies writes to the state.
 
-mod deadlines;
-mod numbers;
-mod strings;
-
-use bytes::Bytes;
-use quorate_proto::{Answer, CommandError, Expiry, Op, Run, RunIn, SetCondition, SetExpiry, UnsplittableSet};
+use quorate_proto::{Answer, CommandError, Op, Run, UnsplittableSet};
 use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 
-use crate::collections::{Generations, sweep_buried};
-use crate::commands::{self, Stop};
-use crate::databases;
-use crate::forms::Walk;
-use crate::home::Home;
-use crate::key_events::Class;
+use crate::error::Stop;
+use crate::gc::databases::{sweep_due, sweep_garbage};
+use crate::gc::elements::sweep_elements;
 use crate::key_stats::Index;
 use crate::keys::Keys;
 use crate::layout::Space;
-use crate::times::EntryTime;
+use crate::layout::generations::Generations;
+use crate::layout::location::Location;
+use crate::layout::times::EntryTime;
+use crate::layout::walk::Walk;
 use crate::txn::Txn;
-
-pub(crate) use deadlines::allows;
-
-/// The answer to a string command if the key holds another type.
-const WRONG_TYPE: Answer = Answer::Error(CommandError::WrongType);
-
-/// Stands in a sweep for a key that a read has found expired. This deadline has always passed, and no key has it.
-const FOUND_BY_READ: u64 = 0;
-
-/// Makes relative deadlines absolute, by the leader's time when it proposes (T1).
-#[must_use]
-pub fn resolve(mut op: Op, now_ms: u64) -> Op {
-    match &mut op {
-        Op::Set {
-            expiry: SetExpiry::Set(expiry),
-            ..
-        }
-        | Op::GetExpire {
-            expiry: Some(expiry), ..
-        }
-        | Op::CompareAndSet {
-            expiry: SetExpiry::Set(expiry),
-            ..
-        }
-        | Op::Expire { expiry, .. } => *expiry = Expiry::At(expiry.absolute_ms(now_ms)),
-        Op::Set { .. }
-        | Op::Sets { .. }
-        | Op::GetExpire { .. }
-        | Op::Append { .. }
-        | Op::SetRange { .. }
-        | Op::Increment { .. }
-        | Op::IncrementFloat { .. }
-        | Op::GetDelete { .. }
-        | Op::Delete { .. }
-        | Op::Persist { .. }
-        | Op::SetAllIfAbsent { .. }
-        | Op::CompareAndSet { .. }
-        | Op::Settle { .. }
-        | Op::SettleAt(_)
-        | Op::Flush
-        | Op::Sweep { .. }
-        | Op::CountKeys
-        | Op::Noop
-        | Op::ExpireSessions { .. }
-        | Op::Control(_)
-        | Op::Run(_)
-        | Op::SweepElements { .. }
-        | Op::RunIn(_)
-        | Op::FlushDatabases
-        | Op::Walked { .. }
-        | Op::Convert { .. }
-        | Op::SweepDatabases { .. }
-        | Op::Load { .. }
-        | Op::ForgetSessions { .. }
-        | Op::ForgetSessionsAt(_)
-        | Op::Ordered(_)
-        | Op::Prepare(_)
-        | Op::Finish(_)
-        | Op::CrossShard(_)
-        | Op::Decide(_)
-        | Op::DecideAndPublish { .. }
-        | Op::Overdue(_)
-        | Op::Ran(_)
-        | Op::Split(_) => {}
-    }
-    op
-}
+use crate::{commands, ops};
 
 /// Applies a write at the time of its entry. The result depends only on the state, the time and the write. If it finds
 /// an expired key, it removes it, so that a key that was reported as gone never comes back (T2).
@@ -114,84 +43,25 @@ pub fn apply(
 /// # Errors
 ///
 /// As [`apply`].
+#[inline]
 pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError> {
     match op {
-        Op::Sets { sets, .. } => {
-            for set in sets.iter() {
-                let answer = shard.set_unread(set.key, (set.value, sets.bytes()), set.expiry)?;
-                debug_assert_eq!(answer, Answer::Ok, "a short SET without conditions cannot fail");
-            }
-            Ok(Answer::Ok)
-        }
-        Op::Set {
-            key,
-            value,
-            expiry: SetExpiry::Clear,
-            condition: SetCondition::Always,
-            get: false,
-        } => shard.set_unread(key, (value, value), None),
-        Op::Set {
-            key,
-            value,
-            expiry: SetExpiry::Set(at),
-            condition: SetCondition::Always,
-            get: false,
-        } => shard.set_unread(key, (value, value), Some(*at)),
-        Op::Set {
-            key,
-            value,
-            expiry,
-            condition,
-            get: false,
-        } => shard.set(key, value, *expiry, *condition),
-        Op::Set {
-            key,
-            value,
-            expiry,
-            condition,
-            get: true,
-        } => shard
-            .get_set(key, value, *expiry, *condition)
-            .inspect(|old| shard.counts.look_up(*old != Answer::Nil)),
-        Op::Append { key, value } => shard.append(key, value),
-        Op::SetRange { key, offset, value } => shard.set_range(key, *offset, value),
-        Op::Increment { key, delta } => shard.increment(key, *delta),
-        Op::IncrementFloat { key, delta } => shard.increment_float(key, *delta),
-        Op::GetDelete { key } => shard
-            .get_delete(key)
-            .inspect(|old| shard.counts.look_up(*old != Answer::Nil)),
-        Op::GetExpire {
-            key,
-            expiry: Some(expiry),
-        } => shard
-            .get_expire(key, *expiry)
-            .inspect(|old| shard.counts.look_up(*old != Answer::Nil)),
-        Op::GetExpire { key, expiry: None } => shard
-            .get_persist(key)
-            .inspect(|old| shard.counts.look_up(*old != Answer::Nil)),
-        Op::Delete { key } => {
-            let was_there = shard.delete(key)?;
-            if was_there {
-                shard.notify(Class::Generic, "del", key);
-            }
-            Ok(one_if(was_there))
-        }
-        Op::Expire {
-            key,
-            expiry,
-            condition,
-        } => shard.expire(key, *expiry, *condition),
-        Op::Persist { key } => shard.persist(key),
-        Op::SetAllIfAbsent { pairs } => shard.set_all_if_absent(pairs),
-        Op::CompareAndSet {
-            key,
-            expected,
-            value,
-            expiry,
-        } => shard.compare_and_set(key, expected, value, *expiry),
+        Op::Sets { .. }
+        | Op::Set { .. }
+        | Op::Append { .. }
+        | Op::SetRange { .. }
+        | Op::Increment { .. }
+        | Op::IncrementFloat { .. }
+        | Op::GetDelete { .. }
+        | Op::GetExpire { .. }
+        | Op::Delete { .. }
+        | Op::Expire { .. }
+        | Op::Persist { .. }
+        | Op::SetAllIfAbsent { .. }
+        | Op::CompareAndSet { .. } => ops::apply(shard, op),
         Op::Sweep { due } => {
             let now_ms = shard.now_ms();
-            Index::of(shard.home).note_sweep(shard.txn, shard.generations.space(), now_ms)?;
+            Index::of(shard.location).note_sweep(shard.txn, shard.generations.space(), now_ms)?;
             shard.sweep(due)
         }
         Op::Run(run) => run_all(shard, run),
@@ -200,10 +70,10 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             run_all(shard, &run_in.run)
         }
         Op::SweepElements { slot, generation } => {
-            let Home::Slots(space) = shard.home else {
+            let Location::Sharded(space) = shard.location else {
                 unreachable!("only a command enters another database")
             };
-            let swept = sweep_buried(shard.txn, space, (*slot, *generation))?;
+            let swept = sweep_elements(shard.txn, space, (*slot, *generation))?;
             Ok(Answer::Int(swept as i64))
         }
         // Its sender has not heard of a database that has left.
@@ -211,7 +81,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             Ok(Answer::Error(CommandError::ShardChanged))
         }
         Op::FlushDatabases => {
-            databases::flush_all(shard)?;
+            crate::keys::flush_databases(shard)?;
             Ok(Answer::Ok)
         }
         Op::SweepDatabases {
@@ -220,12 +90,10 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             buried,
         } => {
             let expired = match due_from {
-                Some(from) => databases::sweep_due(shard, from, *until_ms)?,
+                Some(from) => sweep_due(shard, from, *until_ms)?,
                 None => 0,
             };
-            Ok(Answer::Int(
-                (expired + databases::sweep_gone(shard, buried)?) as i64,
-            ))
+            Ok(Answer::Int((expired + sweep_garbage(shard, buried)?) as i64))
         }
         Op::Walked { pass, next } => {
             Walk::advance(shard.txn, shard.generations, *pass, next.clone()).map(|()| Answer::Ok)
@@ -260,31 +128,4 @@ fn run_all(shard: &mut Keys<'_, '_>, run: &Run) -> Result<Answer, EngineError> {
         Err(Stop::Engine(error)) => Err(error),
         Err(stop) => unreachable!("a write ends with {stop:?}"),
     }
-}
-
-/// The write that removes a key of a database if it has expired by then.
-#[must_use]
-pub fn removal_of(database: u8, key: Bytes) -> Op {
-    if database == 0 {
-        return Op::Sweep {
-            due: vec![(FOUND_BY_READ, key)],
-        };
-    }
-    // Any write removes an expired key that it meets, even one that changes nothing else.
-    let run = Run {
-        keys: vec![key.clone()],
-        commands: vec![vec![Bytes::from_static(b"touch"), key]],
-        is_transaction: false,
-        watched: Vec::new(),
-        seed: 0,
-    };
-    Op::RunIn(Box::new(RunIn { database, run }))
-}
-
-fn bulk_or_nil(value: Option<Bytes>) -> Answer {
-    value.map_or(Answer::Nil, Answer::Bulk)
-}
-
-fn one_if(done: bool) -> Answer {
-    Answer::Int(i64::from(done))
 }

@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use crate::databases::Databases;
-use crate::home;
-use crate::layout::{HEADER_BYTES, Space};
+use crate::layout::databases::Databases;
+use crate::layout::{HEADER_BYTES, Space, unsharded};
 use crate::txn::Txn;
 use crate::waits::{Changed, changed};
 
@@ -16,10 +15,10 @@ use crate::waits::{Changed, changed};
 ///
 /// The engine's, and damage found in it.
 pub fn changed_keys(txn: &Txn<'_>, space: Space, rows: &[Bytes]) -> Result<Option<Vec<Bytes>>, EngineError> {
-    let is_together = |row: &Bytes| row.first() == Some(&home::KEY);
+    let is_unsharded = |row: &Bytes| row.first() == Some(&unsharded::KEY);
     let databases = rows
         .iter()
-        .any(is_together)
+        .any(is_unsharded)
         .then(|| Databases::load(txn, space))
         .transpose()?;
     // Texts of scripts, and the keys of a flushed database that a sweep removes, are in none.
@@ -31,7 +30,7 @@ pub fn changed_keys(txn: &Txn<'_>, space: Space, rows: &[Bytes]) -> Result<Optio
     for row in rows {
         match changed(row) {
             Some(Changed::Database) => return Ok(None),
-            Some(Changed::Key(key)) if !is_together(row) || database_of(row).is_some() => keys.push(key),
+            Some(Changed::Key(key)) if !is_unsharded(row) || database_of(row).is_some() => keys.push(key),
             Some(Changed::Key(_)) | None => {}
         }
     }

@@ -43,64 +43,64 @@
 //! The index may also have stale entries: a plain SET reads nothing, so it leaves the entry of a deadline
 //! that it has overwritten. So the sweep checks the key's own deadline before it removes anything.
 
-pub mod apart;
 mod apply;
 pub mod backup;
-pub mod batches;
 mod changed_keys;
 mod collections;
 pub mod commands;
 pub mod cross_shard;
-mod databases;
-mod decimal;
-mod digest;
-mod expiry;
-mod field_expiry;
-pub mod forms;
-mod frontier;
-mod glob;
-mod home;
-mod integer;
-mod key_events;
+pub mod dedicated;
+pub mod encodings;
+mod error;
+mod gc;
 pub mod key_stats;
 mod keys;
 mod layout;
+mod ops;
 mod query;
-mod scan;
+mod routing;
 pub mod scripts;
 pub mod sessions;
-mod strings;
-mod times;
-mod transfer;
-mod value;
+mod snapshot;
+mod text;
 pub mod waits;
 pub mod watches;
 
 use quorate_model_common::{counts, meter, txn};
 
-pub use apply::{apply, apply_to, removal_of, resolve};
+pub use apply::{apply, apply_to};
 pub use changed_keys::changed_keys;
-pub use collections::{Generations, check_tree, element_sweeps};
+pub use collections::check_tree;
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
-pub use databases::{DATABASES, database_sweep, first_database_deadline};
-pub use digest::digest;
-pub use expiry::{Due, due, earliest_deadline, first_deadline, needs_sweep};
-pub use frontier::Frontier;
-pub use glob::glob_match;
-pub use home::ranges as database_ranges;
+pub use cross_shard::participant as batches;
+pub use dedicated as apart;
+pub use encodings as forms;
+pub use encodings::feature_of_pair;
+pub use gc::cursor::Frontier;
+pub use gc::databases::{database_sweep, first_database_deadline};
+pub use gc::elements::element_sweeps;
+pub use gc::expiry::{Due, due, earliest_deadline, first_deadline, needs_sweep, removal_of};
 pub use keys::Keys;
+pub use keys::strings::whole_value;
+pub use layout::databases::DATABASES;
+pub use layout::generations::Generations;
+pub use layout::times::{Clock, EntryTime, ReadTime};
+pub use layout::unsharded::ranges as database_ranges;
+pub use layout::value::{Kind, Stored};
 pub use layout::{
-    DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, address_of_body, address_of_op, address_of_query,
-    answer_range, buried_range, control_key, control_range, data_key, data_range, data_slots, element_range,
-    expiry_key, expiry_range, generations_range, key_of_query, longest_key, own_elements, own_keys,
-    scan_position, session_range, slot_of, slot_of_data_key, slot_of_op, slot_of_query, slot_ranges,
+    DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, VALUE_BYTES_MAX, answer_range, buried_range, control_key,
+    control_range, data_key, data_range, data_slots, element_range, expiry_key, expiry_range,
+    generations_range, own_elements, own_keys, scan_position, session_range, slot_of, slot_of_data_key,
+    slot_ranges,
 };
+pub use ops::resolve;
 pub use query::{Read, query, query_counting};
 pub use quorate_model_common::Exported;
 pub use quorate_proto::KeyEvents;
-pub use strings::whole_value;
-pub use times::{EntryTime, ReadTime};
-pub use transfer::{export, import_key};
+pub use routing::{
+    address_of_body, address_of_op, address_of_query, key_of_query, longest_key, slot_of_op, slot_of_query,
+};
+pub use snapshot::{digest, export, import_key};
+pub use text::glob::glob_match;
 pub use txn::{Order, Savepoint, Txn};
-pub use value::{Clock, Kind, Stored, VALUE_BYTES_MAX, feature_of_pair};

@@ -1,25 +1,21 @@
 //! Answers reads.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Query, Run, ScanIn};
 use quorate_storage::engine::{EngineError, View};
 
-use crate::collections::Generations;
-use crate::commands::{self, Stop};
+use crate::commands;
 use crate::counts::KeyCounts;
-use crate::home::Home;
+use crate::error::Stop;
 use crate::keys::Keys;
-use crate::strings;
+use crate::keys::strings::{self, sub_range};
+use crate::layout::generations::Generations;
+use crate::layout::location::Location;
+use crate::layout::times::{Clock, ReadTime};
+use crate::layout::value::{Kind, Stored};
+use crate::layout::{Space, Spaces, data_key};
+use crate::ops::scan::scan;
 use crate::txn::Txn;
-
-use super::{
-    layout::{Space, Spaces, data_key},
-    scan::scan,
-    times::ReadTime,
-    value::{Clock, Kind, Stored},
-};
 
 /// The result of a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -207,7 +203,7 @@ fn get_range(
     (start, end): (i64, i64),
 ) -> Result<Answer, EngineError> {
     let range = sub_range(stored.string_len(), start, end);
-    strings::read(view, Home::Slots(space), key, stored, range).map(Answer::Bulk)
+    strings::read(view, Location::Sharded(space), key, stored, range).map(Answer::Bulk)
 }
 
 /// PEXPIRETIME: -2 without the key, -1 without a deadline.
@@ -217,61 +213,5 @@ fn deadline(stored: Option<Stored>) -> i64 {
         Some(None) => -1,
         // Deadlines come from `i64`s, so this never saturates.
         Some(Some(deadline_ms)) => i64::try_from(deadline_ms).unwrap_or(i64::MAX),
-    }
-}
-
-/// GETRANGE: both ends inclusive, negative ones count from the end, and an end before the first byte means the
-/// first byte, except when both are negative and in the wrong order.
-pub(crate) fn sub_range(length: usize, start: i64, end: i64) -> Range<usize> {
-    let length = length as i64;
-    if length == 0 || (start < 0 && end < 0 && start > end) {
-        return 0..0;
-    }
-    let from_end = |position: i64| {
-        if position < 0 {
-            (length + position).max(0)
-        } else {
-            position
-        }
-    };
-    let (start, end) = (from_end(start), from_end(end).min(length - 1));
-    if start > end {
-        0..0
-    } else {
-        start as usize..end as usize + 1
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_are_those_of_getrange() {
-        let table = [
-            (0, 3, "This"),
-            (0, -1, "This is"),
-            (-2, -1, "is"),
-            (-1, -2, ""),
-            (5, 4, ""),
-            (3, 3, "s"),
-            (0, 5000, "This is"),
-            (-5000, 1, "Th"),
-            (0, -5000, "T"),
-            (-5000, -4999, "T"),
-            (7, 9, ""),
-            (i64::MIN, i64::MAX, "This is"),
-            (i64::MIN, i64::MIN, "T"),
-            (i64::MAX, i64::MAX, ""),
-        ];
-        let payload = Bytes::from_static(b"This is");
-        for (start, end, part) in table {
-            assert_eq!(
-                payload.slice(sub_range(payload.len(), start, end)),
-                part,
-                "{start}..={end}"
-            );
-            assert_eq!(sub_range(0, start, end), 0..0);
-        }
     }
 }

@@ -7,14 +7,15 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Run, Token, Wait};
 use quorate_storage::engine::EngineError;
 
-use crate::collections::Generations;
-use crate::commands::{self, Spec, Stop};
-use crate::home::{self, Home};
+use crate::commands::{self, Spec};
+use crate::error::Stop;
 use crate::keys::Keys;
-use crate::layout::{self, Space, Spaces};
-use crate::times::EntryTime;
+use crate::layout::generations::Generations;
+use crate::layout::location::Location;
+use crate::layout::times::EntryTime;
+use crate::layout::value::malformed;
+use crate::layout::{self, Space, Spaces, unsharded};
 use crate::txn::Txn;
-use crate::value::malformed;
 
 /// What a changed row means for those who wait.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,13 +30,13 @@ pub enum Changed {
 #[must_use]
 pub fn changed(row: &Bytes) -> Option<Changed> {
     // Where the key begins does not depend on the space.
-    let home = match *row.first()? {
-        layout::DATA => Home::Slots(Space(0)),
-        home::KEY => Home::Together(Space(0), 0),
-        home::TABLE => return Some(Changed::Database),
+    let location = match *row.first()? {
+        layout::DATA => Location::Sharded(Space(0)),
+        unsharded::KEY => Location::Unsharded(Space(0), 0),
+        unsharded::TABLE => return Some(Changed::Database),
         _ => return None,
     };
-    home.split_key(row).map(|(_, key)| Changed::Key(key))
+    location.split_key(row).map(|(_, key)| Changed::Key(key))
 }
 
 /// The keys on which a client waits.

@@ -8,13 +8,13 @@ use quorate_proto::{
 };
 use quorate_storage::engine::EngineError;
 
-use super::{decode, slot_of_record};
-use crate::apply::apply_to;
+use super::records::{decode, slot_of_record};
 use crate::collections::stream::{Piece, Stream};
 use crate::collections::{Bulk, Collection, End, Hash, List, Set, SortedSet};
-use crate::commands::{Failure, Stop};
+use crate::error::{Failure, Stop};
 use crate::keys::Keys;
 use crate::layout::slot_of;
+use crate::ops;
 
 /// Writes the records at the beginning of a page that lie in `slots`, and answers how many they are. So the sender need not know
 /// where the shard ends, which a split may change at any time.
@@ -26,7 +26,7 @@ pub fn load(keys: &mut Keys<'_, '_>, slots: &Range<u16>, page: &Bytes) -> Result
     let Ok(records) = decode(page) else {
         return Ok(Answer::Error(CommandError::BadRecords));
     };
-    let (spread, mut count) = (keys.home, 0);
+    let (sharded, mut count) = (keys.location, 0);
     let databases = keys.databases()?;
     for record in records {
         if !slots.contains(&slot_of_record(&record)) || !databases.has(record.database) {
@@ -34,7 +34,7 @@ pub fn load(keys: &mut Keys<'_, '_>, slots: &Range<u16>, page: &Bytes) -> Result
         }
         match record.database {
             database if database == keys.database => {}
-            0 => (keys.database, keys.home) = (0, spread),
+            0 => (keys.database, keys.location) = (0, sharded),
             database => keys.enter(database)?,
         }
         match put(keys, record) {
@@ -60,7 +60,7 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
                 condition: SetCondition::Always,
                 get: false,
             };
-            apply_to(keys, &set)?;
+            ops::apply(keys, &set)?;
             return Ok(());
         }
         Content::List(elements) => extend(keys, place, elements, |keys, list: &mut List, slot, element| {
@@ -88,7 +88,7 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
     // With an earlier deadline, the first elements could expire and the others stay.
     if let Some(expiry) = expiry.filter(|_| record.is_last) {
         let condition = ExpireCondition::Always;
-        apply_to(
+        ops::apply(
             keys,
             &Op::Expire {
                 key,

@@ -3,71 +3,10 @@
 
 mod load;
 mod read;
-
-use bytes::Bytes;
-use quorate_proto::{Content, PAGE_ROWS_MAX, Record};
+mod records;
 
 pub use load::load;
 pub use read::{Cursor, Page, page};
+pub use records::{decode, slot_of_record};
 
-use crate::collections::FIELD_DEADLINE_MS_MAX;
 pub use crate::collections::stream::Piece;
-use crate::{DATABASES, DATABASES_SLOT, KEY_BYTES_MAX, VALUE_BYTES_MAX, slot_of};
-
-/// The slot whose shard has the record's key.
-#[must_use]
-pub fn slot_of_record(record: &Record) -> u16 {
-    match record.database {
-        0 => slot_of(&record.key),
-        _ => DATABASES_SLOT,
-    }
-}
-
-/// Reads a page of records.
-///
-/// # Errors
-///
-/// What is wrong with it, if it has anything that a shard could not store.
-pub fn decode(page: &Bytes) -> Result<Vec<Record>, String> {
-    let (mut records, mut rows) = (Vec::new(), 0);
-    for record in Record::decode_all(page.clone()) {
-        let record = record.map_err(|error| error.to_string())?;
-        rows += record.content.rows().max(1);
-        if rows > PAGE_ROWS_MAX {
-            return Err(format!("a page has more than {PAGE_ROWS_MAX} rows"));
-        }
-        if let Some(flaw) = flaw_of(&record) {
-            return Err(format!("a record has {flaw}"));
-        }
-        records.push(record);
-    }
-    Ok(records)
-}
-
-fn flaw_of(record: &Record) -> Option<&'static str> {
-    Some(match &record.content {
-        _ if record.database >= DATABASES => "a database that does not exist",
-        _ if record.key.len() > KEY_BYTES_MAX => "a key that is too long",
-        _ if record.deadline_ms > Some(i64::MAX as u64) => "a deadline that is out of range",
-        Content::TimedHash(fields) => {
-            let is_in_range = |at_ms| (1..=FIELD_DEADLINE_MS_MAX).contains(&at_ms);
-            if fields
-                .iter()
-                .all(|field| field.deadline_ms.is_none_or(is_in_range))
-            {
-                return None;
-            }
-            "a field's deadline that is out of range"
-        }
-        content if content.rows() == 0 => "no elements",
-        Content::String(_) if !(record.is_first && record.is_last) => "a part of a string",
-        Content::String(value) if value.len() as u64 > VALUE_BYTES_MAX => "a string that is too long",
-        Content::SortedSet(members) if members.iter().any(|(_, score)| score.is_nan()) => {
-            "a score that is not a number"
-        }
-        Content::Stream(pieces) if pieces.iter().any(|piece| Piece::decode(piece).is_none()) => {
-            "a piece of a stream that cannot be read"
-        }
-        _ => return None,
-    })
-}

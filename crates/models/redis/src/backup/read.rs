@@ -10,14 +10,15 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
 use crate::collections::stream::Stream;
-use crate::collections::{Collection, Generations, Hash, List, Members, SortedSet, score_of};
-use crate::databases::DATABASES;
-use crate::home::Home;
+use crate::collections::{Collection, Hash, List, Members, SortedSet, score_of};
 use crate::keys::Keys;
+use crate::layout::databases::DATABASES;
+use crate::layout::generations::Generations;
+use crate::layout::location::Location;
+use crate::layout::times::ReadTime;
+use crate::layout::value::{Kind, Stored, malformed};
 use crate::layout::{DATABASES_SLOT, Spaces, slot_of};
-use crate::times::ReadTime;
 use crate::txn::{Order, Txn};
-use crate::value::{Kind, Stored, malformed};
 
 /// A page ends before it would have more rows or bytes than this, unless it has nothing else.
 const PAGE_ROWS: usize = PAGE_ROWS_MAX / 4;
@@ -105,7 +106,7 @@ pub fn page(
     let mut from = from.clone();
     let next = loop {
         match from.database {
-            0 => (keys.database, keys.home) = (0, Home::Slots(spaces.data)),
+            0 => (keys.database, keys.location) = (0, Location::Sharded(spaces.data)),
             database => keys.enter(database)?,
         }
         let next = read_database(&keys, slots, &from, &mut taken, &mut records)?;
@@ -134,13 +135,13 @@ fn read_database(
         },
         hash: 0,
     };
-    let (start, end) = keys.home.scan_range(first, slots.end);
+    let (start, end) = keys.location.scan_range(first, slots.end);
     let start = from.row.as_deref().unwrap_or(&start);
     let (database, mut element) = (from.database, from.element.clone());
     for pair in keys.txn.range(start, &end, Order::Ascending) {
         let (row, value) = pair?;
         let (_, key) = keys
-            .home
+            .location
             .split_key(&row)
             .ok_or_else(|| malformed("data key is too short"))?;
         let stored = Stored::decode(&value)?;

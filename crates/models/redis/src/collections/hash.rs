@@ -14,77 +14,18 @@ use bytes::Bytes;
 use quorate_proto::Field;
 use quorate_storage::engine::EngineError;
 
-use super::{Collection, Live, Members, SortedSet, WITH_DEADLINES};
+use super::{Collection, Live, Members, SortedSet};
 use crate::keys::Keys;
+use crate::layout::WITH_DEADLINES;
+use crate::layout::field_times::{FieldTimes, NEVER};
+use crate::layout::value::{Kind, malformed};
 use crate::txn::Order;
-use crate::value::{Kind, malformed};
 
 /// The latest deadline of a field, as in Redis. A score holds it exactly.
 pub(crate) const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 
-const NEVER: u64 = u64::MAX;
-/// Where a hash with a backlog stands in the expiry index: it is due by any clock.
-pub(crate) const ALWAYS_DUE: u64 = 1;
-
-const HEAD_NUMBERS: usize = 5;
 /// Removing a field reads it, so a long one counts once more for each so many bytes.
 const BYTES_PER_FIELD: usize = 4096;
-
-/// What a key's value tells of the deadlines of its fields.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FieldTimes {
-    /// The earliest deadline after `expired_ms`, or [`NEVER`].
-    pub(crate) next_ms: u64,
-    /// The latest deadline.
-    last_ms: u64,
-    /// The latest deadline in the backlog; 0 without one.
-    expired_ms: u64,
-    /// How many fields have no deadline.
-    lasting: u64,
-}
-
-impl Default for FieldTimes {
-    fn default() -> Self {
-        Self {
-            next_ms: NEVER,
-            last_ms: 0,
-            expired_ms: 0,
-            lasting: 0,
-        }
-    }
-}
-
-impl FieldTimes {
-    /// Takes apart the value of a hash with deadlines. Also returns the values of its members and of its sorted set.
-    pub(crate) fn split(payload: &[u8]) -> Option<(Self, [&[u8]; 2])> {
-        let (head, rest) = payload
-            .strip_prefix(&[WITH_DEADLINES])?
-            .split_at_checked(8 * HEAD_NUMBERS)?;
-        let head: &[[u8; 8]; HEAD_NUMBERS] = head.as_chunks().0.first_chunk()?;
-        let [next_ms, last_ms, expired_ms, lasting, length] = head.map(u64::from_le_bytes);
-        let times = Self {
-            next_ms,
-            last_ms,
-            expired_ms,
-            lasting,
-        };
-        Some((times, rest.split_at_checked(length as usize)?.into()))
-    }
-
-    /// When a sweep has something to do.
-    pub(crate) fn due_ms(self) -> u64 {
-        if self.expired_ms > 0 {
-            ALWAYS_DUE
-        } else {
-            self.next_ms
-        }
-    }
-
-    /// Whether no field lives longer than until then.
-    pub(crate) fn all_end_by(self, now_ms: u64) -> bool {
-        self.lasting == 0 && self.last_ms <= now_ms
-    }
-}
 
 /// A hash. After a change it must be [settled](Self::settle) before it is stored.
 #[derive(Default, Debug)]
@@ -385,7 +326,7 @@ impl Hash {
                 .into_iter()
                 .filter_map(Members::rows)
             {
-                keys.bury(rows.slot(), rows.generation());
+                keys.mark_garbage(rows.slot(), rows.generation());
             }
             *self = Self::default();
         }

@@ -10,12 +10,11 @@ use bytes::Bytes;
 use quorate_proto::{decode_elements, encode_element};
 use quorate_storage::engine::EngineError;
 
-use super::{
-    Collection, ROWS_SWEPT, Rows, SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, form_of, to_copy,
-};
+use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, to_copy};
+use super::{Collection, ROWS_SWEPT, Rows, split_encoding};
 use crate::keys::Keys;
+use crate::layout::value::{Kind, malformed};
 use crate::txn::Order;
-use crate::value::{Kind, malformed};
 
 /// Where the first element stands: there is room for more than will ever come on both sides.
 const MIDDLE: u64 = 1 << 63;
@@ -35,7 +34,7 @@ pub(crate) enum List {
     /// In the key's value.
     Small(VecDeque<Bytes>),
     /// In rows of their own, at these positions.
-    Spread { rows: Rows, at: Range<u64> },
+    Large { rows: Rows, at: Range<u64> },
 }
 
 impl Default for List {
@@ -48,13 +47,13 @@ impl Collection for List {
     const KIND: Kind = Kind::List;
 
     fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
-        let (is_spread, rest) = form_of(payload)?;
-        if is_spread {
+        let (is_large, rest) = split_encoding(payload)?;
+        if is_large {
             let (rows, ends) = Rows::decode(&rest, slot)?;
             let ends = <[u8; 16]>::try_from(&ends[..]).map_err(|_| malformed("ends of a list"))?;
             let ends = u128::from_le_bytes(ends);
             let at = ends as u64..(ends >> 64) as u64;
-            return Ok(Self::Spread { rows, at });
+            return Ok(Self::Large { rows, at });
         }
         let elements: Result<_, _> = decode_elements(rest).collect();
         elements.map(Self::Small).map_err(|_| malformed("elements"))
@@ -68,7 +67,7 @@ impl Collection for List {
                     encode_element(out, element);
                 }
             }
-            Self::Spread { rows, at } => {
+            Self::Large { rows, at } => {
                 rows.encode(out);
                 out.extend_from_slice(&at.start.to_le_bytes());
                 out.extend_from_slice(&at.end.to_le_bytes());
@@ -85,7 +84,7 @@ impl List {
     pub(crate) fn len(&self) -> u64 {
         match self {
             Self::Small(elements) => elements.len() as u64,
-            Self::Spread { at, .. } => at.end - at.start,
+            Self::Large { at, .. } => at.end - at.start,
         }
     }
 
@@ -93,7 +92,7 @@ impl List {
     pub(crate) fn get(&self, keys: &Keys<'_, '_>, index: u64) -> Result<Bytes, EngineError> {
         match self {
             Self::Small(elements) => elements.get(index as usize).cloned(),
-            Self::Spread { rows, at } => rows.get(keys, &name_of(at.start + index))?,
+            Self::Large { rows, at } => rows.get(keys, &name_of(at.start + index))?,
         }
         .ok_or_else(|| malformed("list with a gap"))
     }
@@ -114,7 +113,7 @@ impl List {
                 let elements = elements.range(range.start as usize..range.end as usize);
                 Box::new(elements.rev().cloned().map(Ok))
             }
-            (Self::Spread { rows, at }, order) => {
+            (Self::Large { rows, at }, order) => {
                 let [start, end] = [range.start, range.end].map(|index| name_of(at.start + index));
                 let pairs = rows.range(keys, &start, &end, order);
                 Box::new(pairs.map(|pair| pair.map(|(_, element)| element)))
@@ -132,16 +131,16 @@ impl List {
         match (&mut *self, end) {
             (Self::Small(elements), End::Left) => elements.push_front(element),
             (Self::Small(elements), End::Right) => elements.push_back(element),
-            (Self::Spread { rows, at }, End::Left) => {
+            (Self::Large { rows, at }, End::Left) => {
                 at.start -= 1;
                 rows.put(keys, &name_of(at.start), element);
             }
-            (Self::Spread { rows, at }, End::Right) => {
+            (Self::Large { rows, at }, End::Right) => {
                 rows.put(keys, &name_of(at.end), element);
                 at.end += 1;
             }
         }
-        self.spread_if_large(keys, slot)
+        self.promote_if_large(keys, slot)
     }
 
     /// Removes the element at an end. There must be one.
@@ -169,9 +168,9 @@ impl List {
     ) -> Result<(), EngineError> {
         match self {
             Self::Small(elements) => elements[index as usize] = element,
-            Self::Spread { rows, at } => rows.put(keys, &name_of(at.start + index), element),
+            Self::Large { rows, at } => rows.put(keys, &name_of(at.start + index), element),
         }
-        self.spread_if_large(keys, slot)
+        self.promote_if_large(keys, slot)
     }
 
     /// Puts an element before the one at an index, or at the end.
@@ -185,7 +184,7 @@ impl List {
         let length = self.len();
         match self {
             Self::Small(elements) => elements.insert(index as usize, element),
-            Self::Spread { rows, at } => {
+            Self::Large { rows, at } => {
                 if index < length / 2 {
                     move_rows(rows, keys, at.start..at.start + index, &[], at.start - 1)?;
                     at.start -= 1;
@@ -196,7 +195,7 @@ impl List {
                 rows.put(keys, &name_of(at.start + index), element);
             }
         }
-        self.spread_if_large(keys, slot)
+        self.promote_if_large(keys, slot)
     }
 
     /// Removes the elements at ascending indices below the length. No other one moves more than once.
@@ -209,7 +208,7 @@ impl List {
                 }
                 return Ok(());
             }
-            Self::Spread { rows, at } => (rows, at),
+            Self::Large { rows, at } => (rows, at),
         };
         // The positions between one that is removed and the next. The longest run stays, and the others close up to it.
         let run = |number: usize| {
@@ -221,7 +220,7 @@ impl List {
             .unwrap_or(0);
         let stays = run(longest);
         let removed: Vec<u64> = indices.iter().map(|index| at.start + index).collect();
-        let (before, behind) = removed.split_at(longest);
+        let (before, after) = removed.split_at(longest);
         move_rows(
             rows,
             keys,
@@ -229,8 +228,8 @@ impl List {
             before,
             at.start + before.len() as u64,
         )?;
-        move_rows(rows, keys, stays.end..at.end, behind, stays.end)?;
-        let kept = before.len() as u64..length - behind.len() as u64;
+        move_rows(rows, keys, stays.end..at.end, after, stays.end)?;
+        let kept = before.len() as u64..length - after.len() as u64;
         self.remove_around(keys, kept);
         Ok(())
     }
@@ -238,14 +237,14 @@ impl List {
     /// Keeps a range of indices only. If that is the smaller part of a long list, it is copied and the list is buried.
     pub(crate) fn keep(&mut self, keys: &mut Keys<'_, '_>, range: Range<u64>) -> Result<(), EngineError> {
         let count = range.end - range.start;
-        if let Self::Spread { rows, .. } = &*self
+        if let Self::Large { rows, .. } = &*self
             && self.len() - count > count.max(ROWS_SWEPT as u64)
             && let Some(kept) = to_copy(self.range(keys, range.clone(), Order::Ascending), Bytes::len)?
         {
             let slot = rows.slot();
-            keys.bury(slot, rows.generation());
+            keys.mark_garbage(slot, rows.generation());
             *self = Self::Small(kept.into());
-            return self.spread_if_large(keys, slot);
+            return self.promote_if_large(keys, slot);
         }
         self.remove_around(keys, range);
         Ok(())
@@ -257,7 +256,7 @@ impl List {
                 elements.truncate(range.end as usize);
                 elements.drain(..range.start as usize);
             }
-            Self::Spread { rows, at } => {
+            Self::Large { rows, at } => {
                 let kept = at.start + range.start..at.start + range.end;
                 for position in (at.start..kept.start).chain(kept.end..at.end) {
                     rows.delete(keys, &name_of(position));
@@ -267,7 +266,7 @@ impl List {
         }
     }
 
-    fn spread_if_large(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
+    fn promote_if_large(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
         let Self::Small(elements) = self else {
             return Ok(());
         };
@@ -282,7 +281,7 @@ impl List {
             rows.put(keys, &name_of(at.end), element);
             at.end += 1;
         }
-        *self = Self::Spread { rows, at };
+        *self = Self::Large { rows, at };
         Ok(())
     }
 }

@@ -5,12 +5,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
+use super::common::flattened;
 use super::members::{Member, Positions, one_by_one, position};
 use super::sorted_set::Ranks;
-use super::{Members, SortedSet, flattened};
+use super::{Members, SortedSet};
 use crate::keys::Keys;
+use crate::layout::value::malformed;
 use crate::txn::Order;
-use crate::value::malformed;
 
 /// After so many picks of expired fields, any field that lives will do.
 const PICKS_MAX: usize = 64;

@@ -8,7 +8,7 @@
 //! hash:6  1          ->  members too long for a key, each with its value
 //! ```
 //!
-//! A [`Renewal`] puts a prefix in front of these names.
+//! A [`Rehash`] puts a prefix in front of these names.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,11 +18,13 @@ use quorate_proto::{decode_pairs, encode_pair};
 use quorate_storage::engine::EngineError;
 use siphasher::sip::SipHasher13;
 
-pub(super) use super::renewal::POSITION_BYTES;
-use super::renewal::{POSITIONS, Renewal, width_of};
-use super::{Rows, SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, form_of, to_copy};
+use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, to_copy};
+use super::rehash::{POSITIONS, Rehash, width_of};
+use super::{Rows, split_encoding};
 use crate::keys::Keys;
-use crate::value::malformed;
+use crate::layout::value::malformed;
+
+pub(super) use super::rehash::POSITION_BYTES;
 
 /// The longest member that is part of its row's key.
 pub(super) const IN_KEY_BYTES_MAX: usize = 512;
@@ -52,11 +54,7 @@ pub(crate) enum Members {
     /// In the order in which they came.
     Small(Vec<Member>),
     /// In rows of their own.
-    Spread {
-        rows: Rows,
-        count: u64,
-        renewal: Renewal,
-    },
+    Large { rows: Rows, count: u64, rehash: Rehash },
 }
 
 impl Default for Members {
@@ -78,17 +76,17 @@ impl Members {
 
     /// Also returns what follows them, if they are spread.
     pub(crate) fn decode_front(payload: &Bytes, slot: u16) -> Result<(Self, Bytes), EngineError> {
-        let (is_spread, rest) = form_of(payload)?;
-        if !is_spread {
+        let (is_large, rest) = split_encoding(payload)?;
+        if !is_large {
             return Ok((Self::Small(members_of(rest)?), Bytes::new()));
         }
         let (rows, mut rest) = Rows::decode(&rest, slot)?;
         let count = rest.try_get_u64_le().map_err(|_| malformed("count of members"))?;
-        let renewal = match rows.is_extended {
-            true => Renewal::decode(&mut rest)?,
-            false => Renewal::default(),
+        let rehash = match rows.is_extended {
+            true => Rehash::decode(&mut rest)?,
+            false => Rehash::default(),
         };
-        Ok((Self::Spread { rows, count, renewal }, rest))
+        Ok((Self::Large { rows, count, rehash }, rest))
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -99,11 +97,11 @@ impl Members {
                     encode_pair(out, member, value);
                 }
             }
-            Self::Spread { rows, count, renewal } => {
+            Self::Large { rows, count, rehash } => {
                 rows.encode(out);
                 out.extend_from_slice(&count.to_le_bytes());
                 if rows.is_extended {
-                    renewal.encode(out);
+                    rehash.encode(out);
                 }
             }
         }
@@ -112,21 +110,21 @@ impl Members {
     pub(crate) fn len(&self) -> u64 {
         match self {
             Self::Small(members) => members.len() as u64,
-            Self::Spread { count, .. } => *count,
+            Self::Large { count, .. } => *count,
         }
     }
 
     pub(crate) fn rows(&self) -> Option<&Rows> {
         match self {
             Self::Small(_) => None,
-            Self::Spread { rows, .. } => Some(rows),
+            Self::Large { rows, .. } => Some(rows),
         }
     }
 
     pub(crate) fn rows_mut(&mut self) -> Option<&mut Rows> {
         match self {
             Self::Small(_) => None,
-            Self::Spread { rows, .. } => Some(rows),
+            Self::Large { rows, .. } => Some(rows),
         }
     }
 
@@ -137,8 +135,8 @@ impl Members {
                 let found = members.iter().find(|(known, _)| known == member);
                 Ok(found.map(|(_, value)| value.clone()))
             }
-            Self::Spread { rows, renewal, .. } => {
-                let Some(row) = rows.get(keys, &name_of(renewal, member))? else {
+            Self::Large { rows, rehash, .. } => {
+                let Some(row) = rows.get(keys, &name_of(rehash, member))? else {
                     return Ok(None);
                 };
                 if is_in_key(member) {
@@ -160,8 +158,8 @@ impl Members {
     ) -> Result<Option<Bytes>, EngineError> {
         let before = match self {
             Self::Small(members) => insert(members, member, value),
-            Self::Spread { rows, count, renewal } => {
-                let name = name_of(renewal, member);
+            Self::Large { rows, count, rehash } => {
+                let name = name_of(rehash, member);
                 let row = rows.get(keys, &name)?;
                 let before = if is_in_key(member) {
                     rows.put(keys, &name, value);
@@ -176,7 +174,7 @@ impl Members {
                 before
             }
         };
-        self.spread_if_large(keys, slot)?;
+        self.promote_if_large(keys, slot)?;
         Ok(before)
     }
 
@@ -189,8 +187,8 @@ impl Members {
         value: Bytes,
     ) -> Result<(), EngineError> {
         match self {
-            Self::Spread { rows, count, renewal } if is_in_key(member) => {
-                rows.put(keys, &name_of(renewal, member), value);
+            Self::Large { rows, count, rehash } if is_in_key(member) => {
+                rows.put(keys, &name_of(rehash, member), value);
                 *count += 1;
                 Ok(())
             }
@@ -204,56 +202,54 @@ impl Members {
         keys: &mut Keys<'_, '_>,
         member: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
-        let before = self.renewal().unwrap_or_default();
+        let before = self.rehash().unwrap_or_default();
         let value = self.take(keys, member)?;
         if value.is_some()
-            && let Some(slot) = self.take_worn().or_else(|| self.has_shrunk(&before))
+            && let Some(slot) = self.take_rebuild_due().or_else(|| self.has_shrunk(&before))
             && let Some(all) = to_copy(self.iter(keys), |(member, value)| member.len() + value.len())?
         {
             for (member, _) in &all {
                 self.take_row(keys, member)?;
             }
             *self = Self::Small(all);
-            self.spread_if_large(keys, slot)?;
+            self.promote_if_large(keys, slot)?;
         }
         Ok(value)
     }
 
     /// The key's slot, if the collection is due to be built anew.
-    pub(super) fn take_worn(&mut self) -> Option<u16> {
-        let Self::Spread { rows, count, .. } = self else {
+    pub(super) fn take_rebuild_due(&mut self) -> Option<u16> {
+        let Self::Large { rows, count, .. } = self else {
             return None;
         };
-        rows.take_worn(*count).then(|| rows.slot())
+        rows.take_rebuild_due(*count).then(|| rows.slot())
     }
 
     /// The key's slot, if a round of renewal has just ended and found so little that it may fit into the key's value again.
-    fn has_shrunk(&self, before: &Renewal) -> Option<u16> {
+    fn has_shrunk(&self, before: &Rehash) -> Option<u16> {
         let is_little = self
-            .renewal()?
+            .rehash()?
             .has_moved_all_since(before, self.len(), SMALL_BYTES_MAX);
         is_little.then_some(self.rows()?.slot())
     }
 
     /// `None` until they have lost enough rows for it to matter.
-    fn renewal(&self) -> Option<Renewal> {
+    fn rehash(&self) -> Option<Rehash> {
         match self {
-            Self::Spread { rows, renewal, .. } if rows.is_extended => Some(*renewal),
+            Self::Large { rows, rehash, .. } if rows.is_extended => Some(*rehash),
             _ => None,
         }
     }
 
     /// Whether they were worn without the new forms, and are not renewed yet.
     pub(crate) fn is_old(&self) -> bool {
-        matches!(self, Self::Spread { rows, renewal, .. } if renewal.is_old(rows))
+        matches!(self, Self::Large { rows, rehash, .. } if rehash.is_old(rows))
     }
 
     /// One bounded step away from [that](Self::is_old).
     pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         match self {
-            Self::Spread { rows, count, renewal } if renewal.is_old(rows) => {
-                renewal.convert(rows, *count, keys)
-            }
+            Self::Large { rows, count, rehash } if rehash.is_old(rows) => rehash.convert(rows, *count, keys),
             _ => Ok(()),
         }
     }
@@ -265,8 +261,8 @@ impl Members {
         member: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
         let value = self.take_row(keys, member)?;
-        if let (Some(value), Self::Spread { rows, count, renewal }) = (&value, self) {
-            renewal.after_removal(rows, *count, keys, member.len() + value.len())?;
+        if let (Some(value), Self::Large { rows, count, rehash }) = (&value, self) {
+            rehash.after_removal(rows, *count, keys, member.len() + value.len())?;
         }
         Ok(value)
     }
@@ -277,8 +273,8 @@ impl Members {
                 let at = members.iter().position(|(known, _)| known == member);
                 Ok(at.map(|at| members.remove(at).1))
             }
-            Self::Spread { rows, count, renewal } => {
-                let name = name_of(renewal, member);
+            Self::Large { rows, count, rehash } => {
+                let name = name_of(rehash, member);
                 let Some(row) = rows.get(keys, &name)? else {
                     return Ok(None);
                 };
@@ -310,7 +306,7 @@ impl Members {
     ) -> Box<dyn Iterator<Item = Result<Member, EngineError>> + 'k> {
         match self {
             Self::Small(members) => Box::new(members.iter().cloned().map(Ok)),
-            Self::Spread { .. } => Box::new(one_by_one(self.scan(keys, 0..POSITIONS))),
+            Self::Large { .. } => Box::new(one_by_one(self.scan(keys, 0..POSITIONS))),
         }
     }
 
@@ -325,7 +321,7 @@ impl Members {
     /// Window after window, each as far from the earlier ones as can be.
     fn scattered<'k>(&'k self, keys: &'k Keys<'_, '_>) -> Positions<'k> {
         let windows = self
-            .renewal()
+            .rehash()
             .map_or(1, |_| (self.len() / MEMBERS_PER_WINDOW).next_power_of_two());
         Box::new((0..windows).flat_map(move |number| {
             let start = number.reverse_bits() >> (u64::BITS - POSITIONS.ilog2());
@@ -341,16 +337,14 @@ impl Members {
     fn scan<'k>(&self, keys: &'k Keys<'_, '_>, positions: Range<u64>) -> Positions<'k> {
         match self {
             Self::Small(members) => Box::new(std::iter::once(Ok((positions.start, members.clone())))),
-            Self::Spread { rows, renewal, .. } => {
-                Box::new(renewal.scan(rows, keys, positions).map(|found| {
-                    let (position, (rest, row)) = found?;
-                    let members = match rest[0] {
-                        IN_KEY => vec![(rest.slice(1..), row)],
-                        _ => members_of(row)?,
-                    };
-                    Ok((position, members))
-                }))
-            }
+            Self::Large { rows, rehash, .. } => Box::new(rehash.scan(rows, keys, positions).map(|found| {
+                let (position, (rest, row)) = found?;
+                let members = match rest[0] {
+                    IN_KEY => vec![(rest.slice(1..), row)],
+                    _ => members_of(row)?,
+                };
+                Ok((position, members))
+            })),
         }
     }
 
@@ -364,7 +358,7 @@ impl Members {
     ) -> Result<(u64, Vec<Member>), EngineError> {
         let reach = PAGE_REACH.saturating_mul(count.max(1) as u64);
         let end = self
-            .renewal()
+            .rehash()
             .map_or(POSITIONS, |_| cursor.saturating_add(width_of(reach, self.len())));
         let mut page = Vec::new();
         let mut last = 0;
@@ -387,11 +381,11 @@ impl Members {
                 let at = keys.random.below(members.len() as u64) as usize;
                 Ok(members.get(at).cloned())
             }
-            Self::Spread { .. } => random(self, keys),
+            Self::Large { .. } => random(self, keys),
         }
     }
 
-    fn spread_if_large(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
+    fn promote_if_large(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
         let Self::Small(members) = self else { return Ok(()) };
         let bytes = |(member, value): &Member| member.len() + value.len();
         if members.len() <= SMALL_ELEMENTS_MAX && members.iter().map(bytes).sum::<usize>() <= SMALL_BYTES_MAX
@@ -399,13 +393,13 @@ impl Members {
             return Ok(());
         }
         let mut rows = Rows::new(keys, slot)?;
-        let (count, renewal) = (members.len() as u64, Renewal::default());
+        let (count, rehash) = (members.len() as u64, Rehash::default());
         let mut long: BTreeMap<Vec<u8>, Vec<Member>> = BTreeMap::new();
         for (member, value) in std::mem::take(members) {
             if is_in_key(&member) {
-                rows.put(keys, &name_of(&renewal, &member), value);
+                rows.put(keys, &name_of(&rehash, &member), value);
             } else {
-                long.entry(name_of(&renewal, &member))
+                long.entry(name_of(&rehash, &member))
                     .or_default()
                     .push((member, value));
             }
@@ -413,7 +407,7 @@ impl Members {
         for (name, members) in long {
             rows.put(keys, &name, row_of(&members));
         }
-        *self = Self::Spread { rows, count, renewal };
+        *self = Self::Large { rows, count, rehash };
         Ok(())
     }
 }
@@ -464,10 +458,10 @@ pub(super) fn position_of(member: &[u8]) -> [u8; POSITION_BYTES] {
 }
 
 /// The name of a member's row.
-fn name_of(renewal: &Renewal, member: &[u8]) -> Vec<u8> {
+fn name_of(rehash: &Rehash, member: &[u8]) -> Vec<u8> {
     match is_in_key(member) {
-        true => renewal.name(position(member), [&[IN_KEY], member]),
-        false => renewal.name(position(member), [&[IN_VALUE], &[]]),
+        true => rehash.name(position(member), [&[IN_KEY], member]),
+        false => rehash.name(position(member), [&[IN_VALUE], &[]]),
     }
 }
 

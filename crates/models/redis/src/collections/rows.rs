@@ -4,8 +4,9 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};
 
 use crate::keys::Keys;
+use crate::layout::LARGE;
+use crate::layout::value::malformed;
 use crate::txn::Order;
-use crate::value::malformed;
 
 /// Generation, and the counts of changes and of removals.
 const ENCODED_BYTES: usize = 24;
@@ -13,10 +14,10 @@ const ENCODED_BYTES: usize = 24;
 const EXTENDED: u64 = 1 << 63;
 
 /// Without the new forms, a collection is built anew when it has lost so many rows for each element that it has, and so many in all,
-const WORN_PER_ELEMENT: u64 = 16;
-pub(super) const WORN_MIN: u64 = 256;
+const TOMBSTONES_PER_ELEMENT: u64 = 16;
+pub(super) const TOMBSTONES_MIN: u64 = 256;
 /// if it has at most so many elements, since that happens in one command.
-const RENEWED_MAX: u64 = 2048;
+const REBUILT_MAX: u64 = 2048;
 
 /// Where the elements of a collection lie that is spread.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -63,7 +64,7 @@ impl Rows {
 
     /// Begins the value of a collection that is spread.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.push(super::SPREAD);
+        out.push(LARGE);
         out.extend_from_slice(&self.generation.to_le_bytes());
         out.extend_from_slice(&self.changes.to_le_bytes());
         let flag = if self.is_extended { EXTENDED } else { 0 };
@@ -88,14 +89,14 @@ impl Rows {
 
     /// Whether a collection of `count` elements is due to be built anew. The count of removals begins again then, so that
     /// one whose elements are too large for it is not tried with each command.
-    pub(super) fn take_worn(&mut self, count: u64) -> bool {
-        let is_worn = !self.is_extended
-            && (1..=RENEWED_MAX).contains(&count)
-            && self.removed >= WORN_MIN.max(WORN_PER_ELEMENT * count);
-        if is_worn {
+    pub(super) fn take_rebuild_due(&mut self, count: u64) -> bool {
+        let has_many_tombstones = !self.is_extended
+            && (1..=REBUILT_MAX).contains(&count)
+            && self.removed >= TOMBSTONES_MIN.max(TOMBSTONES_PER_ELEMENT * count);
+        if has_many_tombstones {
             self.removed = 0;
         }
-        is_worn
+        has_many_tombstones
     }
 
     pub(crate) fn get(&self, keys: &Keys<'_, '_>, name: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -139,16 +140,16 @@ impl Rows {
     ) -> Pairs<'k> {
         let start = self.key(keys, start);
         let end = if end.is_empty() {
-            keys.home.element_key(self.slot, self.generation + 1, &[])
+            keys.location.element_key(self.slot, self.generation + 1, &[])
         } else {
             self.key(keys, end)
         };
-        let prefix = keys.home.element_prefix_len();
+        let prefix = keys.location.element_prefix_len();
         let pairs = keys.txn.range(&start, &end, order);
         Box::new(pairs.map(move |pair| pair.map(|(key, value)| (key.slice(prefix..), value))))
     }
 
     fn key(&self, keys: &Keys<'_, '_>, name: &[u8]) -> Vec<u8> {
-        keys.home.element_key(self.slot, self.generation, name)
+        keys.location.element_key(self.slot, self.generation, name)
     }
 }

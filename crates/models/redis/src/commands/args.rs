@@ -1,9 +1,12 @@
 //! What a command is given.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
-use super::{Failure, Words};
-use crate::integer;
+use super::Words;
+use crate::error::Failure;
+use crate::text::integer;
 
 /// A command's arguments. The first one is its name.
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +73,7 @@ impl<'a> Args<'a> {
     }
 
     pub(crate) fn float(self, at: usize) -> Result<f64, Failure> {
-        crate::decimal::argument(self.get(at)?).ok_or(Failure::NOT_A_FLOAT)
+        crate::text::decimal::argument(self.get(at)?).ok_or(Failure::NOT_A_FLOAT)
     }
 
     /// The second argument names no subcommand, or it has too few or too many arguments.
@@ -134,4 +137,18 @@ impl<'a> Args<'a> {
     pub(crate) fn wrong_number(self) -> Failure {
         Failure::arity(&self.name())
     }
+}
+
+/// The indices from `start` to `end`, inclusive; negative ones count from the end.
+pub(super) fn span(start: i64, end: i64, length: u64) -> Range<u64> {
+    let from_end = |index: i64| {
+        if index < 0 {
+            length.checked_sub(index.unsigned_abs())
+        } else {
+            Some(index.unsigned_abs())
+        }
+    };
+    let start = from_end(start).unwrap_or(0).min(length);
+    let end = from_end(end).map_or(0, |end| end.saturating_add(1).min(length));
+    start..end.max(start)
 }

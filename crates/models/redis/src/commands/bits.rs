@@ -6,13 +6,15 @@ pub(super) mod scan;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::string::value;
-use super::{Args, Done, Failure, Function, Stop, commands, limits};
-use crate::integer;
-use crate::key_events::Class;
+use super::{Args, Function, commands, limits};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
-use crate::strings::Edit;
-use crate::value::{Stored, VALUE_BYTES_MAX};
+use crate::keys::events::Class;
+use crate::keys::string_edit::Edit;
+use crate::keys::strings::value;
+use crate::layout::VALUE_BYTES_MAX;
+use crate::layout::value::Stored;
+use crate::text::integer;
 
 commands! {
     for Function { group: "bitmap", acl: "bitmap" }

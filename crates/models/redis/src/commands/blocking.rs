@@ -4,11 +4,12 @@
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::{Args, Done, Failure, Function, commands, list, sorted_set};
+use super::{Args, Function, commands, list, sorted_set};
 use crate::collections::{End, List};
-use crate::decimal;
-use crate::key_events::Class;
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::text::decimal;
 use crate::txn::Order;
 
 commands! {
@@ -97,10 +98,10 @@ fn check(args: &Args<'_>) -> Result<u64, Failure> {
         list::end_at(args, 3)?;
         list::end_at(args, 4)?;
     } else if args.is(0, "blmpop") {
-        list::asked_of_first(&without_timeout(args))?;
+        list::parse_multi_pop(&without_timeout(args))?;
         at = 1;
     } else if args.is(0, "bzmpop") {
-        sorted_set::asked_of_first(&without_timeout(args))?;
+        sorted_set::parse_multi_pop(&without_timeout(args))?;
         at = 1;
     }
     milliseconds(args.get(at)?)

@@ -3,11 +3,12 @@
 use quorate_proto::ReplyWriter;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::string::value;
-use super::{Args, Done, Failure, Function, Stop, commands};
-use crate::key_events::Class;
+use super::{Args, Function, commands};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
-use crate::value::{Kind, Stored};
+use crate::keys::events::Class;
+use crate::keys::strings::value;
+use crate::layout::value::{Kind, Stored};
 
 commands! {
     for Function { group: "string", acl: "string" }

@@ -2,7 +2,8 @@
 
 use quorate_proto::{ReplyWriter, Token};
 
-use super::{Args, Done, Function, commands};
+use super::{Args, Function, commands};
+use crate::error::Done;
 use crate::keys::Keys;
 
 commands! {

@@ -9,21 +9,7 @@
 
 use bytes::Bytes;
 
-use super::Args;
-
-const MARK: &[u8] = b" 2";
-
-/// Marks a command that has a corrected form. In an entry that takes [`Corrections`](quorate_proto::Feature::Corrections).
-pub fn correct(args: &mut [Bytes]) {
-    if let Some(spec) = args.first().and_then(|name| super::find(name))
-        && (spec.has_correction
-            || spec
-                .later_options
-                .is_some_and(|(_, has_one)| has_one(&Args(args))))
-    {
-        args[0] = [&args[0][..], MARK].concat().into();
-    }
-}
+pub(super) const MARK: &[u8] = b" 2";
 
 /// The name as the client has sent it.
 #[must_use]
@@ -31,7 +17,7 @@ pub fn unmarked(name: &[u8]) -> &[u8] {
     name.strip_suffix(MARK).unwrap_or(name)
 }
 
-/// Undoes [`correct`].
+/// Undoes [`correct`](super::correct).
 pub(crate) fn unmark(args: &mut [Bytes]) {
     if let [name, ..] = args {
         name.truncate(unmarked(name).len());

@@ -3,11 +3,12 @@
 
 use quorate_proto::ReplyWriter;
 
-use super::{Args, Done, Failure, Function, Stop, commands};
-use crate::databases::{self, DATABASES, Databases};
-use crate::integer;
-use crate::key_events::Class;
+use super::{Args, Function, commands};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::layout::databases::{DATABASES, Databases};
+use crate::text::integer;
 
 commands! {
     for Function { group: "server", acl: "keyspace dangerous" }
@@ -58,13 +59,13 @@ commands! {
 /// others, which the sender empties. It fails if one is missing there.
 pub const FLUSH_THE_REST: &str = "flush the rest";
 
-const APART: Failure = Failure::new(crate::apart::REFUSAL);
+const DEDICATED: Failure = Failure::new(crate::layout::databases::REFUSAL);
 const NOT_ALL: Failure = Failure::new(
     "ERR a database has a shard of its own, so FLUSHALL works only outside of transactions and scripts, on a node that has \
      heard of that shard",
 );
 const OUT_OF_RANGE: Failure = Failure::new("ERR DB index is out of range");
-const SPREAD: Failure = Failure::new(
+const SHARDED: Failure = Failure::new(
     "ERR one of the databases is spread over the cluster: it cannot be flushed in a transaction, nor swapped, nor can a \
      key go from it to another database or back",
 );
@@ -84,14 +85,14 @@ fn check_flush(args: &Args<'_>) -> Result<(), Failure> {
 }
 
 fn check_all_in_view(keys: &Keys<'_, '_>) -> Result<(), Failure> {
-    if keys.spans_shards { Ok(()) } else { Err(SPREAD) }
+    if keys.spans_shards { Ok(()) } else { Err(SHARDED) }
 }
 
-fn check_together(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
+fn check_same_shard(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
     if one != other {
         let databases = keys.databases()?;
         if !databases.has(one) || !databases.has(other) {
-            return Err(APART.into());
+            return Err(DEDICATED.into());
         }
     }
     Ok(())
@@ -100,7 +101,7 @@ fn check_together(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
 /// `SELECT index`
 fn select(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let to = database(args, 1, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
-    check_together(keys, keys.database, to)?;
+    check_same_shard(keys, keys.database, to)?;
     check_all_in_view(keys)?;
     keys.enter(to)?;
     reply.ok();
@@ -118,13 +119,13 @@ fn flush_the_rest(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
     flush_all_but(keys, args.int(1)? as u16, reply)
 }
 
-fn flush_all_but(keys: &mut Keys<'_, '_>, apart: u16, reply: &mut ReplyWriter) -> Done {
-    if keys.databases()?.given_away().0 & !apart != 0 {
+fn flush_all_but(keys: &mut Keys<'_, '_>, dedicated: u16, reply: &mut ReplyWriter) -> Done {
+    if keys.databases()?.given_away().0 & !dedicated != 0 {
         return Err(NOT_ALL.into());
     }
-    databases::flush_all(keys)?;
+    crate::keys::flush_databases(keys)?;
     if keys.spans_shards {
-        keys.flush_spread()?;
+        keys.flush_sharded()?;
     }
     reply.ok();
     Ok(())
@@ -136,13 +137,13 @@ fn flush(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     let selected = keys.database;
     if selected == 0 {
         check_all_in_view(keys)?;
-        keys.flush_spread()?;
+        keys.flush_sharded()?;
         reply.ok();
         return Ok(());
     }
     let mut databases = Databases::load(keys.txn, keys.generations.space())?;
     databases.flush(keys.txn, keys.generations, selected)?;
-    keys.home = databases.home(selected);
+    keys.location = databases.location(selected);
     reply.ok();
     Ok(())
 }
@@ -153,15 +154,15 @@ fn swap(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     let other = database(args, 2, Failure::new("ERR invalid second DB index"))?;
     let (one, other) = (one.ok_or(OUT_OF_RANGE)?, other.ok_or(OUT_OF_RANGE)?);
     if one != other {
-        check_together(keys, one, other)?;
+        check_same_shard(keys, one, other)?;
         // From database 0 the command may have come to a shard without the others.
         if one == 0 || other == 0 || keys.database == 0 && !keys.spans_shards {
-            return Err(SPREAD.into());
+            return Err(SHARDED.into());
         }
         let mut databases = Databases::load(keys.txn, keys.generations.space())?;
         databases.swap(keys.txn, one, other);
         if keys.database > 0 {
-            keys.home = databases.home(keys.database);
+            keys.location = databases.location(keys.database);
         }
     }
     reply.ok();
@@ -175,9 +176,9 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     if from == to {
         return Err(Failure::SAME_OBJECT.into());
     }
-    check_together(keys, from, to)?;
+    check_same_shard(keys, from, to)?;
     // The elements of the other databases lie together, and can stay where they are.
-    let (copies, home) = (from == 0 || to == 0, keys.home);
+    let (copies, location) = (from == 0 || to == 0, keys.location);
     if copies {
         check_all_in_view(keys)?;
     }
@@ -188,7 +189,7 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     keys.enter(to)?;
     let is_free = keys.find(key)?.is_none();
     if is_free && copies {
-        let copy = keys.copy_elements((home, key), key, &stored)?;
+        let copy = keys.copy_elements((location, key), key, &stored)?;
         keys.put_stored(key, &copy)?;
     } else if is_free {
         keys.put_stored(key, &stored)?;
@@ -212,7 +213,7 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
 /// The database to which COPY copies.
 pub(super) fn copy_target(keys: &Keys<'_, '_>, args: &Args<'_>, at: usize) -> Result<u8, Stop> {
     let to = database(args, at, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
-    check_together(keys, keys.database, to)?;
+    check_same_shard(keys, keys.database, to)?;
     if (keys.database == 0) != (to == 0) {
         check_all_in_view(keys)?;
     }

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::limits::check_reply;
-use super::parts::whole;
-use super::{Args, Done, Failure, Function, commands, scan};
+use super::read_all::whole;
+use super::{Args, Function, commands, scan};
 use crate::collections::Hash;
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
 use crate::layout::slot_of;
-use crate::{decimal, integer};
+use crate::text::{decimal, integer};
 
 commands! {
     for Function { group: "hash", acl: "hash" }

@@ -8,12 +8,14 @@ mod sketch;
 mod sparse;
 
 use quorate_proto::ReplyWriter;
-use sketch::{REGISTERS, Sketch, estimate};
 
-use super::{Args, Done, Failure, Function, Stop, commands};
-use crate::key_events::Class;
+use self::hash::REGISTERS;
+use self::sketch::{Sketch, estimate};
+use super::{Args, Function, commands};
+use crate::error::{Done, Stop};
 use crate::keys::Keys;
-use crate::value::Stored;
+use crate::keys::events::Class;
+use crate::layout::value::Stored;
 
 commands! {
     for Function { group: "hyperloglog", acl: "hyperloglog" }
@@ -42,9 +44,6 @@ commands! {
                      the number of keys, and much bigger constant times, when called with multiple keys.",
     }
 }
-
-/// The registers of a value are damaged.
-const DAMAGED: Failure = Failure::new("INVALIDOBJ Corrupted HLL object detected");
 
 fn open(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<(Stored, Sketch)>, Stop> {
     let Some(stored) = keys.string(key)? else {

@@ -7,15 +7,16 @@ use quorate_proto::{ExpireCondition, Op, Query, ReplyWriter};
 
 use super::database::copy_target;
 use super::time::Unit;
-use super::{Args, Done, FINGERPRINT, Failure, Function, Parsed, Request, Stop, Words, commands};
+use super::{Args, Function, Parsed, Request, Words, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
-use crate::integer;
-use crate::key_events::Class;
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::keys::events::Class;
 use crate::layout::slot_of;
+use crate::layout::value::{Kind, Stored};
+use crate::text::integer;
 use crate::txn::Order;
-use crate::value::{Kind, Stored};
 
 commands! {
     for Function { group: "generic", acl: "keyspace" }
@@ -366,14 +367,14 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
         reply.int(0);
         return Ok(());
     };
-    let home = keys.home;
+    let location = keys.location;
     if target != database {
         keys.enter(target)?;
     }
     let is_free = replace || keys.find(to)?.is_none();
     if is_free {
         if keys.spans_shards || stored.is_chunked {
-            let copy = keys.copy_elements((home, from), to, &stored)?;
+            let copy = keys.copy_elements((location, from), to, &stored)?;
             keys.put_stored(to, &copy)?;
         } else {
             put_copy(keys, to, slot_of(from), &stored)?;
@@ -389,7 +390,7 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
 
 /// Copies a value, with the elements of a large collection, whose key had this slot.
 fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> Done {
-    if crate::collections::generations_of(stored).next().is_none() {
+    if crate::layout::value::generations_of(stored).next().is_none() {
         return keys.put_stored(to, stored);
     }
     match stored.kind {
@@ -429,7 +430,7 @@ fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> D
             for (_, piece) in pieces {
                 copy.add(keys, piece)?;
             }
-            copy.spread_if_large(keys, to)?;
+            copy.promote_if_large(keys, to)?;
             put_collection(keys, to, copy, stored)
         }
     }
@@ -493,6 +494,9 @@ fn object(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 
 /// The longest member or value of a compact collection.
 const COMPACT_BYTES_MAX: usize = 64;
+
+/// The name under which a node asks for a number that stands for what a key holds; clients cannot.
+pub const FINGERPRINT: &str = "fingerprint of";
 
 fn encoding(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<&'static str, Stop> {
     let is_compact = |members: &Members, most: u64| -> Result<bool, Stop> {

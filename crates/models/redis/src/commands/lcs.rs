@@ -4,9 +4,10 @@ mod table;
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
-use table::Match;
 
-use super::{Args, Done, Failure, Function, Stop, commands};
+use self::table::Match;
+use super::{Args, Function, commands};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
 
 commands! {
@@ -124,7 +125,7 @@ fn longest_common(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
 }
 
 fn value(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Bytes, Stop> {
-    match super::string::value(keys, key) {
+    match crate::keys::strings::value(keys, key) {
         Err(Stop::Refused(_)) => {
             Err(Failure::new("ERR The specified keys must contain string values").into())
         }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::Failure;
+use crate::error::Failure;
 use crate::keys::Keys;
+use crate::layout::VALUE_BYTES_MAX;
 use crate::meter::Meter;
-use crate::value::VALUE_BYTES_MAX;
 
 /// The longest value with what may stand around it. It must fit into one message between nodes.
 pub(super) const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + (32 << 10);
@@ -28,14 +28,15 @@ pub(super) fn check_reply(bytes: usize) -> Result<(), Failure> {
 /// The changes of an entry are in memory together.
 pub(super) const WRITTEN_BYTES_MAX: usize = 256 << 20;
 /// The new forms of large keys have longer heads, chunks have names, and renewed members are up to a quarter longer.
-const WRITTEN_IN_NEW_FORMS_BYTES_MAX: usize = 384 << 20;
+const WRITTEN_IN_NEW_ENCODINGS_BYTES_MAX: usize = 384 << 20;
 pub(super) const WRITTEN_TOO_MUCH: Failure =
     Failure::new("ERR the transaction has written more than 256 MiB; this command was not run");
 
 /// Whether a transaction may write no more.
 pub(super) fn has_written_too_much(keys: &mut Keys<'_, '_>) -> Result<bool, EngineError> {
     let bytes = keys.txn.meter.as_ref().map_or(0, Meter::bytes);
-    Ok(bytes > WRITTEN_BYTES_MAX && (bytes > WRITTEN_IN_NEW_FORMS_BYTES_MAX || !keys.has_new_forms()?))
+    Ok(bytes > WRITTEN_BYTES_MAX
+        && (bytes > WRITTEN_IN_NEW_ENCODINGS_BYTES_MAX || !keys.has_new_encodings()?))
 }
 
 /// BITOP and SORT BY hold a string as often as it is named.

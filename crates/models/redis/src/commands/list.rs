@@ -5,12 +5,14 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
+use super::args::span;
 use super::limits::check_reply;
-use super::parts::whole;
-use super::{Args, Done, Failure, Function, Stop, commands};
+use super::read_all::whole;
+use super::{Args, Function, commands};
 use crate::collections::{End, List};
-use crate::key_events::Class;
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::keys::events::Class;
 use crate::layout::slot_of;
 use crate::txn::Order;
 
@@ -249,14 +251,14 @@ fn pop_many(
 }
 
 /// The lists, the end and the count of LMPOP.
-pub(super) fn asked_of_first<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], End, u64), Failure> {
+pub(super) fn parse_multi_pop<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], End, u64), Failure> {
     let (lists, at) = args.counted_keys(1)?;
     Ok((lists, end_at(args, at)?, args.count_option(at + 1)?))
 }
 
 /// LMPOP: from the first of the lists that is not empty.
 pub(super) fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let (lists, end, count) = asked_of_first(args)?;
+    let (lists, end, count) = parse_multi_pop(args)?;
     for key in lists {
         let mut list = keys.open::<List>(key)?;
         if list.was_there() {
@@ -322,7 +324,7 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
 
 fn insert(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
-    let behind = if args.is(2, "after") {
+    let after = if args.is(2, "after") {
         1
     } else if args.is(2, "before") {
         0
@@ -340,7 +342,7 @@ fn insert(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
         return Ok(());
     };
     let element = args.get(4)?.clone();
-    list.value.insert(keys, slot_of(key), pivot + behind, element)?;
+    list.value.insert(keys, slot_of(key), pivot + after, element)?;
     reply.length(length + 1);
     keys.close_with(key, list, Class::List, "linsert");
     Ok(())
@@ -489,18 +491,4 @@ fn place(index: i64, length: u64) -> Option<u64> {
         index.unsigned_abs()
     };
     (index < length).then_some(index)
-}
-
-/// The indices from `start` to `end`, inclusive; negative ones count from the end.
-pub(super) fn span(start: i64, end: i64, length: u64) -> Range<u64> {
-    let from_end = |index: i64| {
-        if index < 0 {
-            length.checked_sub(index.unsigned_abs())
-        } else {
-            Some(index.unsigned_abs())
-        }
-    };
-    let start = from_end(start).unwrap_or(0).min(length);
-    let end = from_end(end).map_or(0, |end| end.saturating_add(1).min(length));
-    start..end.max(start)
 }

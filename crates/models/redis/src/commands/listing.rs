@@ -4,10 +4,11 @@ use bytes::Bytes;
 use quorate_proto::{Answer, ReplyWriter, ScanIn, ScanPosition};
 use quorate_request::SLOTS;
 
-use super::{Args, Done, Failure, Function, Stop, Words, commands};
+use super::{Args, Function, Words, commands};
+use crate::error::{Done, Failure, Stop};
 use crate::key_stats;
 use crate::keys::Keys;
-use crate::scan::scan_home;
+use crate::ops::scan::scan_location;
 
 commands! {
     for Function { is_inner: true, feature: CrossShard }
@@ -43,7 +44,7 @@ const WALKED_MAX: u32 = 1 << 20;
 
 const TOO_MANY: Failure =
     Failure::new("ERR the database has too many keys for this command in a script or transaction; use SCAN");
-const SPREAD: Failure =
+const SHARDED: Failure =
     Failure::new("ERR the database is spread over shards, and this command reaches only one");
 
 fn everything() -> ScanIn {
@@ -61,12 +62,12 @@ fn everything() -> ScanIn {
 /// Where to go on, the keys, and their number.
 fn page(keys: &Keys<'_, '_>, asked: &ScanIn) -> Result<(Option<ScanPosition>, Vec<Bytes>, u64), Stop> {
     if keys.database == 0 && !keys.spans_shards {
-        return Err(SPREAD.into());
+        return Err(SHARDED.into());
     }
-    match scan_home(
+    match scan_location(
         keys.txn,
-        keys.home,
-        |key| keys.read_time_of(keys.home, key),
+        keys.location,
+        |key| keys.read_time_of(keys.location, key),
         asked,
     )? {
         Answer::Page { next, keys, count } => Ok((next, keys, count)),
@@ -124,12 +125,12 @@ fn random_key(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter
                 limit: SCAN_COUNT,
                 ..everything()
             };
-            let (behind, found, count) = page(keys, &asked)?;
+            let (after, found, count) = page(keys, &asked)?;
             if count > 0 {
                 reply.bulk(&found[keys.random.below(count) as usize]);
                 return Ok(());
             }
-            next = behind;
+            next = after;
         }
     }
     reply.nil();

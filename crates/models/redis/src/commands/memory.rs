@@ -3,12 +3,13 @@
 use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
-use super::{Args, Done, Failure, Function, Stop, commands};
+use super::{Args, Function, commands};
 use crate::collections::stream::{Id, Stream};
-use crate::collections::{Hash, List, Members, Set, SortedSet, generations_of};
+use crate::collections::{Hash, List, Members, Set, SortedSet};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::layout::value::{Kind, generations_of};
 use crate::txn::Order;
-use crate::value::Kind;
 
 commands! {
     for Function { group: "server", feature: NewerCommands, since: "4.0.0" }
@@ -52,7 +53,7 @@ fn usage(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     };
     let in_index = stored
         .deadline_ms
-        .map_or(0, |at_ms| keys.home.expiry_key(at_ms, key).len());
+        .map_or(0, |at_ms| keys.location.expiry_key(at_ms, key).len());
     let header = keys.encode_header(stored.deadline_ms, 0).len();
     let mut bytes = (keys.at(key).len() + header + stored.payload.len() + in_index) as u64;
     if stored.is_chunked {
@@ -67,7 +68,7 @@ fn usage(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
 /// Estimates the rows of a collection that is spread, from its first elements.
 fn element_bytes(keys: &mut Keys<'_, '_>, key: &[u8], kind: Kind, samples: usize) -> Result<u64, Stop> {
     // A row's name has a position or a hash.
-    let name_bytes = (keys.home.element_prefix_len() + size_of::<u64>()) as u64;
+    let name_bytes = (keys.location.element_prefix_len() + size_of::<u64>()) as u64;
     let estimate = |count: u64, lengths: &mut dyn Iterator<Item = Result<usize, EngineError>>| {
         let (mut seen, mut bytes) = (0, 0);
         for length in lengths.take(samples) {

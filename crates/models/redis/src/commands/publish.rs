@@ -4,9 +4,10 @@
 use bytes::Bytes;
 use quorate_proto::{Publication, ReplyWriter};
 
-use super::{Args, Done, Failure, Function, commands};
-use crate::integer;
+use super::{Args, Function, commands};
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
+use crate::text::integer;
 
 commands! {
     for Function { group: "pubsub" }

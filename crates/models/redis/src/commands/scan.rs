@@ -6,11 +6,12 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 use quorate_random::Rng;
 
+use super::Args;
 use super::limits::check_reply;
-use super::{Args, Failure, Stop};
 use crate::collections::{Collection, Live};
-use crate::glob::{glob_match_within, match_rows};
+use crate::error::{Failure, Stop};
 use crate::keys::Keys;
+use crate::text::glob::{glob_match_within, match_rows};
 
 /// Elements that a page has if the client does not say.
 const COUNT: usize = 10;

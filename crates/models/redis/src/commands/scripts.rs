@@ -7,9 +7,10 @@
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Token};
 
-use super::{Args, Done, Failure, Function, Stop, commands, table};
-use crate::databases::home_of_scripts;
+use super::{Args, Function, commands, hash, key};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::layout::databases::location_of_scripts;
 
 commands! {
     for Function { is_inner: true }
@@ -65,17 +66,20 @@ pub(super) fn call(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> Resu
 
 /// Runs a command in the database of scripts.
 pub(super) fn reply_to(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> Result<Reply, Stop> {
-    let spec = table::command(name.as_bytes()).ok_or(Failure::UNKNOWN_COMMAND)?;
-    if spec.writes && keys.databases()?.is_apart() {
-        return Err(Failure::new(crate::apart::REFUSAL).into());
+    let mut known = hash::COMMANDS.iter().chain(key::COMMANDS);
+    let spec = known
+        .find(|spec| spec.name == name)
+        .ok_or(Failure::UNKNOWN_COMMAND)?;
+    if spec.has_flag("write") && keys.databases()?.is_dedicated() {
+        return Err(Failure::new(crate::layout::databases::REFUSAL).into());
     }
     let words = std::iter::once(name.as_bytes()).chain(words.iter().copied());
     let args: Vec<Bytes> = words.map(Bytes::copy_from_slice).collect();
-    let selected = std::mem::replace(&mut keys.home, home_of_scripts(keys.generations.space()));
+    let selected = std::mem::replace(&mut keys.location, location_of_scripts(keys.generations.space()));
     let key_events = std::mem::take(&mut keys.key_events);
     let mut reply = ReplyWriter::default();
     let done = spec.call(keys, &Args(&args), &mut reply);
-    (keys.home, keys.key_events) = (selected, key_events);
+    (keys.location, keys.key_events) = (selected, key_events);
     done.map(|()| reply.finish())
 }
 

@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::parts::whole;
-use super::{Args, Done, Failure, Function, Stop, commands, scan};
+use super::read_all::whole;
+use super::{Args, Function, commands, scan};
 use crate::collections::Set;
-use crate::cross_shard::absent_if_missed;
-use crate::key_events::Class;
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::keys::misses::absent_if_missed;
 use crate::layout::slot_of;
 
 commands! {

@@ -2,17 +2,18 @@
 //!
 //! What they do is written once, for the operations of the log ([`Op`]); here are the forms in which clients ask for it.
 
-use bytes::Bytes;
 use quorate_proto::{Answer, Op, Query, ReplyWriter, SetCondition, SetExpiry};
 
 use super::compare::Comparison;
 use super::limits::check_reply;
 use super::time::Unit;
-use super::{Args, Done, Failure, Function, Parsed, Request, Stop, Words, commands, short};
-use crate::apply::apply_to;
-use crate::decimal;
+use super::{Args, Function, Parsed, Request, Words, commands, short};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
-use crate::value::VALUE_BYTES_MAX;
+use crate::keys::strings::value;
+use crate::layout::VALUE_BYTES_MAX;
+use crate::ops;
+use crate::text::decimal;
 
 commands! {
     for Function { group: "string", acl: "string" }
@@ -469,7 +470,7 @@ fn increment_float(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWr
 fn set_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     for pair in 0..args.pairs_from(1)?.len() {
         let op = plain_set(args, 1 + 2 * pair, SetCondition::Always, false);
-        if let Answer::Error(error) = apply_to(keys, &op)? {
+        if let Answer::Error(error) = ops::apply(keys, &op)? {
             return Err(Failure::from(error.to_string()).into());
         }
     }
@@ -484,13 +485,6 @@ fn set_many_if_absent(args: &dyn Words, _now_ms: u64) -> Parsed {
     let places = (1..args.count()).step_by(2);
     let pairs = places.map(|at| (args.shared(at), args.shared(at + 1))).collect();
     Ok(Request::Write(Op::SetAllIfAbsent { pairs }))
-}
-
-pub(super) fn value(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<Bytes>, Stop> {
-    Ok(match keys.string(key)? {
-        Some(stored) if stored.is_chunked => Some(keys.whole(key, &stored)?),
-        stored => stored.map(|stored| stored.payload),
-    })
 }
 
 fn get(args: &dyn Words, _now_ms: u64) -> Parsed {

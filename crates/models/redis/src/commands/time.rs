@@ -2,8 +2,9 @@
 
 use quorate_proto::Expiry;
 
-use super::{Failure, Words};
+use super::Words;
 use crate::collections::FIELD_DEADLINE_MS_MAX;
+use crate::error::Failure;
 
 /// The unit of a time and what it counts from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,9 +6,9 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use quorate_proto::{Answer, LockSlots, LockedSlots, Outcome, RowRange, Session, SessionWrite, WatchedKey};
 
-use super::clocks::{ClockReading, Clocks};
 use super::rows;
 use crate::collections::Tree;
+use crate::keys::clocks::{ClockReading, Clocks};
 use crate::layout::{self, DATABASES_SLOT};
 
 /// What a row takes in memory besides its bytes, about.
@@ -55,31 +55,31 @@ impl Need {
     }
 
     /// Adds it to a request. Returns about how many bytes that has grown by.
-    pub fn add_to(&self, hold: &mut LockSlots) -> usize {
+    pub fn add_to(&self, request: &mut LockSlots) -> usize {
         let bytes = match self {
             Self::Shards(_) => {
-                hold.is_whole = true;
+                request.is_whole = true;
                 return 0;
             }
             Self::Slot(_) => 0,
             Self::Row(row) => {
-                hold.rows.push(row.clone());
+                request.rows.push(row.clone());
                 row.len()
             }
             Self::Range(range) => {
-                hold.ranges.push(range.clone());
+                request.ranges.push(range.clone());
                 range.start.len() + range.end.len()
             }
             Self::Session(slot, write) => {
-                hold.sessions.push((*slot, *write));
+                request.sessions.push((*slot, *write));
                 0
             }
             Self::Watch(watch) => {
-                hold.watched.push(watch.clone());
+                request.watched.push(watch.clone());
                 watch.key.len()
             }
         };
-        hold.slots.push(self.slot());
+        request.slots.push(self.slot());
         ROW_BYTES + bytes
     }
 }
@@ -88,7 +88,7 @@ impl Need {
 #[derive(Debug, Default)]
 pub struct Fetched {
     slots: BTreeSet<u16>,
-    unsplittable_shards: Vec<Range<u16>>,
+    locked_shards: Vec<Range<u16>>,
     /// The rows that were asked for one by one.
     pub(super) rows: BTreeMap<Bytes, Option<Bytes>>,
     /// All rows of `ranges`. Keys are here without their strings.
@@ -108,33 +108,33 @@ pub struct Fetched {
 
 impl Fetched {
     /// Takes the answer to a request for these slots, or for all.
-    pub fn add(&mut self, slots: Option<&[u16]>, held: LockedSlots, clock: ClockReading) {
-        let span = held.span.slots();
+    pub fn add(&mut self, slots: Option<&[u16]>, locked: LockedSlots, clock: ClockReading) {
+        let span = locked.span.slots();
         let is_new = |slot: &u16| span.contains(slot) && !self.slots.contains(slot);
-        let has_new_slots = self.unsplittable_shard(span.start).is_none()
-            && slots.is_none_or(|slots| slots.iter().any(is_new));
-        self.clocks.read(&held, clock, has_new_slots);
+        let has_new_slots =
+            self.locked_shard(span.start).is_none() && slots.is_none_or(|slots| slots.iter().any(is_new));
+        self.clocks.read(&locked, clock, has_new_slots);
         match slots {
             Some(slots) => self.slots.extend(slots.iter().filter(|slot| span.contains(slot))),
-            None => self.unsplittable_shards.push(span),
+            None => self.locked_shards.push(span),
         }
-        self.generation = self.generation.max(held.generation);
-        for (row, value) in held.rows {
+        self.generation = self.generation.max(locked.generation);
+        for (row, value) in locked.rows {
             self.note(&row, value.as_ref());
             self.rows.insert(row, value);
         }
-        for range in held.ranges {
+        for range in locked.ranges {
             for (row, value) in range.rows {
                 self.note(&row, Some(&value));
                 self.listed.insert(row, value);
             }
             self.cover(range.start, range.end);
         }
-        for (write, outcome) in held.sessions {
+        for (write, outcome) in locked.sessions {
             self.sessions.insert(name_of(&write.session), outcome);
         }
-        self.verdicts.extend(held.watched);
-        self.views.extend(held.view);
+        self.verdicts.extend(locked.watched);
+        self.views.extend(locked.view);
     }
 
     fn note(&mut self, row: &[u8], value: Option<&Bytes>) {
@@ -170,29 +170,29 @@ impl Fetched {
         }
     }
 
-    pub(super) fn standing(&self, write: &SessionWrite) -> Option<&Option<Outcome>> {
+    pub(super) fn earlier_outcome(&self, write: &SessionWrite) -> Option<&Option<Outcome>> {
         self.sessions.get(&name_of(&write.session))
     }
 
     /// The slots of the shard that has this one, if all are held.
-    pub(super) fn unsplittable_shard(&self, slot: u16) -> Option<&Range<u16>> {
-        self.unsplittable_shards.iter().find(|span| span.contains(&slot))
+    pub(super) fn locked_shard(&self, slot: u16) -> Option<&Range<u16>> {
+        self.locked_shards.iter().find(|span| span.contains(&slot))
     }
 
     /// Whether something of a need is left. It is then reduced to that.
     pub fn lacks(&self, need: &mut Need) -> bool {
         match need {
-            Need::Slot(slot) => !self.slots.contains(slot) && self.unsplittable_shard(*slot).is_none(),
+            Need::Slot(slot) => !self.slots.contains(slot) && self.locked_shard(*slot).is_none(),
             Need::Shards(slots) => {
                 while slots.start < slots.end
-                    && let Some(held) = self.unsplittable_shard(slots.start)
+                    && let Some(locked) = self.locked_shard(slots.start)
                 {
-                    slots.start = held.end;
+                    slots.start = locked.end;
                 }
                 slots.start < slots.end
             }
             Need::Row(row) => !self.rows.contains_key(row),
-            Need::Session(_, write) => self.standing(write).is_none(),
+            Need::Session(_, write) => self.earlier_outcome(write).is_none(),
             Need::Watch(watch) => !self.verdicts.contains_key(watch),
             // Elements may be long, so one answer is enough for another pass.
             Need::Range(range) if range.is_descending => *self.known_before(&range.end) == range.end,

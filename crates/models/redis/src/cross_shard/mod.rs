@@ -13,28 +13,23 @@
 //! | `misses` | how a command ends at an element that is not fetched, and how the pass goes on |
 //! | `whole` | what commands can do only here: flush database 0, and move a collection to another slot |
 
-mod clocks;
-mod draft;
+mod executor;
 mod fetched;
-mod misses;
+pub mod participant;
 mod rows;
 mod speculation;
 mod transaction;
 mod view;
-mod whole;
 
-use bytes::Bytes;
 use quorate_proto::Run;
 
-pub(crate) use clocks::TransactionClock;
-pub use clocks::{ClockReading, LocalTime};
-pub use draft::{Draft, Signals};
-pub use fetched::{Fetched, Need};
-pub(crate) use misses::{Undone, absent_if_missed, is_missed_element};
-pub use transaction::{Transaction, home_slot, question_about, selected_by};
-
-use crate::commands::{self, spec::Reach};
 use crate::layout::slot_of;
+
+pub use crate::commands::reaches_further;
+pub use crate::keys::clocks::{ClockReading, LocalTime};
+pub use executor::{Draft, Signals};
+pub use fetched::{Fetched, Need};
+pub use transaction::{Transaction, home_slot, question_about, selected_by};
 
 /// Whether commands that begin in a database need the coordinator. Scripts may still find out that they do.
 #[must_use]
@@ -43,16 +38,4 @@ pub fn is_needed(database: u8, run: &Run) -> bool {
     let mut slots = run.keys.iter().chain(watched).map(|key| slot_of(key));
     let has_several = database == 0 && slots.next().is_some_and(|first| slots.any(|slot| slot != first));
     has_several || run.commands.iter().any(|args| reaches_further(database, args))
-}
-
-/// Whether a command needs more than the shard of the keys that it names.
-#[must_use]
-pub fn reaches_further(database: u8, args: &[Bytes]) -> bool {
-    let reach = args.first().and_then(|name| commands::find(name)?.reach);
-    match reach.map_or(Reach::NamedKeys, |reach| reach(args)) {
-        Reach::NamedKeys => false,
-        Reach::OwnDatabase => database == 0,
-        Reach::Database(other) => (database == 0) != (other == 0),
-        Reach::Everything => true,
-    }
 }

@@ -2,18 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::home;
-use crate::layout::{self, DATABASES_SLOT, HEADER_BYTES, Space};
-
-/// Where commands find the rows of all shards. Each flush of database 0 goes on to the next space, which is empty.
-pub(super) const FETCHED: Space = Space(0);
-
-/// The kind of the row that has the space of database 0 after a flush. It never leaves the coordinator.
-pub(super) const FLUSHED: u8 = b'F';
-
-pub(super) fn without_space(row: &[u8]) -> Bytes {
-    [&row[..1], &row[HEADER_BYTES..]].concat().into()
-}
+use crate::layout::{self, DATABASES_SLOT, FETCHED, Space, unsharded};
 
 pub(super) fn with_space(row: &[u8]) -> Bytes {
     [&row[..1], &FETCHED.0.to_be_bytes(), &row[1..]].concat().into()
@@ -25,7 +14,7 @@ pub(super) fn space_of(row: &[u8]) -> Space {
 
 /// The slot of a row without its space, or of the start of a range.
 pub(super) fn slot_of(row: &[u8]) -> u16 {
-    crate::batches::slot_of_row(row).unwrap_or(DATABASES_SLOT)
+    crate::cross_shard::participant::slot_of_row(row).unwrap_or(DATABASES_SLOT)
 }
 
 /// The name of the key of database 0 that has this row without its space.
@@ -38,7 +27,7 @@ pub(super) fn key_of(row: &[u8]) -> Option<&[u8]> {
 pub(super) fn collection_of(row: &[u8]) -> Option<(&[u8], u64)> {
     let prefix = match *row.first()? {
         layout::ELEMENT => row.get(..1 + size_of::<u16>() + size_of::<u64>())?,
-        home::ELEMENT => row.get(..1 + size_of::<u64>())?,
+        unsharded::ELEMENT => row.get(..1 + size_of::<u64>())?,
         _ => return None,
     };
     Some((prefix, u64::from_be_bytes(*prefix.last_chunk()?)))

@@ -9,16 +9,17 @@ use quorate_request::{SLOTS, Unsplittable};
 use quorate_storage::engine::EngineError;
 
 use super::fetched::Need;
-use super::rows::{FETCHED, without_space};
 use super::view::PartialView;
-use crate::collections::Generations;
-use crate::databases::{DATABASES, Databases};
+use crate::apply::apply_to;
+use crate::commands;
 use crate::keys::Keys;
-use crate::layout::{DATABASES_SLOT, data_key, slot_of};
+use crate::layout::databases::{DATABASES, Databases};
+use crate::layout::generations::Generations;
+use crate::layout::{DATABASES_SLOT, FETCHED, data_key, slot_of, unsharded, without_space};
 use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
 use crate::sessions::fingerprint;
+use crate::text::integer;
 use crate::txn::Txn;
-use crate::{apply_to, commands, home, integer};
 
 pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
 
@@ -139,7 +140,7 @@ impl Transaction {
         let row_of = |database, key: &Bytes| match database {
             0 if self.omits_strings => Need::outline(without_space(&data_key(FETCHED, key))),
             0 => Need::Row(without_space(&data_key(FETCHED, key))),
-            _ => Need::Row(Bytes::from_static(&[home::TABLE])),
+            _ => Need::Row(Bytes::from_static(&[unsharded::TABLE])),
         };
         match &self.work {
             Work::Run {
@@ -197,10 +198,10 @@ impl Transaction {
                 let selected = run.commands.iter().filter_map(|args| selected_by(args));
                 for database in [*database, *watched_in].into_iter().chain(selected) {
                     if database > 0 && !Databases::load(txn, setting.spaces.sessions)?.has(database) {
-                        return Ok(Err(crate::apart::REFUSAL));
+                        return Ok(Err(crate::layout::databases::REFUSAL));
                     }
                 }
-                let verdicts = judge(earlier, view, setting, *watched_in, run)?;
+                let verdicts = watch_verdicts(earlier, view, setting, *watched_in, run)?;
                 let mut place = Place::cross_shard(*database, &view.clock);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
                     Some((reply, publications)) => (Answer::Reply(reply), publications),
@@ -232,8 +233,8 @@ impl Transaction {
         let Some((slot, write)) = self.writes.get(nth) else {
             return Ok(None);
         };
-        let standing = view.fetched.standing(write).cloned();
-        standing.ok_or_else(|| view.miss(Need::Session(*slot, *write)))
+        let earlier_outcome = view.fetched.earlier_outcome(write).cloned();
+        earlier_outcome.ok_or_else(|| view.miss(Need::Session(*slot, *write)))
     }
 
     fn record(&self, nth: usize, answer: &Answer) -> Option<PreparedAnswer> {
@@ -313,7 +314,7 @@ fn watches(database: u8, run: &Run) -> impl Iterator<Item = WatchedKey> {
 }
 
 /// The verdicts of the shards, which know nothing of the batch's earlier transactions (V2).
-fn judge(
+fn watch_verdicts(
     earlier: &Txn<'_>,
     view: &PartialView<'_>,
     setting: Setting<'_>,
@@ -375,12 +376,12 @@ pub fn home_slot(work: &Work) -> u16 {
 
 /// The question whether commands have run.
 #[must_use]
-pub fn question_about(across: &CrossShard) -> Option<Op> {
-    let [(slot, fingerprint)] = identities(&across.work)[..] else {
+pub fn question_about(request: &CrossShard) -> Option<Op> {
+    let [(slot, fingerprint)] = identities(&request.work)[..] else {
         return None;
     };
     Some(Op::CrossShard(Box::new(CrossShard {
-        stream: across.stream,
+        stream: request.stream,
         work: Work::Settle { slot, fingerprint },
     })))
 }

@@ -15,15 +15,15 @@ use quorate_proto::RowRange;
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
-use super::clocks::TransactionClock;
 use super::fetched::{Fetched, Need};
-use super::misses::{missed, missed_element};
-use super::rows::{FETCHED, FLUSHED, collection_of, space_of, with_space, without_space};
+use super::rows::{collection_of, space_of, with_space};
 use super::speculation::Speculation;
 use crate::collections::Tree;
-use crate::key_stats::Question;
-use crate::times::EntryTime;
-use crate::{home, layout};
+use crate::key_stats::CountRequest;
+use crate::keys::clocks::TransactionClock;
+use crate::keys::misses::{missed, missed_element};
+use crate::layout::times::EntryTime;
+use crate::layout::{self, FETCHED, FLUSHED, unsharded, without_space};
 
 /// A range that is missed is asked for with so many rows, and so many more for each that the pass has read there.
 const AHEAD_ROWS: u32 = 32;
@@ -52,7 +52,7 @@ pub(super) struct PartialView<'a> {
     pub(super) omits_strings: Cell<bool>,
     /// If it is set, keys are guessed by it and not to be absent.
     pub(super) speculation: RefCell<Option<Speculation>>,
-    /// Whether all stores know a [`Question`].
+    /// Whether all stores know a [`CountRequest`].
     pub(super) may_ask_counts: bool,
     needs: RefCell<Vec<Need>>,
     missed_bytes: Cell<usize>,
@@ -136,14 +136,14 @@ impl<'a> PartialView<'a> {
         let Some(doublings) = doublings.checked_sub(if is_page { DESCENT_PASSES } else { 0 }) else {
             return;
         };
-        let behind = [
+        let after = [
             &prefix[..prefix.len() - size_of::<u64>()],
             &(generation + 1).to_be_bytes(),
         ]
         .concat();
         let sides = [
             (row.slice_ref(prefix), row.clone(), true),
-            (row.clone(), behind.into(), false),
+            (row.clone(), after.into(), false),
         ];
         for (start, end, is_descending) in sides.into_iter().filter(|(start, end, _)| start < end) {
             self.note(Need::Range(RowRange {
@@ -195,7 +195,7 @@ impl<'a> PartialView<'a> {
     fn guess(&self, row: Bytes) -> Result<Option<Bytes>, EngineError> {
         let guess = match self.speculation.borrow_mut().as_mut() {
             Some(speculation) => speculation.guess(&row).map(Some),
-            None => [layout::DATA, home::KEY].contains(&row[0]).then_some(None),
+            None => [layout::DATA, unsharded::KEY].contains(&row[0]).then_some(None),
         };
         let guess = guess.filter(|_| self.affords_miss(&row));
         let is_outline = row[0] == layout::DATA && self.omits_strings.get();
@@ -207,25 +207,27 @@ impl<'a> PartialView<'a> {
         guess.ok_or_else(missed)
     }
 
-    /// Puts a [`Question`] to the shards of its database, and adds their answers up.
+    /// Puts a [`CountRequest`] to the shards of its database, and adds their answers up.
     fn count(&self, row: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if !self.may_ask_counts {
             return Ok(None);
         }
         let (mut slot, mut sum, mut miss) = (0, Some(0), None);
         while slot < SLOTS {
-            let asked = Question::for_slot(row, slot, self.clock.of(slot).map(EntryTime::read));
-            slot = match self.fetched.unsplittable_shard(slot) {
-                _ if row[0] == home::COUNT => SLOTS,
+            let asked = CountRequest::for_slot(row, slot, self.clock.of(slot).map(EntryTime::read));
+            slot = match self.fetched.locked_shard(slot) {
+                _ if row[0] == unsharded::COUNT => SLOTS,
                 Some(slots) => slots.end,
                 None => return Err(self.miss(Need::Shards(slot..SLOTS))),
             };
             match self.fetched.rows.get(&asked) {
-                Some(value) => sum = sum.and_then(|sum| Some(sum + Question::number_in(value.as_ref()?)?)),
+                Some(value) => {
+                    sum = sum.and_then(|sum| Some(sum + CountRequest::number_in(value.as_ref()?)?))
+                }
                 None => miss = Some(self.miss(Need::Row(asked))),
             }
         }
-        miss.map_or(Ok(sum.map(Question::value_of)), Err)
+        miss.map_or(Ok(sum.map(CountRequest::value_of)), Err)
     }
 
     fn range(&self, start: &[u8], end: &[u8], is_descending: bool) -> Pairs<'_> {
@@ -288,7 +290,7 @@ impl View for PartialView<'_> {
         if key[0] == FLUSHED || space_of(key) != FETCHED || self.is_new(&row) {
             return Ok(None);
         }
-        if Question::of(&row).is_some() {
+        if CountRequest::of(&row).is_some() {
             return self.count(&row);
         }
         if let Some(value) = self.fetched.rows.get(&row) {

@@ -11,9 +11,9 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
 use super::rows::{Change, row_of};
-use crate::home::Home;
+use crate::layout::location::Location;
+use crate::layout::value::malformed;
 use crate::layout::{DATA, DATABASES_SLOT, HEADER_BYTES, Space};
-use crate::value::malformed;
 
 pub(super) const PAGE_BUCKETS: u16 = 1024;
 const PAGE_BYTES: usize = PAGE_BUCKETS as usize / 8;
@@ -21,32 +21,35 @@ const PAGE_BYTES: usize = PAGE_BUCKETS as usize / 8;
 const HASH_BITS: u32 = u32::BITS - SLOTS.ilog2();
 
 /// The database and the bucket of a key's row.
-pub(super) fn place_of(row: &[u8]) -> (Home, u16) {
+pub(super) fn place_of(row: &[u8]) -> (Location, u16) {
     fn at<const N: usize>(row: &[u8], start: usize) -> [u8; N] {
         *row[start..].first_chunk().expect("a key's row has its position")
     }
     let space = Space(u32::from_be_bytes(at(row, 1)));
     if row[0] == DATA {
-        return (Home::Slots(space), u16::from_be_bytes(at(row, HEADER_BYTES)));
+        return (
+            Location::Sharded(space),
+            u16::from_be_bytes(at(row, HEADER_BYTES)),
+        );
     }
-    let home = Home::Together(space, u64::from_be_bytes(at(row, HEADER_BYTES)));
+    let location = Location::Unsharded(space, u64::from_be_bytes(at(row, HEADER_BYTES)));
     let hash = u32::from_be_bytes(at(row, HEADER_BYTES + size_of::<u64>()));
-    (home, (hash >> HASH_BITS) as u16)
+    (location, (hash >> HASH_BITS) as u16)
 }
 
 /// Those that a scan from a position up to a slot goes through.
-pub(super) fn between(home: Home, from: ScanPosition, end_slot: u16) -> Range<u16> {
-    match home {
-        Home::Slots(_) => from.slot..end_slot,
-        Home::Together(..) if from.slot > DATABASES_SLOT => SLOTS..SLOTS,
-        Home::Together(..) => (from.hash >> HASH_BITS) as u16..SLOTS,
+pub(super) fn between(location: Location, from: ScanPosition, end_slot: u16) -> Range<u16> {
+    match location {
+        Location::Sharded(_) => from.slot..end_slot,
+        Location::Unsharded(..) if from.slot > DATABASES_SLOT => SLOTS..SLOTS,
+        Location::Unsharded(..) => (from.hash >> HASH_BITS) as u16..SLOTS,
     }
 }
 
 /// Where a bucket begins, and the one before it ends.
-pub(super) fn start_of(home: Home, bucket: u16) -> ScanPosition {
-    let (slot, hash) = match home {
-        Home::Together(..) if bucket < SLOTS => (DATABASES_SLOT, u32::from(bucket) << HASH_BITS),
+pub(super) fn start_of(location: Location, bucket: u16) -> ScanPosition {
+    let (slot, hash) = match location {
+        Location::Unsharded(..) if bucket < SLOTS => (DATABASES_SLOT, u32::from(bucket) << HASH_BITS),
         _ => (bucket, 0),
     };
     ScanPosition { slot, hash }
@@ -61,8 +64,13 @@ pub(super) struct Page {
 
 impl Page {
     /// The one with a bucket's bit, of the shard whose buckets begin at `first`.
-    pub(super) fn load(view: &dyn View, home: Home, first: u16, bucket: u16) -> Result<Self, EngineError> {
-        let row = row_of(home, first.max(bucket - bucket % PAGE_BUCKETS), &[1]);
+    pub(super) fn load(
+        view: &dyn View,
+        location: Location,
+        first: u16,
+        bucket: u16,
+    ) -> Result<Self, EngineError> {
+        let row = row_of(location, first.max(bucket - bucket % PAGE_BUCKETS), &[1]);
         let bits = match view.get(&row)? {
             Some(value) => value[..].try_into().map_err(|_| malformed("page of buckets"))?,
             None => [0; PAGE_BYTES],

@@ -14,17 +14,17 @@
 //! | `ask` | answers, which leave out expired keys |
 //! | `question` | how the coordinator asks a shard |
 
-mod ask;
+mod backfill;
 mod buckets;
-mod first;
-mod keep;
-mod question;
+mod query;
+mod remote;
 mod rows;
-mod swept;
+mod update;
+mod watermark;
 
-pub(crate) use ask::{in_transaction, live, sparse_rows};
-pub use first::{STEP_ROWS, is_complete, step};
-pub use keep::{settle, split};
-pub(crate) use question::Question;
+pub use backfill::{STEP_ROWS, is_complete, step};
+pub(crate) use query::{in_transaction, live, sparse_rows};
+pub(crate) use remote::CountRequest;
 pub use rows::slot_counts_range;
-pub(crate) use swept::Index;
+pub use update::{settle, split};
+pub(crate) use watermark::Index;

@@ -7,10 +7,10 @@ use quorate_proto::Tally;
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::home::{self, Home};
-use crate::layout::{COUNT, HEADER_BYTES, Space, prefix_of, range_of};
+use crate::layout::location::Location;
+use crate::layout::value::{Stored, is_lasting_string, malformed};
+use crate::layout::{COUNT, HEADER_BYTES, Space, prefix_of, range_of, unsharded};
 use crate::txn::Txn;
-use crate::value::{Stored, is_lasting_string, malformed};
 
 /// A row and its new value.
 pub(super) type Change = (Bytes, Option<Bytes>);
@@ -156,7 +156,7 @@ impl Progress {
 
     /// That of the shard whose sessions lie in `space`.
     pub(super) fn load(view: &dyn View, space: Space) -> Result<Self, EngineError> {
-        let Some(value) = view.get(&prefix_of(home::COUNT, space))? else {
+        let Some(value) = view.get(&prefix_of(unsharded::COUNT, space))? else {
             return Ok(Self::Before(Bytes::new()));
         };
         match value[..] {
@@ -179,15 +179,15 @@ impl Progress {
             ]
             .concat(),
         };
-        txn.put(prefix_of(home::COUNT, space), value);
+        txn.put(prefix_of(unsharded::COUNT, space), value);
     }
 
     /// The shard's buckets of a database, if they have a total and pages.
-    pub(super) fn buckets(&self, home: Home) -> Option<Range<u16>> {
-        match (home, self) {
-            (Home::Together(..), _) => Some(0..SLOTS),
-            (Home::Slots(_), Self::Complete(slots)) => Some(slots.clone()),
-            (Home::Slots(_), Self::Before(_)) => None,
+    pub(super) fn buckets(&self, location: Location) -> Option<Range<u16>> {
+        match (location, self) {
+            (Location::Unsharded(..), _) => Some(0..SLOTS),
+            (Location::Sharded(_), Self::Complete(slots)) => Some(slots.clone()),
+            (Location::Sharded(_), Self::Before(_)) => None,
         }
     }
 
@@ -200,10 +200,10 @@ impl Progress {
 }
 
 /// Without a suffix, the row that counts the keys of a bucket.
-pub(super) fn row_of(home: Home, bucket: u16, suffix: &[u8]) -> Bytes {
-    let (kind, space, generation): (_, _, &[u8]) = match home {
-        Home::Slots(space) => (COUNT, space, &[]),
-        Home::Together(space, generation) => (home::COUNT, space, &generation.to_be_bytes()),
+pub(super) fn row_of(location: Location, bucket: u16, suffix: &[u8]) -> Bytes {
+    let (kind, space, generation): (_, _, &[u8]) = match location {
+        Location::Sharded(space) => (COUNT, space, &[]),
+        Location::Unsharded(space, generation) => (unsharded::COUNT, space, &generation.to_be_bytes()),
     };
     [
         &[kind][..],
@@ -217,8 +217,8 @@ pub(super) fn row_of(home: Home, bucket: u16, suffix: &[u8]) -> Bytes {
 }
 
 /// The row with the total of the shard that has these buckets. Other shards may have theirs in the same space.
-pub(super) fn total_row(home: Home, buckets: &Range<u16>) -> Bytes {
-    row_of(home, buckets.start, &[0])
+pub(super) fn total_row(location: Location, buckets: &Range<u16>) -> Bytes {
+    row_of(location, buckets.start, &[0])
 }
 
 /// Those of these slots that have keys, with their counts.
@@ -227,7 +227,7 @@ pub(super) fn by_slot(
     space: Space,
     slots: Range<u16>,
 ) -> impl Iterator<Item = Result<(u16, Count), EngineError>> {
-    let [start, end] = [slots.start, slots.end].map(|slot| row_of(Home::Slots(space), slot, &[]));
+    let [start, end] = [slots.start, slots.end].map(|slot| row_of(Location::Sharded(space), slot, &[]));
     let rows = view.scan(&start, &end);
     rows.filter_map(|pair| match pair {
         Ok((row, value)) => {

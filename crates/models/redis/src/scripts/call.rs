@@ -5,7 +5,7 @@ use quorate_proto::{Op, Run};
 
 use crate::commands::RUN_SCRIPT;
 use crate::commands::functions::{ADD_LIBRARIES, RUN_FUNCTION, is_on_libraries};
-use crate::integer;
+use crate::text::integer;
 
 /// The digest of the script without text.
 const EMPTY: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";

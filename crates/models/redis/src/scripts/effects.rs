@@ -10,11 +10,9 @@ use quorate_proto::{Answer, Feature, Ran};
 use quorate_storage::engine::EngineError;
 
 use crate::collections::{Tree, patch};
-use crate::home;
-use crate::keys::Keys;
-use crate::layout::{self, HEADER_BYTES, Spaces};
+use crate::layout::value::malformed;
+use crate::layout::{self, HEADER_BYTES, Spaces, VALUE_BYTES_MAX, unsharded};
 use crate::txn::Txn;
-use crate::value::{VALUE_BYTES_MAX, malformed};
 
 /// What a script may change, publish and reply.
 const COUNTED_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
@@ -34,13 +32,13 @@ const PATCHED_PAGES_MIN: usize = 32;
 type Change = (Bytes, Option<Bytes>);
 
 /// Tells when the changes of a transaction are too many.
-pub(super) struct Gauge {
+pub(super) struct SizeLimit {
     held_max: usize,
     /// Counting reads all changes, so it is repeated only when they have grown to this size.
     recount_from: usize,
 }
 
-impl Gauge {
+impl SizeLimit {
     pub(super) fn new(cluster_version: u16) -> Self {
         // Older nodes may take no longer entry.
         let is_old = cluster_version < Feature::LargeKeys.since();
@@ -73,15 +71,6 @@ impl Gauge {
         }
         self.recount_from = self.held_max.min(held + held / 8);
         self.fits(txn, sent, upkeep_left)
-    }
-}
-
-impl Keys<'_, '_> {
-    /// Whether so many bytes may be written for work that a later command or a sweep can do as well. They always may, unless
-    /// the rows go into the log.
-    pub(crate) fn affords_upkeep(&mut self, bytes: usize) -> bool {
-        let left = self.upkeep_left.checked_sub(bytes);
-        left.inspect(|left| self.upkeep_left = *left).is_some()
     }
 }
 
@@ -137,7 +126,7 @@ pub(crate) fn pack<E>(
 pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, EngineError> {
     for (row, value) in &ran.changes {
         let (kind, body) = row.split_first().ok_or_else(|| malformed("row of a script"))?;
-        let is_data = [layout::DATA, layout::EXPIRY, layout::ELEMENT, layout::BURIED].contains(kind);
+        let is_data = [layout::DATA, layout::EXPIRY, layout::ELEMENT, layout::GARBAGE].contains(kind);
         let space = if is_data { spaces.data } else { spaces.sessions };
         let row = [&[*kind][..], &space.0.to_be_bytes(), body].concat();
         if let (Some((prefix, patch::NAME)), Some(patch)) = (element_of(&row), value) {
@@ -155,7 +144,7 @@ pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, Eng
 fn element_of(row: &[u8]) -> Option<(&[u8], &[u8])> {
     match *row.first()? {
         layout::ELEMENT => row.split_at_checked(layout::element_prefix_len()),
-        home::ELEMENT => row.split_at_checked(HEADER_BYTES + size_of::<u64>()),
+        unsharded::ELEMENT => row.split_at_checked(HEADER_BYTES + size_of::<u64>()),
         _ => None,
     }
 }

@@ -4,31 +4,32 @@
 
 mod call;
 pub(crate) mod effects;
+mod misses;
 
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use quorate_proto::{Feature, Library, Publication, Ran, Reply, ReplyWriter, Run};
+use quorate_proto::{Feature, KeyEvents, Library, Publication, Ran, Reply, ReplyWriter, Run};
 use quorate_random::{mix, scatter};
 use quorate_storage::engine::EngineError;
+
+use self::effects::{SizeLimit, UPKEEP_BYTES_MAX};
+use self::misses::MissedCommands;
+use crate::commands::{self, Receivers, functions};
+use crate::counts::KeyCounts;
+use crate::error::Stop;
+use crate::keys::Keys;
+use crate::keys::clocks::TransactionClock;
+use crate::layout::databases::Databases;
+use crate::layout::generations::Generations;
+use crate::layout::times::EntryTime;
+use crate::layout::value::malformed;
+use crate::layout::{Spaces, without_space};
+use crate::txn::Txn;
 
 pub(crate) use call::strip;
 pub use call::{ScriptCall, ScriptMode, chain_of, join_chain, scripted};
 pub use effects::{ENTRY_BYTES_MAX, apply};
-
-use self::effects::{Gauge, UPKEEP_BYTES_MAX};
-use crate::collections::Generations;
-use crate::commands::{self, Receivers, Stop, functions};
-use crate::counts::KeyCounts;
-use crate::cross_shard::TransactionClock;
-use crate::cross_shard::Undone;
-use crate::databases::Databases;
-use crate::key_events::KeyEvents;
-use crate::keys::Keys;
-use crate::layout::{HEADER_BYTES, Spaces};
-use crate::times::EntryTime;
-use crate::txn::Txn;
-use crate::value::malformed;
 
 const TOO_MUCH: &[u8] =
     b"ERR what the script writes, publishes and replies has more than 64 MiB; it has changed nothing";
@@ -92,11 +93,11 @@ pub struct Shard<'t, 'v> {
     keys: Keys<'t, 'v>,
     setting: Setting<'t>,
     published_bytes: usize,
-    gauge: Gauge,
+    size_limit: SizeLimit,
     is_too_much: bool,
     failure: Option<EngineError>,
     has_left: bool,
-    undone: Undone,
+    missed: MissedCommands,
 }
 
 /// Where commands run.
@@ -146,14 +147,15 @@ impl Shard<'_, '_> {
         commands::count_receivers(&mut args, self.setting.receivers);
         let (mut reply, before) = (ReplyWriter::default(), self.keys.publications.len());
         self.failure = self
-            .undone
+            .missed
             .run(&mut self.keys, &args, &mut reply)
             .err()
             .map(engine_error);
         self.published_bytes += published_bytes(&self.keys.publications[before..]);
-        self.is_too_much |= !self
-            .gauge
-            .may_go_on(self.keys.txn, self.published_bytes, self.keys.upkeep_left);
+        self.is_too_much |=
+            !self
+                .size_limit
+                .may_go_on(self.keys.txn, self.published_bytes, self.keys.upkeep_left);
         (self.failure.is_none() && !self.is_too_much).then(|| reply.finish())
     }
 
@@ -167,7 +169,7 @@ impl Shard<'_, '_> {
     /// Whether a command needs more than this shard for another reason than the keys that it names.
     #[must_use]
     pub fn is_too_narrow_for(&self, args: &[Bytes]) -> bool {
-        !self.keys.spans_shards && crate::cross_shard::reaches_further(self.keys.database, args)
+        !self.keys.spans_shards && commands::reaches_further(self.keys.database, args)
     }
 
     /// Has the whole request sent to the coordinator. The script must be cut off, and nothing of it stays.
@@ -253,10 +255,10 @@ pub fn run(
         return Ok(Some(nothing(slot, TOO_MUCH)));
     }
     // Spaces differ between stores.
-    let without_space = |(row, value): (Bytes, _)| ([&row[..1], &row[HEADER_BYTES..]].concat().into(), value);
+    let portable = |(row, value): (Bytes, _)| (without_space(&row), value);
     Ok(Some(Ran {
         slot,
-        changes: changes.into_iter().map(without_space).collect(),
+        changes: changes.into_iter().map(portable).collect(),
         publications,
         reply,
     }))
@@ -273,7 +275,7 @@ pub(crate) fn run_on(
     runner: &mut dyn Runner,
 ) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
     let (mut publications, mut reply) = (Vec::new(), ReplyWriter::default());
-    let has_texts = place.database > 0 && !Databases::load(txn, setting.spaces.sessions)?.is_apart();
+    let has_texts = place.database > 0 && !Databases::load(txn, setting.spaces.sessions)?.is_dedicated();
     let is_unchanged = |shard: &mut Shard<'_, '_>| {
         for (key, fingerprint) in verdicts {
             if shard.keys.fingerprint(key)? != *fingerprint {
@@ -299,7 +301,7 @@ pub(crate) fn run_on(
         .iter()
         .any(|command| ScriptCall::of(command).is_some());
     let seed = if has_script { scatter(run.seed) } else { run.seed };
-    let (mut gauge, mut sent) = (Gauge::new(setting.cluster_version), 0);
+    let (mut size_limit, mut sent) = (SizeLimit::new(setting.cluster_version), 0);
     for (at, command) in run.commands.iter().enumerate().filter(|_| may_run) {
         let seed = mix(seed, at as u64);
         let replied = step(
@@ -329,11 +331,11 @@ pub(crate) fn run_on(
             Err(text) => reply.error(&text),
         }
         sent = published_bytes(&publications) + reply.len();
-        if place.is_left || !gauge.may_go_on(txn, sent, place.upkeep_left) {
+        if place.is_left || !size_limit.may_go_on(txn, sent, place.upkeep_left) {
             return Ok(None);
         }
     }
-    Ok(gauge
+    Ok(size_limit
         .fits(txn, sent, place.upkeep_left)
         .then(|| (reply.finish(), publications)))
 }
@@ -358,13 +360,13 @@ fn step<T>(
     seed: u64,
     work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
 ) -> Result<Result<T, Vec<u8>>, EngineError> {
-    let (mut aside, mut generations) = (Txn::new(txn), Generations::new(setting.spaces.sessions));
+    let (mut scratch, mut generations) = (Txn::new(txn), Generations::new(setting.spaces.sessions));
     if place.slot.is_none() {
         // Replicas take the coordinator's rows as they are, so it need not agree with their shards.
         generations = generations.with_new_forms(setting.cluster_version >= Feature::LargeKeys.since());
     }
     let mut keys = Keys::for_write(
-        &mut aside,
+        &mut scratch,
         setting.spaces.data,
         setting.time,
         &mut generations,
@@ -384,11 +386,11 @@ fn step<T>(
         keys,
         setting,
         published_bytes: 0,
-        gauge: Gauge::new(setting.cluster_version),
+        size_limit: SizeLimit::new(setting.cluster_version),
         is_too_much: false,
         failure: None,
         has_left: false,
-        undone: Undone::default(),
+        missed: MissedCommands::default(),
     };
     let done = work(&mut shard).map_err(engine_error)?;
     shard.failure.take().map_or(Ok(()), Err)?;
@@ -397,7 +399,7 @@ fn step<T>(
     place.upkeep_left = shard.keys.upkeep_left;
     if shard.is_too_much
         || !shard
-            .gauge
+            .size_limit
             .fits(shard.keys.txn, shard.published_bytes, place.upkeep_left)
     {
         return Ok(Err(TOO_MUCH.to_vec()));
@@ -405,7 +407,7 @@ fn step<T>(
     if done.is_ok() {
         *setting.counts.borrow_mut() += shard.keys.counts;
         publications.append(&mut shard.keys.publications);
-        for (row, value) in aside.into_batch().changes {
+        for (row, value) in scratch.into_batch().changes {
             txn.change(row, value);
         }
     }

@@ -5,18 +5,17 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
 
-use super::{ABSENT, UNREAD, Watch, Watches, has};
-use crate::databases::{DATABASES, Databases};
 use crate::layout::Space;
+use crate::layout::databases::{DATABASES, Databases};
 use crate::txn::Txn;
 
 /// What is to be read.
 #[derive(Debug)]
 pub struct Lookups {
-    space: Space,
-    swapped: u16,
+    pub(super) space: Space,
+    pub(super) swapped: u16,
     /// The watched keys that a swap might bring.
-    keys: Vec<Bytes>,
+    pub(super) keys: Vec<Bytes>,
 }
 
 /// What was found.
@@ -25,35 +24,6 @@ pub struct Before {
     pub(super) databases: Databases,
     /// Watched keys that none of the swapped databases has. One that was first watched after the lookups began is missing.
     pub(super) absent: BTreeSet<Bytes>,
-}
-
-impl Watches {
-    /// Whether each batch needs [`Watches::lookups`].
-    #[must_use]
-    #[inline]
-    pub fn needs_lookups(&self) -> bool {
-        self.has_databases && !self.is_empty()
-    }
-
-    /// Those for a batch that may swap these databases. `space` is that of the shard's sessions.
-    #[must_use]
-    pub fn lookups(&self, space: Space, swapped: u16) -> Lookups {
-        let may_come = |watch: &Watch| watch.database > 0 && matches!(watch.fingerprint, ABSENT | UNREAD);
-        let mut keys = Vec::new();
-        if swapped != 0 {
-            let wanted = self
-                .keys
-                .iter()
-                .filter(|(_, watches)| watches.iter().any(may_come));
-            keys.extend(wanted.map(|(key, _)| key.clone()));
-        }
-        Lookups { space, swapped, keys }
-    }
-
-    /// Takes their result. This comes before [`Watches::applied`] for the batch.
-    pub fn note_before(&mut self, before: Box<Before>) {
-        self.before = Some(before);
-    }
 }
 
 impl Lookups {
@@ -67,7 +37,7 @@ impl Lookups {
         let mut absent = BTreeSet::new();
         'keys: for key in &self.keys {
             for database in (1..DATABASES).filter(|database| has(self.swapped, *database)) {
-                if view.get(&databases.home(database).data_key(key))?.is_some() {
+                if view.get(&databases.location(database).data_key(key))?.is_some() {
                     continue 'keys;
                 }
             }
@@ -75,4 +45,8 @@ impl Lookups {
         }
         Ok(Box::new(Before { databases, absent }))
     }
+}
+
+pub(super) fn has(databases: u16, database: u8) -> bool {
+    databases >> database & 1 == 1
 }

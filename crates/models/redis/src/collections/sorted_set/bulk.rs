@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::{SortedSet, key_of, rows_of, value_of};
+use super::scores::{key_of, value_of};
+use super::{SortedSet, rows_of};
 use crate::keys::Keys;
 
 /// A set whose order is incomplete until [`Bulk::finish`].

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_proto::{decode_elements, encode_element};
 use quorate_storage::engine::EngineError;
 
-use crate::value::malformed;
+use crate::layout::value::malformed;
 
 /// Names from one to below another.
 pub(super) type Names = Range<Bytes>;
@@ -105,7 +105,7 @@ impl Gaps {
             removed,
             rises,
         } = self.0.remove(at);
-        let halves = [names.start..name.clone(), behind(name)..names.end];
+        let halves = [names.start..name.clone(), successor(name)..names.end];
         self.0.splice(
             at..at,
             halves.map(|names| Gap {
@@ -158,6 +158,6 @@ pub(super) fn all() -> Names {
 }
 
 /// The least name behind this one.
-pub(super) fn behind(name: &[u8]) -> Bytes {
+pub(super) fn successor(name: &[u8]) -> Bytes {
     [name, &[0]].concat().into()
 }

@@ -1,7 +1,7 @@
 //! Sorted sets: members with scores, and an order by score and member.
 //!
 //! One that is spread has its [`Members`], whose values are the scores, and a [`Tree`] for the order. The keys of that are a
-//! score in eight bytes and the member. Before cluster version 11 the order was [`Uncounted`]. While a set is converted it has
+//! score in eight bytes and the member. Before cluster version 11 the order was [`LegacyIndex`]. While a set is converted it has
 //! both, with each member in one of them:
 //!
 //! ```text
@@ -10,21 +10,25 @@
 
 mod bulk;
 mod gaps;
+mod legacy;
 mod ranks;
-mod uncounted;
+mod scores;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use self::uncounted::Uncounted;
+use self::legacy::LegacyIndex;
+use self::scores::{key_of, place_of, value_of};
+use super::common::{SMALL_ELEMENTS_MAX, to_copy};
 use super::members::position_of;
-use super::{Collection, Members, Rows, SMALL_ELEMENTS_MAX, Tree, to_copy};
+use super::{Collection, Members, Rows, Tree};
 use crate::keys::Keys;
+use crate::layout::value::{Kind, malformed};
 use crate::txn::Order;
-use crate::value::{Kind, malformed};
 
 pub(crate) use bulk::Bulk;
 pub(crate) use ranks::Ranks;
+pub(crate) use scores::{Ordered, Scored, score_of};
 
 /// Gaps never begin with this byte.
 const HAS_TREE: u8 = 254;
@@ -33,18 +37,12 @@ const HAS_TREE: u8 = 254;
 const CONVERTED_MAX: usize = 1024;
 const CONVERTED_BYTES_MAX: usize = 1 << 20;
 
-/// A member and its score.
-pub(crate) type Scored = (Bytes, f64);
-
-/// Members with their scores, in some order.
-pub(crate) type Ordered<'k> = Box<dyn Iterator<Item = Result<Scored, EngineError>> + 'k>;
-
 /// A sorted set. A small one has only its members.
 #[derive(Debug, Default)]
 pub(crate) struct SortedSet {
     members: Members,
     tree: Tree,
-    uncounted: Option<Uncounted>,
+    legacy: Option<LegacyIndex>,
 }
 
 impl Collection for SortedSet {
@@ -57,11 +55,13 @@ impl Collection for SortedSet {
             tree = Tree::decode(&rest[1..])?;
             rest = rest.slice(1 + Tree::ENCODED_BYTES..);
         }
-        let uncounted = (!rest.is_empty()).then(|| Uncounted::decode(rest)).transpose()?;
+        let legacy = (!rest.is_empty())
+            .then(|| LegacyIndex::decode(rest))
+            .transpose()?;
         Ok(Self {
             members,
             tree,
-            uncounted,
+            legacy,
         })
     }
 
@@ -71,8 +71,8 @@ impl Collection for SortedSet {
             out.push(HAS_TREE);
             self.tree.encode(out);
         }
-        if let Some(uncounted) = &self.uncounted {
-            uncounted.encode(out);
+        if let Some(legacy) = &self.legacy {
+            legacy.encode(out);
         }
     }
 
@@ -85,7 +85,7 @@ impl SortedSet {
     /// A set of these members, which differ. `slot` is the key's.
     pub(crate) fn of(keys: &mut Keys<'_, '_>, slot: u16, mut all: Vec<Scored>) -> Result<Self, EngineError> {
         let mut set = Self::default();
-        if all.len() <= SMALL_ELEMENTS_MAX || !keys.has_new_forms()? {
+        if all.len() <= SMALL_ELEMENTS_MAX || !keys.has_new_encodings()? {
             for (member, score) in all {
                 set.insert(keys, slot, &member, score)?;
             }
@@ -94,7 +94,7 @@ impl SortedSet {
         for (member, score) in by_position(&all) {
             set.members.insert_new(keys, slot, member, value_of(*score))?;
         }
-        set.plant(keys, &mut all)?;
+        set.build_tree(keys, &mut all)?;
         Ok(set)
     }
 
@@ -156,10 +156,10 @@ impl SortedSet {
         member: &Bytes,
         score: f64,
     ) -> Result<Option<f64>, EngineError> {
-        let was_spread = self.members.rows().is_some();
+        let was_large = self.members.rows().is_some();
         let before = self.members.insert(keys, slot, member, value_of(score))?;
         let before = before.map(|score| score_of(&score)).transpose()?;
-        if was_spread {
+        if was_large {
             if before != Some(score) {
                 self.put_in_order(keys, member, score)?;
                 if let Some(before) = before {
@@ -169,10 +169,10 @@ impl SortedSet {
             }
         } else if self.members.rows().is_some() {
             let mut all: Vec<_> = self.unordered(keys).collect::<Result<_, _>>()?;
-            if keys.has_new_forms()? {
-                self.plant(keys, &mut all)?;
+            if keys.has_new_encodings()? {
+                self.build_tree(keys, &mut all)?;
             } else {
-                self.uncounted = Some(Uncounted::default());
+                self.legacy = Some(LegacyIndex::default());
                 for (member, score) in all {
                     self.put_in_order(keys, &member, score)?;
                 }
@@ -217,7 +217,7 @@ impl SortedSet {
     }
 
     /// Builds the order of a set that has just been spread.
-    fn plant(&mut self, keys: &mut Keys<'_, '_>, all: &mut [Scored]) -> Result<(), EngineError> {
+    fn build_tree(&mut self, keys: &mut Keys<'_, '_>, all: &mut [Scored]) -> Result<(), EngineError> {
         all.sort_unstable_by(|a, b| place_of(a).cmp(&place_of(b)));
         let new = Vec::from_iter(all.iter().map(|(member, score)| key_of(*score, member)));
         self.tree.add_all(rows_of(&mut self.members)?, keys, &new)
@@ -230,8 +230,8 @@ impl SortedSet {
         score: f64,
     ) -> Result<(), EngineError> {
         let (has_tree, rows) = (self.has_tree(), rows_of(&mut self.members)?);
-        match &mut self.uncounted {
-            Some(uncounted) if !has_tree => uncounted.put(rows, keys, member, score + 0.0),
+        match &mut self.legacy {
+            Some(legacy) if !has_tree => legacy.put(rows, keys, member, score + 0.0),
             _ => self
                 .tree
                 .insert(rows, keys, &key_of(score, member), b"")
@@ -239,7 +239,7 @@ impl SortedSet {
         }
     }
 
-    /// Returns what [`Uncounted::take`] does.
+    /// Returns what [`LegacyIndex::take`] does.
     fn take_from_order(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -250,8 +250,8 @@ impl SortedSet {
             return Ok(None);
         };
         let removed = self.tree.remove(rows, keys, &key_of(score, member));
-        match (&self.uncounted, removed) {
-            (Some(uncounted), Ok(None)) => uncounted.take(rows, keys, member, score),
+        match (&self.legacy, removed) {
+            (Some(legacy), Ok(None)) => legacy.take(rows, keys, member, score),
             (_, removed) => removed.map(|_| None),
         }
     }
@@ -293,9 +293,9 @@ impl SortedSet {
         if let Some(ranks) = self.ranks(keys)? {
             return ranks.by_score(order, min, max);
         }
-        if let (Some(rows), Some(uncounted)) = (self.members.rows(), &self.uncounted) {
+        if let (Some(rows), Some(legacy)) = (self.members.rows(), &self.legacy) {
             let is_exact = keys.is_corrected || self.has_tree();
-            let left = uncounted.named(rows, keys, &uncounted::of_scores(min, max), order, is_exact);
+            let left = legacy.named(rows, keys, &legacy::of_scores(min, max), order, is_exact);
             let moved = Ranks {
                 tree: self.tree,
                 rows,
@@ -333,15 +333,15 @@ impl SortedSet {
             Order::Descending => 0..moved.through(score, member)?,
         };
         let moved = moved.members(ranks, order);
-        let Some(uncounted) = &self.uncounted else {
+        let Some(legacy) = &self.legacy else {
             return Ok(moved);
         };
         let (names, is_exact) = (
-            uncounted::near(score, member, order),
+            legacy::near(score, member, order),
             keys.is_corrected || self.has_tree(),
         );
         Ok(merge(
-            uncounted.named(rows, keys, &names, order, is_exact),
+            legacy.named(rows, keys, &names, order, is_exact),
             moved,
             order,
         ))
@@ -375,7 +375,7 @@ impl SortedSet {
 
     /// Whether it is still to be converted.
     pub(crate) fn is_old(&self) -> bool {
-        self.uncounted.is_some()
+        self.legacy.is_some()
     }
 
     /// Whether any of its order is in the new form.
@@ -390,16 +390,16 @@ impl SortedSet {
 
     /// Moves a bounded number of members into the tree.
     pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
-        let (Some(rows), Some(uncounted)) = (self.members.rows_mut(), &mut self.uncounted) else {
+        let (Some(rows), Some(legacy)) = (self.members.rows_mut(), &mut self.legacy) else {
             return Ok(());
         };
-        let moved = uncounted.take_first(rows, keys, CONVERTED_MAX, CONVERTED_BYTES_MAX)?;
+        let moved = legacy.take_first(rows, keys, CONVERTED_MAX, CONVERTED_BYTES_MAX)?;
         let mut new = Vec::from_iter(moved.iter().map(|(member, score)| key_of(*score, member)));
         // Long members that begin alike were in the order of their hashes.
         new.sort_unstable();
         self.tree.add_all(rows, keys, &new)?;
         if self.tree.len() == self.len() {
-            self.uncounted = None;
+            self.legacy = None;
         } else if moved.is_empty() {
             return Err(malformed("order of a sorted set"));
         }
@@ -413,14 +413,14 @@ impl SortedSet {
         edges: &[Bytes],
         count: u64,
     ) -> Result<(), EngineError> {
-        let (Some(rows), Some(uncounted)) = (self.members.rows(), &mut self.uncounted) else {
+        let (Some(rows), Some(legacy)) = (self.members.rows(), &mut self.legacy) else {
             return Ok(());
         };
-        uncounted.make_gaps(rows, keys, edges, count)?;
-        if keys.has_new_forms()? {
+        legacy.make_gaps(rows, keys, edges, count)?;
+        if keys.has_new_encodings()? {
             return Ok(());
         }
-        let Some(slot) = self.members.take_worn() else {
+        let Some(slot) = self.members.take_rebuild_due() else {
             return Ok(());
         };
         let all = to_copy(self.ordered(keys, Order::Ascending)?, |(member, _)| member.len())?;
@@ -430,43 +430,6 @@ impl SortedSet {
         }
         Ok(())
     }
-}
-
-/// A score as its member's value.
-pub(crate) fn score_of(value: &[u8]) -> Result<f64, EngineError> {
-    let bytes = value.first_chunk().ok_or_else(|| malformed("score"))?;
-    Ok(f64::from_le_bytes(*bytes))
-}
-
-fn value_of(score: f64) -> Bytes {
-    // There is one zero.
-    Bytes::copy_from_slice(&(score + 0.0).to_le_bytes())
-}
-
-/// A number whose order is that of scores.
-fn sortable(score: f64) -> u64 {
-    let bits = (score + 0.0).to_bits();
-    if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
-}
-
-/// What the order goes by.
-fn place_of((member, score): &Scored) -> (u64, &[u8]) {
-    (sortable(*score), member)
-}
-
-/// The same as a key of the tree.
-fn key_of(score: f64, member: &[u8]) -> Vec<u8> {
-    [&sortable(score).to_be_bytes(), member].concat()
-}
-
-fn scored_of(key: &Bytes) -> Result<Scored, EngineError> {
-    let number = u64::from_be_bytes(*key.first_chunk().ok_or_else(|| malformed("score"))?);
-    let bits = if number >> 63 == 0 {
-        !number
-    } else {
-        number ^ 1 << 63
-    };
-    Ok((key.slice(size_of::<u64>()..), f64::from_bits(bits)))
 }
 
 fn rows_of(members: &mut Members) -> Result<&mut Rows, EngineError> {

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use quorate_storage::engine::EngineError;
 
-use super::{Ordered, Rows, Tree, key_of, scored_of};
+use super::scores::{Ordered, key_of, scored_of};
+use super::{Rows, Tree};
 use crate::keys::Keys;
 use crate::txn::Order;
 

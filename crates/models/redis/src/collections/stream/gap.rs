@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Id;
-use super::unread::{Unread, damaged};
+use super::codec::{Decoder, damaged};
 use crate::txn::Order;
 
 /// A narrower gap is cheap to pass over.
@@ -21,7 +21,7 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    pub(super) fn decode(from: &mut Unread) -> Result<Self, EngineError> {
+    pub(super) fn decode(from: &mut Decoder) -> Result<Self, EngineError> {
         let (id, ordinal) = (from.id()?, from.number()?);
         Ok(Self { id, ordinal })
     }
@@ -34,7 +34,7 @@ impl Mark {
     /// That of a queue's row, and the rest of the row's value.
     pub(super) fn of_row(name: &[u8], row: Bytes) -> Result<(Self, Bytes), EngineError> {
         let id = Id(u128::from_be_bytes(*name.last_chunk().ok_or_else(damaged)?));
-        let mut row = Unread(row);
+        let mut row = Decoder(row);
         let ordinal = row.number()?;
         Ok((Self { id, ordinal }, row.0))
     }
@@ -45,7 +45,7 @@ impl Mark {
 pub(super) struct Gap(pub(super) Mark, pub(super) Mark);
 
 impl Gap {
-    pub(super) fn decode(from: &mut Unread) -> Result<Self, EngineError> {
+    pub(super) fn decode(from: &mut Decoder) -> Result<Self, EngineError> {
         Ok(Self(Mark::decode(from)?, Mark::decode(from)?))
     }
 

@@ -8,10 +8,10 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
+use super::codec::{CONSUMER, Decoder, GROUP, OWNED, PENDING, counted, damaged};
 use super::gap::Mark;
 use super::queue::Queue;
-use super::unread::{Unread, counted, damaged};
-use super::{CONSUMER, GROUP, Id, NAME_BYTES_MAX, OWNED, PENDING, Stream};
+use super::{Id, NAME_BYTES_MAX, Stream};
 use crate::keys::Keys;
 use crate::txn::Order;
 
@@ -41,7 +41,7 @@ impl Group {
     }
 
     pub(super) fn decode(name: Bytes, row: Bytes) -> Result<Self, EngineError> {
-        let mut row = Unread(row);
+        let mut row = Decoder(row);
         Ok(Self {
             last_id: row.id()?,
             read: Self::known(row.signed()?),
@@ -86,7 +86,7 @@ impl Consumer {
     }
 
     fn decode(group: &Group, name: Bytes, row: Bytes) -> Result<Self, EngineError> {
-        let mut row = Unread(row);
+        let mut row = Decoder(row);
         Ok(Self {
             seen_ms: row.number()?,
             pending: Queue::decode(group.prefix_of(&name), row)?,
@@ -108,7 +108,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub(super) fn decode(from: &mut Unread) -> Result<Self, EngineError> {
+    pub(super) fn decode(from: &mut Decoder) -> Result<Self, EngineError> {
         Ok(Self {
             at_ms: from.number()?,
             count: from.number()?,
@@ -243,7 +243,7 @@ impl Stream {
         id: Id,
     ) -> Result<Option<Delivery>, EngineError> {
         let row = group.pending.get(&self.table, keys, id)?;
-        row.map(|row| Delivery::decode(&mut Unread(row))).transpose()
+        row.map(|row| Delivery::decode(&mut Decoder(row))).transpose()
     }
 
     /// The pending entries of a group, or of one of its consumers, in ascending order.
@@ -260,7 +260,7 @@ impl Stream {
             let (id, row) = row?;
             let delivery = match consumer {
                 Some(_) => self.delivery(keys, group, id)?.ok_or_else(damaged)?,
-                None => Delivery::decode(&mut Unread(row))?,
+                None => Delivery::decode(&mut Decoder(row))?,
             };
             Ok((id, delivery))
         }))
@@ -302,7 +302,7 @@ impl Stream {
             consumer: consumer.name.clone(),
         };
         let row = delivery.encode();
-        let place = (id, if keys.has_new_forms()? { ordinal } else { None });
+        let place = (id, if keys.has_new_encodings()? { ordinal } else { None });
         match self.delivery(keys, group, id)? {
             None => group.pending.insert(&mut self.table, keys, place, &row)?,
             Some(before) => {
@@ -327,7 +327,7 @@ impl Stream {
         let Some(row) = group.pending.remove(&mut self.table, keys, id)? else {
             return Ok(false);
         };
-        let owner = Delivery::decode(&mut Unread(row))?.consumer;
+        let owner = Delivery::decode(&mut Decoder(row))?.consumer;
         match held.filter(|held| held.name == owner) {
             Some(held) => drop(held.pending.remove(&mut self.table, keys, id)?),
             None => self.take_from(keys, group, &owner, id)?,
@@ -346,13 +346,13 @@ impl Stream {
         let (count, mut by_owner) = (ended.len() as u64, BTreeMap::<Bytes, Vec<Id>>::new());
         for (id, row) in ended {
             by_owner
-                .entry(Delivery::decode(&mut Unread(row))?.consumer)
+                .entry(Delivery::decode(&mut Decoder(row))?.consumer)
                 .or_default()
                 .push(id);
         }
         for (owner, ids) in by_owner {
             // The key counts the writes of rows, and older versions write the consumer for each id.
-            if !keys.has_new_forms()? {
+            if !keys.has_new_encodings()? {
                 ids.iter()
                     .try_for_each(|id| self.take_from(keys, group, &owner, *id))?;
                 continue;

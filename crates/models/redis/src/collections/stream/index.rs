@@ -6,10 +6,10 @@
 use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::{EngineError, Pair};
 
+use super::codec::{CONSUMER, Decoder, GROUP, OWNED, counted, damaged};
 use super::gap::{Gap, Mark};
-use super::unread::{Unread, counted, damaged};
-use super::{CONSUMER, GROUP, OWNED};
-use crate::collections::{COPIED_BYTES_MAX, ROWS_SWEPT, Rows, Tree};
+use crate::collections::common::COPIED_BYTES_MAX;
+use crate::collections::{ROWS_SWEPT, Rows, Tree};
 use crate::keys::Keys;
 use crate::txn::Order;
 
@@ -23,7 +23,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn decode(Unread(from): &mut Unread) -> Result<Self, EngineError> {
+    pub(super) fn decode(Decoder(from): &mut Decoder) -> Result<Self, EngineError> {
         let take = |from: &mut Bytes, bytes| {
             (bytes <= from.len())
                 .then(|| from.split_to(bytes))

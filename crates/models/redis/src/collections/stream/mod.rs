@@ -11,6 +11,7 @@
 //! 254 number                               ->  a page of the index
 //! ```
 
+mod codec;
 mod gap;
 mod groups;
 mod id;
@@ -18,35 +19,27 @@ mod index;
 mod pieces;
 mod queue;
 mod table;
-mod unread;
 
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::Collection;
-use crate::keys::{Keys, Opened};
+use self::codec::{Decoder, ENTRY};
+use self::gap::Mark;
+use self::queue::Queue;
+use self::table::Table;
+use super::{Collection, Opened};
+use crate::error::Stop;
+use crate::keys::Keys;
 use crate::layout::slot_of;
+use crate::layout::value::Kind;
 use crate::txn::Order;
-use crate::value::Kind;
-use gap::Mark;
-use queue::Queue;
-use table::Table;
-use unread::Unread;
 
+pub(crate) use codec::NAME_BYTES_MAX;
 pub(crate) use groups::{Consumer, Delivery, Group};
 pub(crate) use id::Id;
 pub use pieces::Piece;
-
-/// The longest name of a group or a consumer. Each pending entry repeats both.
-pub(crate) const NAME_BYTES_MAX: usize = 256;
-
-const ENTRY: u8 = b'e';
-const GROUP: u8 = b'g';
-const CONSUMER: u8 = b'k';
-const PENDING: u8 = b'p';
-const OWNED: u8 = b'q';
 
 /// What a stream remembers of entries that may be gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -60,7 +53,7 @@ pub struct History {
 }
 
 impl History {
-    fn decode(from: &mut Unread) -> Result<Self, EngineError> {
+    fn decode(from: &mut Decoder) -> Result<Self, EngineError> {
         Ok(Self {
             last_id: from.id()?,
             deleted_id: from.id()?,
@@ -99,7 +92,7 @@ impl Collection for Stream {
 
     fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
         let (table, head) = Table::decode(payload, slot)?;
-        let mut head = Unread(head);
+        let mut head = Decoder(head);
         Ok(Self {
             table,
             history: History::decode(&mut head)?,
@@ -122,13 +115,13 @@ impl Collection for Stream {
 
 impl Keys<'_, '_> {
     /// A stream to look at or to change, if there is such a key.
-    pub(crate) fn stream(&mut self, key: &[u8]) -> Result<Option<Opened<Stream>>, crate::commands::Stop> {
+    pub(crate) fn stream(&mut self, key: &[u8]) -> Result<Option<Opened<Stream>>, Stop> {
         Ok(Some(self.open(key)?).filter(Opened::was_there))
     }
 
     /// Writes a stream back.
     pub(crate) fn close_stream(&mut self, key: &[u8], mut opened: Opened<Stream>) -> Result<(), EngineError> {
-        opened.value.spread_if_large(self, key)?;
+        opened.value.promote_if_large(self, key)?;
         self.close(key, opened);
         Ok(())
     }
@@ -136,8 +129,12 @@ impl Keys<'_, '_> {
 
 impl Stream {
     /// Must come before a stream is stored.
-    pub(crate) fn spread_if_large(&mut self, keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<(), EngineError> {
-        self.table.spread_if_large(keys, slot_of(key))
+    pub(crate) fn promote_if_large(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        key: &[u8],
+    ) -> Result<(), EngineError> {
+        self.table.promote_if_large(keys, slot_of(key))
     }
 
     /// Whether it was spread without the new forms, and its index is not complete yet.

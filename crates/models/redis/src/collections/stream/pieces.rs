@@ -4,9 +4,9 @@ use bytes::Bytes;
 use quorate_proto::decode_elements;
 use quorate_storage::engine::{EngineError, Pairs};
 
-use super::unread::{Unread, counted, damaged};
-use super::{CONSUMER, Consumer, Delivery, ENTRY, GROUP, Group, History, Id, PENDING, Stream};
-use crate::collections::flattened;
+use super::codec::{CONSUMER, Decoder, ENTRY, GROUP, PENDING, counted, damaged};
+use super::{Consumer, Delivery, Group, History, Id, Stream};
+use crate::collections::common::flattened;
 use crate::keys::Keys;
 
 const HISTORY: u8 = b'a';
@@ -61,11 +61,11 @@ impl Piece {
     /// `None` if the bytes are not one piece.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let kind = *bytes.first()?;
-        let mut from = Unread(bytes.slice(1..));
+        let mut from = Decoder(bytes.slice(1..));
         Self::take(kind, &mut from).ok().filter(|_| from.0.is_empty())
     }
 
-    fn take(kind: u8, from: &mut Unread) -> Result<Self, EngineError> {
+    fn take(kind: u8, from: &mut Decoder) -> Result<Self, EngineError> {
         Ok(match kind {
             HISTORY => Self::History(History::decode(from)?),
             ENTRY => {
@@ -97,7 +97,7 @@ impl Piece {
     }
 
     fn of_row(name: &Bytes, row: Bytes) -> Result<Self, EngineError> {
-        let (mut rest, mut row) = (Unread(name.slice(1..)), Unread(row));
+        let (mut rest, mut row) = (Decoder(name.slice(1..)), Decoder(row));
         if name[0] == GROUP {
             let Group {
                 name, last_id, read, ..

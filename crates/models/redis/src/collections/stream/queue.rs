@@ -10,10 +10,10 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};
 
 use super::Id;
+use super::codec::{Decoder, damaged};
 use super::gap::{Gap, Mark, around};
 use super::table::Table;
-use super::unread::{Unread, damaged};
-use crate::collections::flattened;
+use crate::collections::common::flattened;
 use crate::keys::Keys;
 use crate::txn::Order;
 
@@ -54,7 +54,7 @@ impl Queue {
     }
 
     /// Reads what [`Queue::encode`] writes, which must be the end of a row.
-    pub(super) fn decode(prefix: Vec<u8>, mut from: Unread) -> Result<Self, EngineError> {
+    pub(super) fn decode(prefix: Vec<u8>, mut from: Decoder) -> Result<Self, EngineError> {
         let mut queue = Self {
             prefix,
             count: from.number()?,
@@ -177,8 +177,8 @@ impl Queue {
             return Ok(None);
         };
         let before = self.neighbour(table, keys, id, Order::Descending)?;
-        let behind = self.neighbour(table, keys, id, Order::Ascending)?;
-        self.unlink(table, keys, (mark, value.len()), (before, behind))?;
+        let after = self.neighbour(table, keys, id, Order::Ascending)?;
+        self.unlink(table, keys, (mark, value.len()), (before, after))?;
         Ok(Some(value))
     }
 
@@ -201,7 +201,7 @@ impl Queue {
                 };
                 next = rows.next().transpose()?;
                 if mark.id == id {
-                    found.push((mark, value, (before, next.as_ref().map(|(behind, _)| *behind))));
+                    found.push((mark, value, (before, next.as_ref().map(|(after, _)| *after))));
                     passed = 0;
                 } else {
                     (before, passed) = (Some(mark), passed + 1);
@@ -264,7 +264,7 @@ impl Queue {
         self.gaps.retain(|gap| gap.0.id >= id);
         table.change_index(keys, |index, rows, keys| {
             let start = index.gaps.rank(rows, keys, &self.prefix)?;
-            let end = index.gaps.rank(rows, keys, &behind(&self.prefix, id))?;
+            let end = index.gaps.rank(rows, keys, &after(&self.prefix, id))?;
             index.gaps.remove_range(rows, keys, start..end)
         })
     }
@@ -275,19 +275,19 @@ impl Queue {
         table: &mut Table,
         keys: &mut Keys<'_, '_>,
         (mark, bytes): (Mark, usize),
-        (before, behind): Neighbours,
+        (before, after): Neighbours,
     ) -> Result<(), EngineError> {
         let sides = [
             before.map(|before| Gap(before, mark)),
-            behind.map(|behind| Gap(mark, behind)),
+            after.map(|after| Gap(mark, after)),
         ];
         for gap in sides.into_iter().flatten().filter(|gap| gap.is_wide()) {
             self.forget_gap(table, keys, gap)?;
         }
-        match (before, behind) {
-            (Some(before), Some(behind)) => self.remember(table, keys, Gap(before, behind))?,
+        match (before, after) {
+            (Some(before), Some(after)) => self.remember(table, keys, Gap(before, after))?,
             (Some(before), None) => self.last = before,
-            (None, Some(behind)) => self.first = behind,
+            (None, Some(after)) => self.first = after,
             (None, None) => {}
         }
         self.forget(table, keys, mark.id, bytes)
@@ -421,7 +421,7 @@ impl Queue {
             table.range(
                 keys,
                 &[&prefix[..], &start.bytes()].concat(),
-                &behind(&prefix, end),
+                &after(&prefix, end),
                 order,
             )
         };
@@ -434,6 +434,6 @@ impl Queue {
 }
 
 /// The least name behind that of a row.
-fn behind(prefix: &[u8], id: Id) -> Vec<u8> {
+fn after(prefix: &[u8], id: Id) -> Vec<u8> {
     [prefix, &id.bytes(), &[0]].concat()
 }

@@ -8,10 +8,11 @@ use quorate_proto::{decode_pairs, encode_pair};
 use quorate_storage::engine::{EngineError, Pairs};
 
 use super::Id;
+use super::codec::{Decoder, damaged};
 use super::gap::Gap;
 use super::index::{Index, is_listed};
-use super::unread::{Unread, damaged};
-use crate::collections::{Rows, SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, form_of};
+use crate::collections::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened};
+use crate::collections::{Rows, split_encoding};
 use crate::keys::Keys;
 use crate::txn::Order;
 
@@ -20,7 +21,7 @@ use crate::txn::Order;
 pub(super) enum Table {
     Small(BTreeMap<Bytes, Bytes>),
     /// `count` is without the rows of the index, which an old stream lacks.
-    Spread {
+    Large {
         rows: Rows,
         count: u64,
         index: Option<Index>,
@@ -36,13 +37,13 @@ impl Default for Table {
 impl Table {
     /// Reads what [`Table::encode`] writes, and returns the head too.
     pub(super) fn decode(payload: &Bytes, slot: u16) -> Result<(Self, Bytes), EngineError> {
-        let (is_spread, rest) = form_of(payload)?;
-        if is_spread {
+        let (is_large, rest) = split_encoding(payload)?;
+        if is_large {
             let (rows, rest) = Rows::decode(&rest, slot)?;
-            let mut rest = Unread(rest);
+            let mut rest = Decoder(rest);
             let count = rest.number()?;
             let index = rows.is_extended.then(|| Index::decode(&mut rest)).transpose()?;
-            return Ok((Self::Spread { rows, count, index }, rest.0));
+            return Ok((Self::Large { rows, count, index }, rest.0));
         }
         let rows: Result<BTreeMap<_, _>, _> = decode_pairs(rest).collect();
         let mut rows = rows.map_err(|_| damaged())?;
@@ -60,7 +61,7 @@ impl Table {
                     encode_pair(out, name, value);
                 }
             }
-            Self::Spread { rows, count, index } => {
+            Self::Large { rows, count, index } => {
                 rows.encode(out);
                 out.extend_from_slice(&count.to_le_bytes());
                 if let Some(index) = index {
@@ -74,7 +75,7 @@ impl Table {
     pub(super) fn get(&self, keys: &Keys<'_, '_>, name: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self {
             Self::Small(rows) => Ok(rows.get(name).cloned()),
-            Self::Spread { rows, .. } => rows.get(keys, name),
+            Self::Large { rows, .. } => rows.get(keys, name),
         }
     }
 
@@ -88,7 +89,7 @@ impl Table {
     ) -> Result<(), EngineError> {
         match self {
             Self::Small(rows) => drop(rows.insert(Bytes::copy_from_slice(name), value.into())),
-            Self::Spread { rows, count, .. } => {
+            Self::Large { rows, count, .. } => {
                 *count += u64::from(is_new);
                 rows.put(keys, name, value.into());
             }
@@ -105,7 +106,7 @@ impl Table {
     pub(super) fn delete(&mut self, keys: &mut Keys<'_, '_>, name: &[u8]) -> Result<(), EngineError> {
         match self {
             Self::Small(rows) => drop(rows.remove(name)),
-            Self::Spread { rows, count, .. } => {
+            Self::Large { rows, count, .. } => {
                 *count -= 1;
                 rows.delete(keys, name);
             }
@@ -122,7 +123,7 @@ impl Table {
         keys: &mut Keys<'_, '_>,
         change: impl FnOnce(&mut Index, &mut Rows, &mut Keys<'_, '_>) -> Result<T, EngineError>,
     ) -> Result<(), EngineError> {
-        let Self::Spread {
+        let Self::Large {
             rows,
             index: Some(index),
             ..
@@ -139,18 +140,18 @@ impl Table {
     fn index(&self) -> Option<(&Rows, &Index)> {
         match self {
             Self::Small(_) => None,
-            Self::Spread { rows, index, .. } => Some((rows, index.as_ref()?)),
+            Self::Large { rows, index, .. } => Some((rows, index.as_ref()?)),
         }
     }
 
     /// Whether it is spread, and has no complete index.
     pub(super) fn is_old(&self) -> bool {
-        matches!(self, Self::Spread { index, .. } if index.as_ref().is_none_or(|index| !index.unread.is_empty()))
+        matches!(self, Self::Large { index, .. } if index.as_ref().is_none_or(|index| !index.unread.is_empty()))
     }
 
     /// One bounded step away from that. There is no row before `first`.
     pub(super) fn convert(&mut self, keys: &mut Keys<'_, '_>, first: Bytes) -> Result<(), EngineError> {
-        if let Self::Spread {
+        if let Self::Large {
             rows,
             index: index @ None,
             ..
@@ -182,7 +183,7 @@ impl Table {
         );
         let own =
             flattened(found).filter(move |pair| !matches!(pair, Ok((name, _)) if !name.starts_with(&prefix)));
-        Box::new(own.map(|pair| Gap::decode(&mut Unread(pair?.1))))
+        Box::new(own.map(|pair| Gap::decode(&mut Decoder(pair?.1))))
     }
 
     /// As [`Table::range`] in ascending order, for the rows of groups and consumers.
@@ -210,7 +211,7 @@ impl Table {
     ) -> Pairs<'k> {
         let rows = match self {
             Self::Small(rows) => rows.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))),
-            Self::Spread { rows, .. } => return rows.range(keys, start, end, order),
+            Self::Large { rows, .. } => return rows.range(keys, start, end, order),
         };
         let rows = rows.map(|(name, value)| Ok((name.clone(), value.clone())));
         match order {
@@ -219,7 +220,7 @@ impl Table {
         }
     }
 
-    pub(super) fn spread_if_large(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
+    pub(super) fn promote_if_large(&mut self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<(), EngineError> {
         let Self::Small(small) = self else {
             return Ok(());
         };
@@ -228,9 +229,9 @@ impl Table {
             return Ok(());
         }
         let (mut rows, small) = (Rows::new(keys, slot)?, std::mem::take(small));
-        rows.is_extended = keys.has_new_forms()?;
+        rows.is_extended = keys.has_new_encodings()?;
         let index = rows.is_extended.then(Index::default);
-        *self = Self::Spread {
+        *self = Self::Large {
             rows,
             count: 0,
             index,

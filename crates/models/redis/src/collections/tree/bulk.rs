@@ -2,9 +2,9 @@
 
 use quorate_storage::engine::EngineError;
 
-use super::Tree;
 use super::edit::{Editor, Split, link};
 use super::page::{GROWTH_BYTES, PAGE_BYTES_MAX, Page, take_cells};
+use super::root::Tree;
 
 impl Editor<'_, '_, '_> {
     /// Returns what has become of the tree.

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair};
 
-use super::page::{PAGE_BYTES_MIN, Page, damaged, split_key};
-use super::{Tree, name_of};
-use crate::value::malformed;
+use super::page::{PAGE_BYTES_MIN, Page, split_key};
+use super::root::{Tree, damaged, name_of};
+use crate::layout::value::malformed;
 
 /// Reads a whole tree, and returns its entries and the number of its rows. `row` gives a row of its collection by name.
 ///

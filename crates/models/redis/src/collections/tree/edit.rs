@@ -5,11 +5,10 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::page::{
-    KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_BYTES_MIN, Page, START_BYTES_MAX, cell, damaged, split_key,
-};
+use super::Rows;
+use super::page::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_BYTES_MIN, Page, START_BYTES_MAX, cell, split_key};
+use super::root::{NUMBER_BYTES, Tree, damaged, name_of};
 use super::search::{Path, Reader, Step};
-use super::{NUMBER_BYTES, Rows, Tree, name_of};
 use crate::keys::Keys;
 
 /// Writes the rows of trees.

@@ -15,6 +15,7 @@ mod check;
 mod edit;
 mod page;
 pub(crate) mod patch;
+mod root;
 mod search;
 
 use std::ops::Range;
@@ -23,54 +24,16 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};
 
 use self::edit::Editor;
-use self::page::{CELL_BYTES_MAX, PAGE_BYTES_MIN, cell, damaged};
+use self::page::{CELL_BYTES_MAX, PAGE_BYTES_MIN, cell};
 use self::search::Reader;
 use super::Rows;
 use crate::keys::Keys;
 use crate::txn::Order;
 
 pub use check::check_tree;
-
-/// The first byte in the names of its rows.
-const TREE: u8 = 254;
-const NUMBER_BYTES: usize = 7;
-const COUNT_BYTES: usize = 5;
-
-/// A tree, or a subtree. Its owner stores it after each change.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Tree {
-    /// The number of its top page. An empty tree has none.
-    root: u64,
-    len: u64,
-}
+pub(crate) use root::Tree;
 
 impl Tree {
-    pub(crate) const ENCODED_BYTES: usize = NUMBER_BYTES + COUNT_BYTES;
-
-    /// Reads the first [`Self::ENCODED_BYTES`].
-    #[inline]
-    pub(crate) fn decode(encoded: &[u8]) -> Result<Self, EngineError> {
-        let (root, rest) = encoded.split_first_chunk::<NUMBER_BYTES>().ok_or_else(damaged)?;
-        Ok(Self {
-            root: number_of(root),
-            len: number_of(rest.first_chunk::<COUNT_BYTES>().ok_or_else(damaged)?),
-        })
-    }
-
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.root.to_le_bytes()[..NUMBER_BYTES]);
-        out.extend_from_slice(&self.len.to_le_bytes()[..COUNT_BYTES]);
-    }
-
-    /// Whether a row of a collection is one of a tree.
-    pub(crate) fn has_row(name: &[u8]) -> bool {
-        name.len() == 1 + NUMBER_BYTES && name[0] == TREE
-    }
-
-    pub(crate) fn len(&self) -> u64 {
-        self.len
-    }
-
     /// How many keys are less than this one.
     pub(crate) fn rank(&self, rows: &Rows, keys: &Keys<'_, '_>, key: &[u8]) -> Result<u64, EngineError> {
         Reader { rows, keys }.find(*self, key)?.0.rank()
@@ -173,16 +136,4 @@ impl Tree {
         }
         Ok(())
     }
-}
-
-fn name_of(number: u64) -> [u8; 1 + NUMBER_BYTES] {
-    let mut name = number.to_be_bytes();
-    name[0] = TREE;
-    name
-}
-
-fn number_of<const N: usize>(bytes: &[u8; N]) -> u64 {
-    let mut number = [0; 8];
-    number[..N].copy_from_slice(bytes);
-    u64::from_le_bytes(number)
 }

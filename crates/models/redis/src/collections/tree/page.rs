@@ -13,8 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::{NUMBER_BYTES, Tree, number_of};
-use crate::value::malformed;
+use super::root::{NUMBER_BYTES, Tree, damaged, number_of};
 
 /// Each change writes a page at every height, so pages are small.
 pub(super) const PAGE_BYTES_MAX: usize = 1024;
@@ -116,8 +115,8 @@ impl Page {
         let mut starts = Vec::with_capacity(self.starts.len() + 1);
         starts.extend_from_slice(&self.starts[..=places.start]);
         let mut entries = self.entries + read_cells(&bytes[..new_end], start, &mut starts)?;
-        let behind = self.starts[places.end + 1..].iter();
-        starts.extend(behind.map(|at| at - end as u16 + new_end as u16));
+        let after = self.starts[places.end + 1..].iter();
+        starts.extend(after.map(|at| at - end as u16 + new_end as u16));
         for at in places {
             entries -= if self.is_leaf() { 1 } else { self.child(at)?.len };
         }
@@ -138,14 +137,14 @@ fn read_cells(page: &[u8], from: usize, ends: &mut Vec<u16>) -> Result<u64, Engi
     let height = *page.first().ok_or_else(damaged)?;
     let (mut rest, mut entries) = (&page[from..], 0);
     while let [key_bytes, value_bytes, cell @ ..] = rest {
-        let behind_key = cell.get(usize::from(*key_bytes)..).ok_or_else(damaged)?;
-        let parts = behind_key.split_at_checked(usize::from(*value_bytes));
-        let (value, behind) = parts.ok_or_else(damaged)?;
+        let after_key = cell.get(usize::from(*key_bytes)..).ok_or_else(damaged)?;
+        let parts = after_key.split_at_checked(usize::from(*value_bytes));
+        let (value, after) = parts.ok_or_else(damaged)?;
         let below = if height == 0 { 1 } else { Tree::decode(value)?.len };
         if below == 0 {
             return Err(damaged());
         }
-        (entries, rest) = (entries + below, behind);
+        (entries, rest) = (entries + below, after);
         ends.push((page.len() - rest.len()) as u16);
     }
     rest.is_empty().then_some(entries).ok_or_else(damaged)
@@ -176,9 +175,4 @@ pub(super) fn take_cells<'c>(cells: &mut &'c [u8], bytes: usize) -> &'c [u8] {
 pub(super) fn split_key(stored: &[u8]) -> (&[u8], Option<u64>) {
     let (start, tail) = stored.split_at(stored.len().min(START_BYTES_MAX));
     (start, tail.first_chunk::<NUMBER_BYTES>().map(number_of))
-}
-
-#[cold]
-pub(super) fn damaged() -> EngineError {
-    malformed("page of a tree")
 }

@@ -20,8 +20,8 @@ use quorate_proto::{decode_pairs, encode_pair};
 use quorate_storage::engine::{EngineError, Pair};
 
 use super::page::PAGE_BYTES_MAX;
-use super::{COUNT_BYTES, NUMBER_BYTES, TREE};
-use crate::value::malformed;
+use super::root::{COUNT_BYTES, NUMBER_BYTES, TREE};
+use crate::layout::value::malformed;
 
 /// The name of a patch among the changes of its collection. No row has it, and it sorts before the pages.
 pub(crate) const NAME: &[u8] = &[TREE];
@@ -158,12 +158,12 @@ fn parts_of<'a>(page: &[u8], sources: &[(&'a [u8], &'a [u8])]) -> Vec<Part<'a>> 
 /// Divides any bytes as if they were a page: into its height and its cells, with the counts of links apart.
 fn pieces(page: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let count_bytes = if page.first() == Some(&0) { 0 } else { COUNT_BYTES };
-    let behind = |at: &usize| match *page.get(*at..)? {
+    let after = |at: &usize| match *page.get(*at..)? {
         [key, value, ..] => Some(at + 2 + usize::from(key) + usize::from(value)),
         _ => None,
     };
     let ends =
-        std::iter::successors(Some(1), behind).flat_map(move |end| [end.saturating_sub(count_bytes), end]);
+        std::iter::successors(Some(1), after).flat_map(move |end| [end.saturating_sub(count_bytes), end]);
     let mut start = 0;
     ends.chain([page.len()]).filter_map(move |end| {
         let end = end.min(page.len());

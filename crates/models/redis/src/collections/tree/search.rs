@@ -6,8 +6,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair, Pairs};
 
-use super::page::{Page, damaged, split_key};
-use super::{Rows, Tree, name_of};
+use super::Rows;
+use super::page::{Page, split_key};
+use super::root::{Tree, damaged, name_of};
 use crate::keys::Keys;
 use crate::txn::Order;
 

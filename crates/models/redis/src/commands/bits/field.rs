@@ -3,10 +3,11 @@
 use quorate_proto::ReplyWriter;
 
 use super::{edit, parse_offset};
-use crate::commands::{Args, Done, Failure, Function, Words, commands};
-use crate::integer;
-use crate::key_events::Class;
+use crate::commands::{Args, Function, Words, commands};
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::text::integer;
 
 commands! {
     for Function { group: "bitmap", acl: "bitmap" }
@@ -88,9 +89,9 @@ impl Width {
     fn store(self, bytes: &mut [u8], at: usize, number: i128) {
         let (first, end) = (at / 8, (at + self.bits as usize).div_ceil(8));
         let unused = 128 - self.bits;
-        let behind = unused - (at % 8) as u32;
-        let mask = u128::MAX >> unused << behind;
-        let changed = window(bytes, first) & !mask | number.cast_unsigned() << behind & mask;
+        let after = unused - (at % 8) as u32;
+        let mask = u128::MAX >> unused << after;
+        let changed = window(bytes, first) & !mask | number.cast_unsigned() << after & mask;
         bytes[first..end].copy_from_slice(&changed.to_be_bytes()[..end - first]);
     }
 
@@ -166,8 +167,8 @@ impl Step {
         let mut overflow = Overflow::Wrap;
         let mut at = 2;
         while at < args.len() {
-            let behind = args.len() - at - 1;
-            if args.is(at, "overflow") && behind >= 1 {
+            let after = args.len() - at - 1;
+            if args.is(at, "overflow") && after >= 1 {
                 overflow = Overflow::parse(args, at + 1)?;
                 at += 2;
                 continue;
@@ -178,7 +179,7 @@ impl Step {
                 () if args.is(at, "incrby") => (Action::Add, 3),
                 () => return Err(Failure::SYNTAX),
             };
-            if behind < used {
+            if after < used {
                 return Err(Failure::SYNTAX);
             }
             let width = Width::parse(args.get(at + 1)?)?;

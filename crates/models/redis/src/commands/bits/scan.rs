@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use quorate_proto::ReplyWriter;
 
-use crate::commands::{Args, Done, Failure, Function, commands};
+use crate::commands::{Args, Function, commands};
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
-use crate::strings::CHUNK_BYTES;
+use crate::layout::string_head::CHUNK_BYTES;
 
 commands! {
     for Function { group: "bitmap", acl: "bitmap" }
@@ -67,11 +68,11 @@ fn ones(bytes: &[u8], range: Range<usize>) -> u64 {
     let in_rest: u32 = rest.iter().map(|byte| byte.count_ones()).sum();
     // The first and the last byte may hold bits that are not in the range.
     let before = bytes[0] & !(0xff >> (range.start % 8));
-    let behind = match range.end % 8 {
+    let after = match range.end % 8 {
         0 => 0,
         inside => bytes[bytes.len() - 1] & 0xff >> inside,
     };
-    in_words + u64::from(in_rest) - u64::from(before.count_ones() + behind.count_ones())
+    in_words + u64::from(in_rest) - u64::from(before.count_ones() + after.count_ones())
 }
 
 /// Where the first bit of a range is that is set, or not set.

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{Cursor, Failure, Input as _, Reader, VERSION, checked, put_string, seal};
+use super::cursor::Cursor;
+use super::payload::{VERSION, checked, put_string, seal};
+use super::{Failure, Input as _, Reader};
 
 /// What stands before a library.
 pub const OPCODE: u8 = 245;

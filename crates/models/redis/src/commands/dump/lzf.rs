@@ -11,9 +11,9 @@ pub(super) fn unpack(packed: &[u8], length: usize) -> Option<Bytes> {
     let mut rest = packed;
     while let Some(control) = next(&mut rest) {
         if control < 32 {
-            let (plain, behind) = rest.split_at_checked(control + 1)?;
+            let (plain, after) = rest.split_at_checked(control + 1)?;
             text.extend_from_slice(plain);
-            rest = behind;
+            rest = after;
         } else {
             let mut count = (control >> 5) + 2;
             if control >> 5 == 7 {
@@ -34,8 +34,8 @@ pub(super) fn unpack(packed: &[u8], length: usize) -> Option<Bytes> {
 }
 
 fn next(rest: &mut &[u8]) -> Option<usize> {
-    let (first, behind) = rest.split_first()?;
-    *rest = behind;
+    let (first, after) = rest.split_first()?;
+    *rest = after;
     Some(usize::from(*first))
 }
 

@@ -10,6 +10,7 @@ mod cursor;
 pub mod libraries;
 mod lzf;
 mod packed;
+mod payload;
 mod reader;
 pub mod replay;
 mod stream;
@@ -19,20 +20,24 @@ mod writer;
 use bytes::Bytes;
 use quorate_proto::{Expiry, ReplyWriter};
 
-use super::{Args, Done, Failure, Function, Stop, commands};
+use self::cursor::Cursor;
+use self::payload::{BAD_FORMAT, VERSION, checked};
+use super::{Args, Function, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Bulk, End, Hash, List, Members, Set, SortedSet};
-use crate::key_events::Class;
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::keys::events::Class;
 use crate::layout::slot_of;
-use crate::value::{Clock, Kind, Stored};
-use cursor::Cursor;
+use crate::layout::times::Clock;
+use crate::layout::value::{Kind, Stored};
 
 pub use checksum::extend as checksum;
 pub use cursor::Input;
+pub use payload::{put_length, put_string, seal};
 pub use reader::{Reader, Value, kind_of};
 pub use stream::put_stream_node;
-pub use writer::{encoding_of, put_elements, put_length, put_string};
+pub use writer::{encoding_of, put_elements};
 
 commands! {
     for Function { group: "generic", acl: "keyspace" }
@@ -85,13 +90,6 @@ enum Restored {
     Stream(Box<Stream>),
 }
 
-/// The version of Redis's format that Redis 7.0 writes. It reads this one and all before.
-const VERSION: u16 = 10;
-const VERSION_BYTES: usize = 2;
-const CHECKSUM_BYTES: usize = 8;
-
-const BAD_FORMAT: Failure = Failure::new("ERR Bad data format");
-
 fn dump(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let Some(stored) = keys.find(key)? else {
@@ -101,15 +99,6 @@ fn dump(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     let version = stored.field_times().map_or(VERSION, |_| timed_hash::VERSION);
     reply.bulk(&seal(writer::write(keys, key, &stored)?, version));
     Ok(())
-}
-
-/// Makes a payload for RESTORE of an encoding and a value.
-#[must_use]
-pub fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
-    payload.extend_from_slice(&version.to_le_bytes());
-    let checksum = checksum::of(&payload);
-    payload.extend_from_slice(&checksum.to_le_bytes());
-    payload
 }
 
 /// The options of RESTORE.
@@ -173,7 +162,7 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let restored = if args.is(0, RESTORE_STREAM) {
         Restored::Stream(Box::new(stream::read(keys, payload)?))
     } else if is_timed {
-        Restored::Value(reader::read_timed(payload)?.ok_or(BAD_FORMAT)?)
+        Restored::Value(timed_hash::read_timed(payload)?.ok_or(BAD_FORMAT)?)
     } else {
         Restored::Value(reader::read(payload)?.ok_or(BAD_FORMAT)?)
     };
@@ -193,7 +182,7 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
         match restored {
             Restored::Value(value) => put(keys, key, value)?,
             Restored::Stream(mut stream) => {
-                stream.spread_if_large(keys, key)?;
+                stream.promote_if_large(keys, key)?;
                 keys.put(key, *stream)?;
             }
         }
@@ -202,18 +191,6 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     }
     reply.ok();
     Ok(())
-}
-
-/// Type and value, if version and checksum are right.
-fn checked(payload: &Bytes, version_max: u16) -> Result<Bytes, Failure> {
-    let value = || {
-        let (rest, checksum) = payload.split_last_chunk::<CHECKSUM_BYTES>()?;
-        let (value, version) = rest.split_last_chunk::<VERSION_BYTES>()?;
-        let is_right = u16::from_le_bytes(*version) <= version_max
-            && checksum::of(rest) == u64::from_le_bytes(*checksum);
-        is_right.then(|| payload.slice(..value.len()))
-    };
-    value().ok_or(Failure::new("ERR DUMP payload version or checksum are wrong"))
 }
 
 /// Puts a value in place of what the key holds.

@@ -6,10 +6,11 @@ use quorate_proto::Field;
 use super::cursor::{Cursor, Input};
 use super::lzf;
 use super::packed::{self, Count};
-use super::timed_hash::TimedHash;
-use crate::commands::{Failure, limits};
-use crate::decimal;
-use crate::value::{Kind, VALUE_BYTES_MAX};
+use crate::commands::limits;
+use crate::error::Failure;
+use crate::layout::VALUE_BYTES_MAX;
+use crate::layout::value::Kind;
+use crate::text::decimal;
 
 /// The compressed strings of one value may unpack to so many bytes. They can be 88 times as long as what a client sends.
 const UNPACKED_BYTES_MAX: u64 = 4 * VALUE_BYTES_MAX;
@@ -98,20 +99,7 @@ pub(super) fn read(from: Cursor) -> Result<Option<Value>, Failure> {
     })
 }
 
-/// The same for a [`TimedHash`].
-pub(super) fn read_timed(from: Cursor) -> Result<Option<Value>, Failure> {
-    read_with(from, |reader| {
-        let encoding = reader.from.byte()?;
-        let (hash, pieces) = TimedHash::begin(reader, encoding)?;
-        let mut fields = Vec::new();
-        for _ in 0..pieces {
-            fields.extend(hash.piece(reader)?);
-        }
-        Some(Value::TimedHash(fields))
-    })
-}
-
-fn read_with(
+pub(super) fn read_with(
     from: Cursor,
     whole: fn(&mut Reader<Cursor>) -> Option<Value>,
 ) -> Result<Option<Value>, Failure> {

@@ -12,19 +12,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::decode_elements;
 
-use super::BAD_FORMAT;
 use super::cursor::{Cursor, Input};
 use super::packed::{self, Listpack};
+use super::payload::{BAD_FORMAT, Drain, put_length, put_string};
 use super::reader::Reader;
-use super::writer::{Drain, put_length, put_string};
 use crate::collections::stream::{Delivery, Group, History, Id, NAME_BYTES_MAX, Piece, Stream};
 use crate::commands::limits::{self, check_reply};
 use crate::commands::stream::fields_of;
-use crate::commands::{Done, Stop};
-use crate::integer;
+use crate::error::{Done, Stop};
 use crate::keys::Keys;
+use crate::layout::value::malformed;
+use crate::text::integer;
 use crate::txn::Order;
-use crate::value::malformed;
 
 /// The encoding of Redis 7.0, and that of Redis 5 and 6, which has fewer counters.
 pub(super) const ENCODING: u8 = 19;
@@ -201,7 +200,7 @@ impl<I: Input> Reader<I> {
     }
 }
 
-/// Reads an encoding and a stream. That lies in memory until it is [spread](Stream::spread_if_large).
+/// Reads an encoding and a stream. That lies in memory until it is [spread](Stream::promote_if_large).
 pub(super) fn read(keys: &mut Keys<'_, '_>, payload: Cursor) -> Result<Stream, Stop> {
     let mut from = Reader::new(payload);
     let is_old = from.from.byte() == Some(OLD_ENCODING);

@@ -3,9 +3,13 @@
 use bytes::Bytes;
 use quorate_proto::Field;
 
-use super::{CHECKSUM_BYTES, Input, Reader, VERSION_BYTES, put_length, put_string};
+use super::Input;
+use super::cursor::Cursor;
+use super::payload::{CHECKSUM_BYTES, VERSION_BYTES, put_length, put_string};
+use super::reader::{Reader, Value, read_with};
 use crate::collections::FIELD_DEADLINE_MS_MAX;
-use crate::integer;
+use crate::error::Failure;
+use crate::text::integer;
 
 /// Valkey's. Redis had another encoding 22 in a preview.
 pub const OF_VALKEY: u8 = 22;
@@ -102,4 +106,17 @@ impl TimedHash {
             }
         }
     }
+}
+
+/// The same for a [`TimedHash`].
+pub(super) fn read_timed(from: Cursor) -> Result<Option<Value>, Failure> {
+    read_with(from, |reader| {
+        let encoding = reader.from.byte()?;
+        let (hash, pieces) = TimedHash::begin(reader, encoding)?;
+        let mut fields = Vec::new();
+        for _ in 0..pieces {
+            fields.extend(hash.piece(reader)?);
+        }
+        Some(Value::TimedHash(fields))
+    })
 }

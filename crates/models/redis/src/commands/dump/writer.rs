@@ -1,17 +1,15 @@
 //! Writes a value in Redis's form. Of the forms that each type has it is the plainest one, which every version reads.
 
+use super::payload::{Drain, put_length, put_string};
 use super::reader::Value;
 use super::{stream, timed_hash};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection as _, Hash, List, Members, Set, SortedSet};
-use crate::commands::{Done, Stop};
+use crate::error::{Done, Stop};
 use crate::keys::Keys;
 use crate::layout::slot_of;
+use crate::layout::value::{Kind, Stored};
 use crate::txn::Order;
-use crate::value::{Kind, Stored};
-
-/// Gets the bytes so far after each element, and may take them away.
-pub(super) type Drain<'d> = dyn FnMut(&mut Vec<u8>) -> Done + 'd;
 
 /// The type and the value.
 pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<Vec<u8>, Stop> {
@@ -113,28 +111,6 @@ pub fn put_elements(out: &mut Vec<u8>, value: &Value) {
                 put_string(out, member);
                 out.extend_from_slice(&score.to_le_bytes());
             }
-        }
-    }
-}
-
-/// Appends a string behind its length.
-pub fn put_string(out: &mut Vec<u8>, string: &[u8]) {
-    put_length(out, string.len() as u64);
-    out.extend_from_slice(string);
-}
-
-/// Appends a length or another number. Its highest two bits say how long it is.
-pub fn put_length(out: &mut Vec<u8>, length: u64) {
-    match length {
-        0..64 => out.push(length as u8),
-        64..0x4000 => out.extend_from_slice(&(0x4000 | length as u16).to_be_bytes()),
-        0x4000..=0xffff_ffff => {
-            out.push(0x80);
-            out.extend_from_slice(&(length as u32).to_be_bytes());
-        }
-        _ => {
-            out.push(0x81);
-            out.extend_from_slice(&length.to_be_bytes());
         }
     }
 }

@@ -10,9 +10,10 @@ use quorate_proto::{Library, LibraryFunction, Reply, ReplyWriter};
 use super::dump::libraries;
 use super::limits::{MATCH_STEPS_MAX, MATCH_TOO_LONG, check_reply};
 use super::scripts::refuse;
-use super::{Args, Done, Failure, Function, Stop, commands};
-use crate::glob::{glob_match_within, match_rows};
+use super::{Args, Function, commands};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::text::glob::{glob_match_within, match_rows};
 
 pub use stored::Code;
 pub(crate) use stored::code_of_function;
@@ -71,9 +72,9 @@ pub fn is_on_libraries(command: &[Bytes]) -> bool {
         .is_some_and(|name| names.iter().any(|known| name == known))
 }
 
-fn refusal(before: &str, word: &[u8], behind: &str) -> Stop {
+fn refusal(before: &str, word: &[u8], after: &str) -> Stop {
     Failure::from(format!(
-        "ERR {before}{}{behind}",
+        "ERR {before}{}{after}",
         word[..word.len().min(256)].escape_ascii()
     ))
     .into()

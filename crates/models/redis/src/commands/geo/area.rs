@@ -31,7 +31,7 @@ impl Area {
                 Some(metres(self.center, place)).filter(|distance| *distance <= radius * self.unit)
             }
             Shape::Box { width, height } => {
-                let beside = Place {
+                let shifted = Place {
                     longitude: self.center.longitude,
                     ..place
                 };
@@ -39,7 +39,7 @@ impl Area {
                     latitude: self.center.latitude,
                     ..place
                 };
-                let is_inside = metres(place, beside) <= width * self.unit / 2.0
+                let is_inside = metres(place, shifted) <= width * self.unit / 2.0
                     && metres(place, above) <= height * self.unit / 2.0;
                 is_inside.then(|| metres(self.center, place))
             }
@@ -114,10 +114,10 @@ struct Bounds {
 impl Bounds {
     /// Whether the cells around this one reach to all bounds.
     fn are_within_reach(&self, cell: Cell) -> bool {
-        cell.beside(0, 1).latitudes().1 >= self.latitudes.1
-            && cell.beside(0, -1).latitudes().0 <= self.latitudes.0
-            && cell.beside(1, 0).longitudes().1 >= self.longitudes.1
-            && cell.beside(-1, 0).longitudes().0 <= self.longitudes.0
+        cell.shifted(0, 1).latitudes().1 >= self.latitudes.1
+            && cell.shifted(0, -1).latitudes().0 <= self.latitudes.0
+            && cell.shifted(1, 0).longitudes().1 >= self.longitudes.1
+            && cell.shifted(-1, 0).longitudes().0 <= self.longitudes.0
     }
 
     /// Whether the area goes beyond a cell in this direction.
@@ -147,7 +147,7 @@ fn around(cell: Cell, is_wanted: impl Fn(i32, i32) -> bool) -> Vec<Cell> {
     ];
     let mut cells = vec![cell];
     for (east, north) in NEIGHBOURS {
-        let neighbour = cell.beside(east, north);
+        let neighbour = cell.shifted(east, north);
         // Two of large cells can be the same one.
         if is_wanted(east, north) && cells.last() != Some(&neighbour) {
             cells.push(neighbour);

@@ -71,7 +71,7 @@ impl Cell {
     }
 
     /// The cell so many columns to the east and rows to the north. Behind the last one comes the first one.
-    pub(super) fn beside(self, east: i32, north: i32) -> Self {
+    pub(super) fn shifted(self, east: i32, north: i32) -> Self {
         let moved = |index: u32, by: i32| match by {
             0 => index,
             _ => index.wrapping_add_signed(by) & ((1 << self.size) - 1),

@@ -2,18 +2,19 @@
 
 mod angle;
 mod area;
-mod asked;
 mod cell;
 mod distance;
+mod params;
 pub(super) mod search;
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::{Args, Done, Failure, Function, commands};
+use self::cell::{Cell, Place};
+use super::{Args, Function, commands, sorted_set};
 use crate::collections::SortedSet;
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
-use cell::{Cell, Place};
 
 commands! {
     for Function { group: "geo", acl: "geo" }
@@ -82,8 +83,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         let score = Cell::of(place(args, at)?).score();
         zadd.extend([score.to_string().into(), args.get(at + 2)?.clone()]);
     }
-    let spec = super::table::command(b"zadd").ok_or(Failure::UNKNOWN_COMMAND)?;
-    spec.call(keys, &Args(&zadd), reply)
+    sorted_set::add(keys, &Args(&zadd), reply)
 }
 
 fn distance_between(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {

@@ -4,13 +4,14 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::area::Area;
-use super::asked::{Asked, Form, place_of};
 use super::cell::Place;
+use super::params::{Params, Syntax, place_of};
 use super::{place, put_distance, put_place};
 use crate::collections::{Bulk, Collection as _, SortedSet};
-use crate::commands::{Args, Done, Function, Stop, commands};
-use crate::key_events::Class;
+use crate::commands::{Args, Function, commands};
+use crate::error::{Done, Stop};
 use crate::keys::Keys;
+use crate::keys::events::Class;
 use crate::layout::slot_of;
 use crate::txn::Order;
 
@@ -23,7 +24,7 @@ commands! {
                  [WITHHASH] [count(COUNT count:int [ANY@6.2.0])] [order(ASC | DESC)] [STORE key#1] [STOREDIST key#2]"
     => around_place {
         arity: -6, flags: "write denyoom movablekeys",
-        keys: &[key(1, "RO access"), behind("STORE", 6, "OW update"), behind("STOREDIST", 6, "OW update")],
+        keys: &[key(1, "RO access"), after("STORE", 6, "OW update"), after("STOREDIST", 6, "OW update")],
         returns_data: Always, order: Announces,
         feature: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
@@ -36,7 +37,7 @@ commands! {
                          [count(COUNT count:int [ANY])] [order(ASC | DESC)] [STORE key#1] [STOREDIST key#2]"
     => around_member {
         arity: -5, flags: "write denyoom movablekeys",
-        keys: &[key(1, "RO access"), behind("STORE", 5, "OW update"), behind("STOREDIST", 5, "OW update")],
+        keys: &[key(1, "RO access"), after("STORE", 5, "OW update"), after("STOREDIST", 5, "OW update")],
         returns_data: Always, order: Announces,
         feature: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
@@ -95,34 +96,34 @@ struct Found {
 
 fn around_place(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(1)?)?;
-    let mut asked = Asked::new(Form::radius(args));
-    asked.center = Some(place(args, 2)?);
-    asked.take_radius(args, 4)?;
-    run(keys, args, reply, &set, asked, 6)
+    let mut params = Params::new(Syntax::radius(args));
+    params.center = Some(place(args, 2)?);
+    params.take_radius(args, 4)?;
+    run(keys, args, reply, &set, params, 6)
 }
 
 fn around_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(1)?)?;
-    let mut asked = Asked::new(Form::radius(args));
+    let mut params = Params::new(Syntax::radius(args));
     // Without the key nothing but the options can be wrong.
     if !set.is_empty() {
-        asked.center = Some(place_of(keys, &set, args.get(2)?)?);
-        asked.take_radius(args, 3)?;
+        params.center = Some(place_of(keys, &set, args.get(2)?)?);
+        params.take_radius(args, 3)?;
     }
-    run(keys, args, reply, &set, asked, 5)
+    run(keys, args, reply, &set, params, 5)
 }
 
 fn search(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(1)?)?;
-    let asked = Asked::new(Form::Search { stores: false });
-    run(keys, args, reply, &set, asked, 2)
+    let params = Params::new(Syntax::Search { stores: false });
+    run(keys, args, reply, &set, params, 2)
 }
 
 fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(2)?)?;
-    let mut asked = Asked::new(Form::Search { stores: true });
-    asked.target = Some(args.get(1)?.clone());
-    run(keys, args, reply, &set, asked, 3)
+    let mut params = Params::new(Syntax::Search { stores: true });
+    params.target = Some(args.get(1)?.clone());
+    run(keys, args, reply, &set, params, 3)
 }
 
 /// Reads the options from a position on, and does what they ask for.
@@ -131,24 +132,24 @@ fn run(
     args: &Args<'_>,
     reply: &mut ReplyWriter,
     set: &SortedSet,
-    mut asked: Asked,
+    mut params: Params,
     mut at: usize,
 ) -> Done {
     while at < args.len() {
-        at += 1 + asked.take_option(keys, args, set, at)?;
+        at += 1 + params.take_option(keys, args, set, at)?;
     }
-    asked.check(args)?;
-    let found = asked.find(keys, set)?;
-    match &asked.target {
-        Some(target) => asked.store(keys, reply, target, found),
+    params.check(args)?;
+    let found = params.find(keys, set)?;
+    match &params.target {
+        Some(target) => params.store(keys, reply, target, found),
         None => {
-            asked.put(reply, &found);
+            params.put(reply, &found);
             Ok(())
         }
     }
 }
 
-impl Asked {
+impl Params {
     fn find(&self, keys: &Keys<'_, '_>, set: &SortedSet) -> Result<Vec<Found>, Stop> {
         let (Some(center), Some(shape), false) = (self.center, self.shape, set.is_empty()) else {
             return Ok(Vec::new());
@@ -213,9 +214,9 @@ impl Asked {
         }
         bulk.finish(keys)?;
         reply.length(stored.len());
-        let event = match self.form {
-            Form::Radius { .. } => "georadiusstore",
-            Form::Search { .. } => "geosearchstore",
+        let event = match self.syntax {
+            Syntax::Radius { .. } => "georadiusstore",
+            Syntax::Search { .. } => "geosearchstore",
         };
         keys.store(target, stored, Class::SortedSet, event)
     }

@@ -5,13 +5,14 @@ use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
 use super::options::{Change, Options, condition_and_fields, only_fields};
-use crate::apply::allows;
 use crate::collections::Hash;
 use crate::commands::limits::check_reply;
 use crate::commands::time::Unit;
-use crate::commands::{Args, Done, Function, commands};
+use crate::commands::{Args, Function, commands};
+use crate::error::Done;
 use crate::keys::Keys;
 use crate::layout::slot_of;
+use crate::ops::allows;
 
 commands! {
     for Function {
@@ -48,22 +49,22 @@ commands! {
     }
 
     /// Get the time to live of hash fields in seconds
-    "httl" "key FIELDS fields(numfields:int field...)" => tell {
+    "httl" "key FIELDS fields(numfields:int field...)" => get_deadlines {
         arity: -5, flags: "readonly fast", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
     }
 
     /// Get the time to live of hash fields in milliseconds
-    "hpttl" "key FIELDS fields(numfields:int field...)" => tell {
+    "hpttl" "key FIELDS fields(numfields:int field...)" => get_deadlines {
         arity: -5, flags: "readonly fast", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
     }
 
     /// Get the deadline of hash fields as a Unix time in seconds
-    "hexpiretime" "key FIELDS fields(numfields:int field...)" => tell {
+    "hexpiretime" "key FIELDS fields(numfields:int field...)" => get_deadlines {
         arity: -5, flags: "readonly fast", keys: &[key(1, "RO access")],
     }
 
     /// Get the deadline of hash fields as a Unix time in milliseconds
-    "hpexpiretime" "key FIELDS fields(numfields:int field...)" => tell {
+    "hpexpiretime" "key FIELDS fields(numfields:int field...)" => get_deadlines {
         arity: -5, flags: "readonly fast", keys: &[key(1, "RO access")],
     }
 
@@ -145,7 +146,7 @@ fn expire(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     event.map_or(Ok(()), |event| keys.close_hash(key, hash, &[event]))
 }
 
-fn tell(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+fn get_deadlines(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let hash = keys.read_fields(args.get(1)?, args.from(4))?;
     let (fields, unit) = (only_fields(args)?, unit(args));
     hash.look_ahead(keys, fields)?;

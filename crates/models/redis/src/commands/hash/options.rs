@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use quorate_proto::ExpireCondition;
 
+use crate::commands::Args;
 use crate::commands::time::Unit;
-use crate::commands::{Args, Failure};
+use crate::error::Failure;
 
 const FIELDS_TWICE: Failure = Failure::new("ERR FIELDS keyword specified multiple times");
 const NO_FIELDS: Failure = Failure::new("ERR missing FIELDS argument");

@@ -1,6 +1,6 @@
 //! Six bits for each register, the lowest ones first: four registers in three bytes.
 
-use super::sketch::REGISTERS;
+use super::hash::REGISTERS;
 
 pub(super) const BYTES: usize = REGISTERS / 4 * 3;
 const MASK: u32 = 63;

@@ -1,12 +1,13 @@
 //! Which register an element belongs to, and the value that it has there.
 
-use super::sketch::REGISTERS;
-
 /// Redis's seed.
 const SEED: u64 = 0xadc8_3b19;
 
 /// Bits of the hash that say the register.
 const INDEX_BITS: u32 = REGISTERS.trailing_zeros();
+
+/// How many registers there are.
+pub(super) const REGISTERS: usize = 1 << 14;
 
 /// `MurmurHash64A`, by Austin Appleby.
 fn murmur(bytes: &[u8]) -> u64 {

@@ -6,15 +6,13 @@
 //!
 //! The estimate's highest bit is set if the registers have changed since.
 
+use super::dense;
+use super::hash::REGISTERS;
 use super::sparse::{self, Raised};
-use super::{DAMAGED, dense};
-use crate::commands::Failure;
-
-/// How many registers there are.
-pub(super) const REGISTERS: usize = 1 << 14;
+use crate::error::Failure;
 
 const MAGIC: &[u8] = b"HYLL";
-const FORM_AT: usize = 4;
+const ENCODING_AT: usize = 4;
 const ESTIMATE_AT: usize = 8;
 const HEADER_BYTES: usize = 16;
 
@@ -23,6 +21,9 @@ const SPARSE: u8 = 1;
 
 /// The longest value whose registers are kept in runs: Redis's `hll-sparse-max-bytes`, which a growing value must not exceed.
 const SPARSE_BYTES_MAX: usize = 3000;
+
+/// The registers of a value are damaged.
+pub(super) const DAMAGED: Failure = Failure::new("INVALIDOBJ Corrupted HLL object detected");
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Sketch {
@@ -34,8 +35,8 @@ impl Default for Sketch {
     /// One of no elements.
     fn default() -> Self {
         let mut header = [0; HEADER_BYTES];
-        header[..FORM_AT].copy_from_slice(MAGIC);
-        header[FORM_AT] = SPARSE;
+        header[..ENCODING_AT].copy_from_slice(MAGIC);
+        header[ENCODING_AT] = SPARSE;
         Self {
             header,
             registers: sparse::empty(),
@@ -48,9 +49,9 @@ impl Sketch {
     pub(super) fn parse(value: &[u8]) -> Result<Self, Failure> {
         let parts = value.split_first_chunk::<HEADER_BYTES>();
         let parts = parts.filter(|(header, registers)| {
-            let fits = match header[FORM_AT] {
+            let fits = match header[ENCODING_AT] {
                 DENSE => registers.len() == dense::BYTES,
-                form => form == SPARSE,
+                encoding => encoding == SPARSE,
             };
             header.starts_with(MAGIC) && fits
         });
@@ -73,7 +74,7 @@ impl Sketch {
     }
 
     pub(super) fn is_dense(&self) -> bool {
-        self.header[FORM_AT] == DENSE
+        self.header[ENCODING_AT] == DENSE
     }
 
     /// Each register's value.
@@ -88,7 +89,7 @@ impl Sketch {
     pub(super) fn make_dense(&mut self) -> Result<(), Failure> {
         if !self.is_dense() {
             self.registers = dense::pack(&self.registers()?);
-            self.header[FORM_AT] = DENSE;
+            self.header[ENCODING_AT] = DENSE;
         }
         Ok(())
     }
@@ -101,7 +102,7 @@ impl Sketch {
                 Raised::Yes => return Ok(true),
                 Raised::No => return Ok(false),
                 Raised::Damaged => return Err(DAMAGED),
-                Raised::NoRoom => self.make_dense()?,
+                Raised::DoesNotFit => self.make_dense()?,
             }
         }
         Ok(dense::raise(&mut self.registers, register, value))

@@ -6,7 +6,7 @@
 //! 1vvvvvll           l + 1 registers that are v + 1
 //! ```
 
-use super::sketch::REGISTERS;
+use super::hash::REGISTERS;
 
 /// The largest value that a run can have.
 const VALUE_MAX: u8 = 32;
@@ -93,7 +93,7 @@ pub(super) enum Raised {
     /// Its value is as large already.
     No,
     /// The runs cannot hold the value, or they would grow beyond the limit.
-    NoRoom,
+    DoesNotFit,
     /// There is no run with the register.
     Damaged,
 }
@@ -101,7 +101,7 @@ pub(super) enum Raised {
 /// Gives a register a value if that is larger. The runs may grow up to `bytes_max`.
 pub(super) fn raise(runs: &mut Vec<u8>, register: usize, value: u8, bytes_max: usize) -> Raised {
     if value > VALUE_MAX {
-        return Raised::NoRoom;
+        return Raised::DoesNotFit;
     }
     let (mut before, mut at, mut first) = (0, 0, 0);
     let run = loop {
@@ -125,7 +125,7 @@ pub(super) fn raise(runs: &mut Vec<u8>, register: usize, value: u8, bytes_max: u
     }
     let end = at + Run::bytes(runs[at]);
     if parts.len() > end - at && runs.len() + parts.len() - (end - at) > bytes_max {
-        return Raised::NoRoom;
+        return Raised::DoesNotFit;
     }
     runs.splice(at..end, parts);
     join(runs, before);

@@ -7,17 +7,18 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
+use self::pattern::Pattern;
 use super::limits::{check_reply, check_sources};
 use super::spec::Reach;
-use super::{Args, Done, Failure, Function, Stop, commands};
+use super::{Args, Function, commands};
 use crate::collections::{End, List, Set, SortedSet};
-use crate::decimal;
-use crate::key_events::Class;
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::keys::events::Class;
 use crate::layout::slot_of;
+use crate::layout::value::Kind;
+use crate::text::decimal;
 use crate::txn::Order;
-use crate::value::Kind;
-use pattern::Pattern;
 
 commands! {
     for Function { group: "generic", acl: "set sortedset list dangerous" }
@@ -59,7 +60,7 @@ commands! {
 }
 
 /// What is asked for.
-struct Asked {
+struct Params {
     /// What elements are compared by; by themselves without it.
     by: Option<Pattern>,
     /// Without it elements stay in the order that they have.
@@ -79,21 +80,21 @@ fn sort(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     let key = args.get(1)?;
     // Patterns name keys, and in database 0 those of other slots may be elsewhere.
     let slot = (keys.database == 0 && !keys.spans_shards).then(|| slot_of(key));
-    let mut asked = Asked::parse(args, slot)?;
+    let mut params = Params::parse(args, slot)?;
     let kind = keys.find_uncounted(key)?.map(|stored| stored.kind);
-    if kind == Some(Kind::Set) && !asked.sorts && asked.target.is_some() {
+    if kind == Some(Kind::Set) && !params.sorts && params.target.is_some() {
         // A set has no order, but what is stored should have one.
-        (asked.sorts, asked.by_text, asked.by) = (true, true, None);
+        (params.sorts, params.by_text, params.by) = (true, true, None);
     }
-    let mut elements = asked.elements(keys, key, kind)?;
-    if asked.sorts {
-        elements = asked.sort(keys, elements)?;
+    let mut elements = params.elements(keys, key, kind)?;
+    if params.sorts {
+        elements = params.sort(keys, elements)?;
     }
-    let skip = usize::try_from(asked.skip).unwrap_or(0).min(elements.len());
+    let skip = usize::try_from(params.skip).unwrap_or(0).min(elements.len());
     elements.drain(..skip);
-    elements.truncate(usize::try_from(asked.count).unwrap_or(usize::MAX));
-    let results = asked.results(keys, elements)?;
-    match &asked.target {
+    elements.truncate(usize::try_from(params.count).unwrap_or(usize::MAX));
+    let results = params.results(keys, elements)?;
+    match &params.target {
         Some(target) => store(keys, reply, target, results),
         None => {
             reply.array(results.len());
@@ -108,7 +109,7 @@ fn sort(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
 /// A pattern may name keys outside the slot of the sorted key.
 fn reach(words: &[Bytes]) -> Reach {
     let (args, slot) = (Args(words), words.get(1).map(|key| slot_of(key)));
-    if Asked::parse(&args, slot).err() == Asked::parse(&args, None).err() {
+    if Params::parse(&args, slot).err() == Params::parse(&args, None).err() {
         Reach::NamedKeys
     } else {
         Reach::OwnDatabase
@@ -130,9 +131,9 @@ fn store(
     keys.store(target, list, Class::List, "sortstore")
 }
 
-impl Asked {
+impl Params {
     fn parse(args: &Args<'_>, slot: Option<u16>) -> Result<Self, Failure> {
-        let mut asked = Self {
+        let mut params = Self {
             by: None,
             sorts: true,
             by_text: false,
@@ -144,9 +145,9 @@ impl Asked {
         };
         let mut at = 2;
         while at < args.len() {
-            at += 1 + asked.take_option(args, at, slot)?;
+            at += 1 + params.take_option(args, at, slot)?;
         }
-        Ok(asked)
+        Ok(params)
     }
 
     /// Reads the option at a position. Returns how many arguments behind it belong to it.

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use crate::collections::Hash;
-use crate::commands::Stop;
-use crate::cross_shard::absent_if_missed;
+use crate::error::Stop;
 use crate::keys::Keys;
+use crate::keys::misses::absent_if_missed;
 use crate::layout::slot_of;
-use crate::value::Kind;
+use crate::layout::value::Kind;
 
 /// What a pattern stands for.
 #[derive(PartialEq, Eq, Debug)]
@@ -16,10 +16,10 @@ pub(super) enum Pattern {
     Element,
     /// Without a `*` it names nothing.
     Nothing,
-    /// `before*behind`, and perhaps `->field`: the value of the key that has the element in place of the star.
+    /// `before*after`, and perhaps `->field`: the value of the key that has the element in place of the star.
     Key {
         before: Bytes,
-        behind: Bytes,
+        after: Bytes,
         field: Option<Bytes>,
     },
 }
@@ -37,17 +37,17 @@ impl Pattern {
         if slot.is_some_and(|slot| !has_tag(&before) || slot_of(&before) != slot) {
             return None;
         }
-        let behind = text.slice(star + 1..);
-        let arrow = behind.windows(2).position(|bytes| bytes == b"->");
-        Some(match arrow.filter(|arrow| arrow + 2 < behind.len()) {
+        let after = text.slice(star + 1..);
+        let arrow = after.windows(2).position(|bytes| bytes == b"->");
+        Some(match arrow.filter(|arrow| arrow + 2 < after.len()) {
             Some(arrow) => Self::Key {
                 before,
-                behind: behind.slice(..arrow),
-                field: Some(behind.slice(arrow + 2..)),
+                after: after.slice(..arrow),
+                field: Some(after.slice(arrow + 2..)),
             },
             None => Self::Key {
                 before,
-                behind,
+                after,
                 field: None,
             },
         })
@@ -55,16 +55,12 @@ impl Pattern {
 
     /// What it names for an element; nothing if there is no such string or field.
     pub(super) fn value(&self, keys: &mut Keys<'_, '_>, element: &Bytes) -> Result<Option<Bytes>, Stop> {
-        let (before, behind, field) = match self {
+        let (before, after, field) = match self {
             Self::Element => return Ok(Some(element.clone())),
             Self::Nothing => return Ok(None),
-            Self::Key {
-                before,
-                behind,
-                field,
-            } => (before, behind, field),
+            Self::Key { before, after, field } => (before, after, field),
         };
-        let key = [&before[..], element, behind].concat();
+        let key = [&before[..], element, after].concat();
         let Some(stored) = keys.find(&key)? else {
             return Ok(None);
         };

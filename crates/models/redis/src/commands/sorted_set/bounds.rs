@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Failure, Stop};
 use crate::collections::{Ordered, Ranks, SortedSet};
-use crate::commands::list::span;
+use crate::commands::args::span;
 use crate::keys::Keys;
 use crate::txn::Order;
 
@@ -33,16 +33,16 @@ pub(super) enum Range {
 pub(super) enum Edge {
     Lowest,
     Highest,
-    At(Bytes),
+    Inclusive(Bytes),
     /// The range ends before it.
-    Beside(Bytes),
+    Exclusive(Bytes),
 }
 
 impl Range {
     pub(super) fn parse(by: By, min: &Bytes, max: &Bytes) -> Result<Self, Failure> {
         match by {
             By::Rank => {
-                let rank = |text: &Bytes| crate::integer::parse(text).ok_or(Failure::NOT_AN_INTEGER);
+                let rank = |text: &Bytes| crate::text::integer::parse(text).ok_or(Failure::NOT_AN_INTEGER);
                 Ok(Self::Ranks(rank(min)?, rank(max)?))
             }
             By::Score => {
@@ -135,8 +135,12 @@ impl Range {
                 let rank = |edge: &Edge, is_end: bool| match (edge, is_end) {
                     (Edge::Lowest, _) => Ok(0),
                     (Edge::Highest, _) => Ok(set.len()),
-                    (Edge::At(member), false) | (Edge::Beside(member), true) => ranks.before(score, member),
-                    (Edge::At(member), true) | (Edge::Beside(member), false) => ranks.through(score, member),
+                    (Edge::Inclusive(member), false) | (Edge::Exclusive(member), true) => {
+                        ranks.before(score, member)
+                    }
+                    (Edge::Inclusive(member), true) | (Edge::Exclusive(member), false) => {
+                        ranks.through(score, member)
+                    }
                 };
                 rank(min, false)?..rank(max, true)?
             }
@@ -154,12 +158,12 @@ impl Range {
         match self {
             Self::Ranks(start, end) => {
                 let range = span(*start, *end, set.len());
-                let (count, behind) = (range.end - range.start, set.len() - range.end);
+                let (count, after) = (range.end - range.start, set.len() - range.end);
                 // From the other end they must be turned round in memory, which has to be worth it.
-                if range.start <= behind + count {
+                if range.start <= after + count {
                     return Ok(page(set.ordered(keys, order)?, range.start, count));
                 }
-                let found: Vec<_> = page(set.ordered(keys, order.reversed())?, behind, count).collect();
+                let found: Vec<_> = page(set.ordered(keys, order.reversed())?, after, count).collect();
                 Ok(Box::new(found.into_iter().rev()))
             }
             Self::Scores((f64::INFINITY, true), _) | Self::Scores(_, (f64::NEG_INFINITY, true)) => {
@@ -193,7 +197,7 @@ fn between<'k>(
     };
     let from = if order == Order::Ascending { min } else { max };
     let members = match from {
-        Edge::At(from) | Edge::Beside(from) if lowest == highest => {
+        Edge::Inclusive(from) | Edge::Exclusive(from) if lowest == highest => {
             set.near_member(keys, order, lowest, from)?
         }
         _ => set.ordered(keys, order)?,
@@ -224,8 +228,8 @@ impl Edge {
         match self {
             Edge::Lowest => true,
             Edge::Highest => false,
-            Edge::At(edge) => edge <= member,
-            Edge::Beside(edge) => edge < member,
+            Edge::Inclusive(edge) => edge <= member,
+            Edge::Exclusive(edge) => edge < member,
         }
     }
 
@@ -233,8 +237,8 @@ impl Edge {
         match self {
             Edge::Lowest => false,
             Edge::Highest => true,
-            Edge::At(edge) => edge >= member,
-            Edge::Beside(edge) => edge > member,
+            Edge::Inclusive(edge) => edge >= member,
+            Edge::Exclusive(edge) => edge > member,
         }
     }
 }
@@ -254,8 +258,8 @@ fn edge(text: &Bytes) -> Option<Edge> {
     match text.first()? {
         b'-' if text.len() == 1 => Some(Edge::Lowest),
         b'+' if text.len() == 1 => Some(Edge::Highest),
-        b'[' => Some(Edge::At(text.slice(1..))),
-        b'(' => Some(Edge::Beside(text.slice(1..))),
+        b'[' => Some(Edge::Inclusive(text.slice(1..))),
+        b'(' => Some(Edge::Exclusive(text.slice(1..))),
         _ => None,
     }
 }

@@ -8,12 +8,12 @@ use quorate_proto::ReplyWriter;
 use super::range::put;
 use super::{Args, Done, Failure, Function, Scored, SortedSet, Stop, commands, number};
 use crate::collections::{Members, Ordered, Set};
-use crate::cross_shard::absent_if_missed;
-use crate::key_events::Class;
 use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::keys::misses::absent_if_missed;
 use crate::layout::slot_of;
+use crate::layout::value::Kind;
 use crate::txn::Order;
-use crate::value::Kind;
 
 commands! {
     for Function { group: "sorted-set", acl: "sortedset" }
@@ -166,7 +166,7 @@ impl Source {
 }
 
 /// What is asked for.
-struct Asked {
+struct Params {
     sources: Vec<Source>,
     aggregate: Aggregate,
     with_scores: bool,
@@ -180,7 +180,7 @@ fn parse(
     at: usize,
     how: How,
     replies: bool,
-) -> Result<Asked, Stop> {
+) -> Result<Params, Stop> {
     let count = args.int(at)?;
     if count < 1 {
         let name = String::from_utf8_lossy(args.get(0)?).to_lowercase();
@@ -192,7 +192,7 @@ fn parse(
         return Err(Failure::SYNTAX.into());
     }
     crate::commands::limits::check_repeats(&names[..count])?;
-    let mut asked = Asked {
+    let mut params = Params {
         sources: names[..count]
             .iter()
             .map(|key| Source::read(keys, key))
@@ -206,14 +206,14 @@ fn parse(
     while at < args.len() {
         let left = args.len() - at - 1;
         if how != How::Difference && !counts && left >= count && args.is(at, "weights") {
-            for (source, weight) in asked.sources.iter_mut().zip(args.from(at + 1)) {
+            for (source, weight) in params.sources.iter_mut().zip(args.from(at + 1)) {
                 source.weight =
                     number(weight).map_err(|_| Failure::new("ERR weight value is not a float"))?;
             }
             at += count;
         } else if how != How::Difference && !counts && left >= 1 && args.is(at, "aggregate") {
             at += 1;
-            asked.aggregate = if args.is(at, "sum") {
+            params.aggregate = if args.is(at, "sum") {
                 Aggregate::Sum
             } else if args.is(at, "min") {
                 Aggregate::Min
@@ -223,38 +223,38 @@ fn parse(
                 return Err(Failure::SYNTAX.into());
             };
         } else if replies && !counts && args.is(at, "withscores") {
-            asked.with_scores = true;
+            params.with_scores = true;
         } else if counts && left >= 1 && args.is(at, "limit") {
             at += 1;
-            asked.limit = args.at_least(at, 0, "ERR LIMIT can't be negative")?;
+            params.limit = args.at_least(at, 0, "ERR LIMIT can't be negative")?;
         } else {
             return Err(Failure::SYNTAX.into());
         }
         at += 1;
     }
-    Ok(asked)
+    Ok(params)
 }
 
 /// The members that come of it, by score.
-fn combine(keys: &Keys<'_, '_>, asked: &Asked, how: How) -> Result<Vec<Scored>, Stop> {
+fn combine(keys: &Keys<'_, '_>, params: &Params, how: How) -> Result<Vec<Scored>, Stop> {
     let mut found = match how {
-        How::Union => unite(keys, asked)?,
-        How::Intersection => intersect(keys, asked)?,
-        How::Difference => subtract(keys, asked)?,
+        How::Union => unite(keys, params)?,
+        How::Intersection => intersect(keys, params)?,
+        How::Difference => subtract(keys, params)?,
     };
     // Both zeros are one score.
     found.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(&b.0)));
     Ok(found)
 }
 
-fn unite(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
+fn unite(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
     let mut found: BTreeMap<Bytes, f64> = BTreeMap::new();
-    for source in &asked.sources {
+    for source in &params.sources {
         for member in source.iter(keys)? {
             let (member, score) = member?;
             found
                 .entry(member)
-                .and_modify(|sum| *sum = asked.aggregate.of(*sum, score))
+                .and_modify(|sum| *sum = params.aggregate.of(*sum, score))
                 .or_insert(score);
         }
     }
@@ -262,8 +262,8 @@ fn unite(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
 }
 
 /// Reads only the smallest set. Scores are still added up in the order of the keys, on which the rounding depends.
-fn intersect(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
-    let (mut found, sources) = (Vec::new(), asked.sources.iter().enumerate());
+fn intersect(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
+    let (mut found, sources) = (Vec::new(), params.sources.iter().enumerate());
     let Some((smallest, driver)) = sources.clone().min_by_key(|(_, source)| source.len()) else {
         return Ok(found);
     };
@@ -276,10 +276,10 @@ fn intersect(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
                 source.get(keys, &member)?
             };
             let Some(score) = score else { continue 'members };
-            sum = Some(sum.map_or(score, |sum| asked.aggregate.of(sum, score)));
+            sum = Some(sum.map_or(score, |sum| params.aggregate.of(sum, score)));
         }
         found.extend(sum.map(|sum| (member, sum)));
-        if found.len() as u64 == asked.limit {
+        if found.len() as u64 == params.limit {
             break;
         }
     }
@@ -287,8 +287,8 @@ fn intersect(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
 }
 
 /// Each further set is read or looked into, whichever is less work.
-fn subtract(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
-    let Some((first, others)) = asked.sources.split_first() else {
+fn subtract(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
+    let Some((first, others)) = params.sources.split_first() else {
         return Ok(Vec::new());
     };
     let mut left: BTreeMap<Bytes, f64> = first.iter(keys)?.collect::<Result<_, _>>()?;
@@ -308,16 +308,16 @@ fn subtract(keys: &Keys<'_, '_>, asked: &Asked) -> Result<Vec<Scored>, Stop> {
     Ok(Vec::from_iter(left))
 }
 
-fn look(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: How) -> Done {
-    let asked = parse(keys, args, 1, how, true)?;
-    put(reply, combine(keys, &asked, how)?, asked.with_scores);
+fn reply_with(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: How) -> Done {
+    let params = parse(keys, args, 1, how, true)?;
+    put(reply, combine(keys, &params, how)?, params.with_scores);
     Ok(())
 }
 
 fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: How) -> Done {
     let target = args.get(1)?;
-    let asked = parse(keys, args, 2, how, false)?;
-    let found = combine(keys, &asked, how)?;
+    let params = parse(keys, args, 2, how, false)?;
+    let found = combine(keys, &params, how)?;
     let stored = SortedSet::of(keys, slot_of(target), found)?;
     reply.length(stored.len());
     let event = match how {
@@ -329,15 +329,15 @@ fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how:
 }
 
 fn union(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, How::Union)
+    reply_with(keys, args, reply, How::Union)
 }
 
 fn intersection(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, How::Intersection)
+    reply_with(keys, args, reply, How::Intersection)
 }
 
 fn difference(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, How::Difference)
+    reply_with(keys, args, reply, How::Difference)
 }
 
 fn store_union(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -353,7 +353,7 @@ fn store_difference(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
 }
 
 fn count_intersection(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let asked = parse(keys, args, 1, How::Intersection, true)?;
-    reply.length(intersect(keys, &asked)?.len() as u64);
+    let params = parse(keys, args, 1, How::Intersection, true)?;
+    reply.length(intersect(keys, &params)?.len() as u64);
     Ok(())
 }

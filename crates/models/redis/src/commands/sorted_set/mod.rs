@@ -7,12 +7,13 @@ pub(super) mod range;
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, double};
 
-use super::{Args, Done, Failure, Function, Stop, commands, scan};
+use super::{Args, Function, commands, scan};
 use crate::collections::{Bulk, Scored, SortedSet, score_of};
-use crate::decimal;
-use crate::key_events::Class;
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::keys::events::Class;
 use crate::layout::slot_of;
+use crate::text::decimal;
 use crate::txn::Order;
 
 commands! {
@@ -181,7 +182,7 @@ impl Condition {
     }
 }
 
-fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+pub(super) fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (condition, at) = Condition::parse(args);
     let (pairs, rest) = args.from(at).as_chunks::<2>();
     if pairs.is_empty() || !rest.is_empty() {
@@ -325,7 +326,7 @@ pub(super) fn pop_from(
 }
 
 /// The sets, the order and the count of ZMPOP.
-pub(super) fn asked_of_first<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], Order, u64), Failure> {
+pub(super) fn parse_multi_pop<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], Order, u64), Failure> {
     let (sets, at) = args.counted_keys(1)?;
     let order = if args.is(at, "min") {
         Order::Ascending
@@ -339,7 +340,7 @@ pub(super) fn asked_of_first<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], Order,
 
 /// ZMPOP: from the first of the sets that is not empty.
 pub(super) fn pop_first(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let (sets, order, count) = asked_of_first(args)?;
+    let (sets, order, count) = parse_multi_pop(args)?;
     for key in sets {
         let popped = pop_from(keys, key, order, count)?;
         if !popped.is_empty() {

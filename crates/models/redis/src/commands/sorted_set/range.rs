@@ -5,12 +5,11 @@ use quorate_proto::ReplyWriter;
 use super::bounds::{By, Range};
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{Ordered, Scored, SortedSet};
-use crate::key_events::Class;
+use crate::commands::limits::check_reply;
 use crate::keys::Keys;
+use crate::keys::events::Class;
 use crate::layout::slot_of;
 use crate::txn::Order;
-
-use crate::commands::limits::check_reply;
 
 commands! {
     for Function { group: "sorted-set", acl: "sortedset" }
@@ -134,14 +133,14 @@ pub(super) fn put(reply: &mut ReplyWriter, members: Vec<Scored>, with_scores: bo
 }
 
 /// What ZRANGE and its kin are asked for.
-struct Asked {
+struct Params {
     range: Range,
     order: Order,
     limit: Option<(i64, i64)>,
     with_scores: bool,
 }
 
-impl Asked {
+impl Params {
     /// `at` is where the bounds stand. `by` and `order` are given by the command's name, or else by its options.
     fn parse(
         args: &Args<'_>,
@@ -208,14 +207,14 @@ impl Asked {
     }
 }
 
-fn look(
+fn reply_with(
     keys: &mut Keys<'_, '_>,
     args: &Args<'_>,
     reply: &mut ReplyWriter,
     by: Option<By>,
     order: Option<Order>,
 ) -> Done {
-    let asked = Asked::parse(args, 2, by, order, false)?;
+    let asked = Params::parse(args, 2, by, order, false)?;
     let set = keys.read::<SortedSet>(args.get(1)?)?;
     let (mut found, mut bytes) = (Vec::new(), 0);
     for member in asked.of(keys, &set)? {
@@ -229,32 +228,32 @@ fn look(
 }
 
 fn range(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, None, None)
+    reply_with(keys, args, reply, None, None)
 }
 
 fn reverse(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, Some(By::Rank), Some(Order::Descending))
+    reply_with(keys, args, reply, Some(By::Rank), Some(Order::Descending))
 }
 
 fn by_score(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, Some(By::Score), Some(Order::Ascending))
+    reply_with(keys, args, reply, Some(By::Score), Some(Order::Ascending))
 }
 
 fn reverse_by_score(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, Some(By::Score), Some(Order::Descending))
+    reply_with(keys, args, reply, Some(By::Score), Some(Order::Descending))
 }
 
 fn by_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, Some(By::Member), Some(Order::Ascending))
+    reply_with(keys, args, reply, Some(By::Member), Some(Order::Ascending))
 }
 
 fn reverse_by_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    look(keys, args, reply, Some(By::Member), Some(Order::Descending))
+    reply_with(keys, args, reply, Some(By::Member), Some(Order::Descending))
 }
 
 fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let target = args.get(1)?;
-    let asked = Asked::parse(args, 3, None, None, true)?;
+    let asked = Params::parse(args, 3, None, None, true)?;
     let set = keys.read::<SortedSet>(args.get(2)?)?;
     let found = asked.of(keys, &set)?.collect::<Result<_, _>>()?;
     let stored = SortedSet::of(keys, slot_of(target), found)?;

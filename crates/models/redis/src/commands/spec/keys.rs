@@ -1,7 +1,5 @@
 //! Where a command's keys are.
 
-use super::{Spec, Words};
-
 /// Where some of a command's keys are.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySpec {
@@ -67,7 +65,7 @@ pub const fn streams(at: i32, flags: &'static str) -> KeySpec {
 
 /// See [`Find::Behind`].
 #[must_use]
-pub const fn behind(word: &'static str, at: i32, flags: &'static str) -> KeySpec {
+pub const fn after(word: &'static str, at: i32, flags: &'static str) -> KeySpec {
     KeySpec::new(at, Find::Behind(word), flags)
 }
 
@@ -91,67 +89,5 @@ impl KeySpec {
     #[must_use]
     pub const fn notes(self, notes: &'static str) -> Self {
         Self { notes, ..self }
-    }
-}
-
-impl Spec {
-    /// Of the keys at fixed positions, the first, the last and the step between them. All are zero without any.
-    #[must_use]
-    pub fn key_range(&self) -> (i32, i32, i32) {
-        let ranges = self.keys.iter().map_while(|keys| match keys.find {
-            Find::Range { last, step } => Some((keys.at, last, step)),
-            _ => None,
-        });
-        ranges
-            .reduce(|(first, ..), (_, last, step)| (first, last, step))
-            .unwrap_or_default()
-    }
-
-    /// The positions of the keys of a request whose arity fits. `None` if there are fewer keys than it says.
-    #[must_use]
-    pub fn key_places(&self, args: &dyn Words) -> Option<Vec<usize>> {
-        let mut places = Vec::new();
-        self.each_key(args, |at, _| places.push(at))?;
-        Some(places)
-    }
-
-    /// Calls `found` with the position and the declared flags of each key. `None` as above.
-    pub fn each_key(&self, args: &dyn Words, mut found: impl FnMut(usize, &'static str)) -> Option<()> {
-        let count = args.count();
-        for keys in self.keys {
-            let at = keys.at as usize;
-            let mut found = |at| found(at, keys.flags);
-            match keys.find {
-                Find::Range { last, step } => {
-                    let end = if last < 0 {
-                        count.saturating_add_signed(last as isize + 1)
-                    } else {
-                        last as usize + 1
-                    };
-                    (at..end).step_by(step as usize).for_each(found);
-                }
-                Find::Counted => {
-                    let keys = usize::try_from(args.int(at).ok()?).ok()?;
-                    let end = (at + 1).checked_add(keys).filter(|end| *end <= count)?;
-                    (at + 1..end).for_each(found);
-                }
-                Find::Streams => {
-                    let mut at = 1;
-                    // The value of an option may be the word, too.
-                    while !args.is(at, "streams") {
-                        let options = [("group", 3), ("count", 2), ("block", 2), ("noack", 1)];
-                        at += options.iter().find(|(word, _)| args.is(at, word))?.1;
-                    }
-                    let words = Some(count - at - 1).filter(|words| words.is_multiple_of(2))?;
-                    (at + 1..=at + words / 2).for_each(found);
-                }
-                Find::Unknown("") => {}
-                Find::Behind(word) | Find::Unknown(word) => {
-                    let words = (at..count.saturating_sub(1)).filter(|at| args.is(*at, word));
-                    words.for_each(|at| found(at + 1));
-                }
-            }
-        }
-        Some(())
     }
 }

@@ -5,6 +5,7 @@
 mod index;
 mod keys;
 mod reach;
+mod short;
 mod words;
 
 use std::ops::{Deref, Range};
@@ -12,12 +13,13 @@ use std::ops::{Deref, Range};
 use bytes::Bytes;
 use quorate_proto::Feature;
 
+use crate::error::Failure;
+
 pub use index::Index;
 pub use keys::{Find, KeySpec};
 pub use reach::Reach;
+pub use short::{Form, Parsed, Parser, Request};
 pub use words::Words;
-
-use super::{Failure, Form, Parser};
 
 /// Declares the commands of a file, as its `COMMANDS`.
 ///
@@ -75,7 +77,7 @@ pub mod terms {
     pub use super::Reach;
     pub use super::Route::*;
     pub use super::When::*;
-    pub use super::keys::{behind, counted, key, key_range, keys_from, streams, unknown};
+    pub use super::keys::{after, counted, key, key_range, keys_from, streams, unknown};
     pub use crate::commands::Form;
 }
 
@@ -343,5 +345,65 @@ impl Spec {
         };
         let (name, version) = (self.name.to_uppercase(), feature.since());
         Some(format!("ERR {what}{name} needs version {version} of the cluster; upgrade all nodes").into())
+    }
+
+    /// Of the keys at fixed positions, the first, the last and the step between them. All are zero without any.
+    #[must_use]
+    pub fn key_range(&self) -> (i32, i32, i32) {
+        let ranges = self.keys.iter().map_while(|keys| match keys.find {
+            Find::Range { last, step } => Some((keys.at, last, step)),
+            _ => None,
+        });
+        ranges
+            .reduce(|(first, ..), (_, last, step)| (first, last, step))
+            .unwrap_or_default()
+    }
+
+    /// The positions of the keys of a request whose arity fits. `None` if there are fewer keys than it says.
+    #[must_use]
+    pub fn key_places(&self, args: &dyn Words) -> Option<Vec<usize>> {
+        let mut places = Vec::new();
+        self.each_key(args, |at, _| places.push(at))?;
+        Some(places)
+    }
+
+    /// Calls `found` with the position and the declared flags of each key. `None` as above.
+    pub fn each_key(&self, args: &dyn Words, mut found: impl FnMut(usize, &'static str)) -> Option<()> {
+        let count = args.count();
+        for keys in self.keys {
+            let at = keys.at as usize;
+            let mut found = |at| found(at, keys.flags);
+            match keys.find {
+                Find::Range { last, step } => {
+                    let end = if last < 0 {
+                        count.saturating_add_signed(last as isize + 1)
+                    } else {
+                        last as usize + 1
+                    };
+                    (at..end).step_by(step as usize).for_each(found);
+                }
+                Find::Counted => {
+                    let keys = usize::try_from(args.int(at).ok()?).ok()?;
+                    let end = (at + 1).checked_add(keys).filter(|end| *end <= count)?;
+                    (at + 1..end).for_each(found);
+                }
+                Find::Streams => {
+                    let mut at = 1;
+                    // The value of an option may be the word, too.
+                    while !args.is(at, "streams") {
+                        let options = [("group", 3), ("count", 2), ("block", 2), ("noack", 1)];
+                        at += options.iter().find(|(word, _)| args.is(at, word))?.1;
+                    }
+                    let words = Some(count - at - 1).filter(|words| words.is_multiple_of(2))?;
+                    (at + 1..=at + words / 2).for_each(found);
+                }
+                Find::Unknown("") => {}
+                Find::Behind(word) | Find::Unknown(word) => {
+                    let words = (at..count.saturating_sub(1)).filter(|at| args.is(*at, word));
+                    words.for_each(|at| found(at + 1));
+                }
+            }
+        }
+        Some(())
     }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::databases::DATABASES;
-use crate::integer;
+use crate::layout::databases::DATABASES;
+use crate::text::integer;
 
 /// The keys that a request may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,11 +7,12 @@ use super::ids::{self, Wanted};
 use super::trim::{Trim, has_references};
 use super::{at_most, put_entries, put_id};
 use crate::collections::stream::{Id, Stream};
-use crate::commands::{Args, Done, Failure, Function, commands};
-use crate::key_events::Class;
+use crate::commands::{Args, Function, commands};
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::layout::VALUE_BYTES_MAX;
 use crate::txn::Order;
-use crate::value::VALUE_BYTES_MAX;
 
 commands! {
     for Function { group: "stream", acl: "stream" }
@@ -96,7 +97,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         return Ok(());
     }
     let stream = &mut opened.value;
-    let id = wanted.behind(stream.history.last_id, keys.now_ms())?;
+    let id = wanted.after(stream.history.last_id, keys.now_ms())?;
     stream.append(keys, id, &fields_of(strings)?)?;
     let removed = trim.apply(keys, stream)?;
     keys.close_stream(key, opened)?;

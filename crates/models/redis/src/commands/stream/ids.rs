@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use crate::collections::stream::Id;
-use crate::commands::Failure;
-use crate::integer;
+use crate::error::Failure;
+use crate::text::integer;
 
 const INVALID: Failure = Failure::new("ERR Invalid stream ID specified as stream command argument");
 const TEXT_BYTES_MAX: usize = 127;
@@ -99,7 +99,7 @@ impl Wanted {
     }
 
     /// The id of the entry that follows `last`.
-    pub(super) fn behind(self, last: Id, now_ms: u64) -> Result<Id, Failure> {
+    pub(super) fn after(self, last: Id, now_ms: u64) -> Result<Id, Failure> {
         let next = last.next().ok_or(Failure::new(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ))?;

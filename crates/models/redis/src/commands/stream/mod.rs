@@ -15,11 +15,14 @@ use quorate_proto::{ReplyWriter, decode_elements};
 use quorate_storage::engine::EngineError;
 
 use super::limits::check_reply;
-use super::{Args, Command, Done, Failure, Function, Stop};
+use super::spec::Command;
+use super::{Args, Function};
+use crate::collections::Opened;
 use crate::collections::stream::{Consumer, Group, Id, NAME_BYTES_MAX, Stream};
-use crate::key_events::Class;
-use crate::keys::{Keys, Opened};
-use crate::value::malformed;
+use crate::error::{Done, Failure, Stop};
+use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::layout::value::malformed;
 
 pub(super) use entries::fields_of;
 pub use read::{LAST_IDS, StreamRead, stream_read};

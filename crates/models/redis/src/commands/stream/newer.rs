@@ -6,8 +6,9 @@ use super::references::{References, groups};
 use super::trim::replay_acknowledged;
 use super::{close_group, consumer_or_new, ids, open_group};
 use crate::collections::stream::{Id, Stream};
-use crate::commands::dump::replay::{call, counted, position};
-use crate::commands::{Args, Done, Failure, Stop};
+use crate::commands::Args;
+use crate::commands::dump::replay::call::{call, counted, position};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
 
 /// XADD and XTRIM. A rough trim is logged as an exact one, and still has the LIMIT that no longer counts.

@@ -9,10 +9,11 @@ use super::{
 };
 use crate::collections::stream::{Consumer, Group, Id, Stream};
 use crate::commands::limits::check_reply;
-use crate::commands::{Args, Done, Failure, Function, Stop, Words, commands, unmarked};
-use crate::cross_shard::absent_if_missed;
-use crate::integer;
+use crate::commands::{Args, Function, Words, commands, unmarked};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::keys::misses::absent_if_missed;
+use crate::text::integer;
 use crate::txn::Order;
 
 commands! {
@@ -63,7 +64,9 @@ pub struct StreamRead {
 pub fn stream_read(args: &[Bytes]) -> Option<StreamRead> {
     let args = Args(args);
     let is_read = unmarked(args.0.first()?).eq_ignore_ascii_case(b"xread") || args.is(0, "xreadgroup");
-    is_read.then(|| Asked::parse(&args).ok())?.map(|asked| asked.read)
+    is_read
+        .then(|| Params::parse(&args).ok())?
+        .map(|params| params.read)
 }
 
 /// Whether an XREAD has the id `+`.
@@ -73,7 +76,7 @@ fn asks_for_last(args: &dyn Words) -> bool {
 }
 
 /// `[GROUP group consumer] [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]`
-struct Asked<'a> {
+struct Params<'a> {
     read: StreamRead,
     count: usize,
     /// The names of a group and a consumer.
@@ -81,7 +84,7 @@ struct Asked<'a> {
     awaits_ack: bool,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> Params<'a> {
     fn parse(args: &Args<'a>) -> Result<Self, Failure> {
         let is_in_group = args.is(0, "xreadgroup");
         let (mut block_ms, mut count, mut reader, mut awaits_ack) = (None, 0, None, true);
@@ -165,12 +168,12 @@ impl<'a> Asked<'a> {
         &self,
         keys: &mut Keys<'_, '_>,
         key: &[u8],
-        behind: Id,
+        after: Id,
         reply: &mut ReplyWriter,
     ) -> Result<bool, Stop> {
         let Some((group, consumer)) = self.reader else {
             let stream = keys.read::<Stream>(key)?;
-            let Some(start) = start_of_news(&stream, behind) else {
+            let Some(start) = start_of_news(&stream, after) else {
                 return Ok(false);
             };
             reply.bulk(key);
@@ -184,13 +187,13 @@ impl<'a> Asked<'a> {
         };
         let (mut opened, mut group) = open_group(keys, key, group, IN_GROUP)?;
         let stream = &mut opened.value;
-        let Some(start) = behind.next().or_else(|| start_of_news(stream, group.last_id)) else {
+        let Some(start) = after.next().or_else(|| start_of_news(stream, group.last_id)) else {
             return Ok(false);
         };
         let mut consumer = consumer_or_new(keys, stream, &group, consumer)?;
         consumer.seen_ms = keys.now_ms();
         reply.bulk(key);
-        if behind == Id::MAX {
+        if after == Id::MAX {
             self.deliver_new(keys, stream, (&mut group, &mut consumer), start, reply)?;
         } else {
             self.deliver_again(keys, stream, (&mut group, &mut consumer), start, reply)?;
@@ -264,22 +267,22 @@ impl<'a> Asked<'a> {
 }
 
 /// The id that follows this one, if the stream has entries from there on.
-fn start_of_news(stream: &Stream, behind: Id) -> Option<Id> {
-    behind.next().filter(|_| stream.entries.last() > Some(behind))
+fn start_of_news(stream: &Stream, after: Id) -> Option<Id> {
+    after.next().filter(|_| stream.entries.last() > Some(after))
 }
 
 fn read(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let asked = Asked::parse(args)?;
-    let (names, ids) = args.from(asked.read.first_key).split_at(asked.read.keys);
+    let params = Params::parse(args)?;
+    let (names, ids) = args.from(params.read.first_key).split_at(params.read.keys);
     let positions = names
         .iter()
         .zip(ids)
-        .map(|(key, id)| asked.position(keys, key, id));
+        .map(|(key, id)| params.position(keys, key, id));
     let positions: Vec<Id> = positions.collect::<Result<_, _>>()?;
     let written = reply.len();
     let (streams, mut count) = (reply.open_keyed(), 0);
-    for (key, behind) in names.iter().zip(positions) {
-        count += usize::from(asked.serve(keys, key, behind, reply)?);
+    for (key, after) in names.iter().zip(positions) {
+        count += usize::from(params.serve(keys, key, after, reply)?);
         check_reply(reply.len())?;
     }
     reply.close(streams, count);

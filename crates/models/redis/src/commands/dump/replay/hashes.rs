@@ -4,12 +4,13 @@
 
 use bytes::Bytes;
 
-use super::{call, counted, position};
+use super::call::{call, counted, position};
 use crate::collections::Hash;
-use crate::commands::dump::writer::{Drain, put_length, put_string};
-use crate::commands::{Args, Done, Failure, Stop};
-use crate::integer;
+use crate::commands::Args;
+use crate::commands::dump::payload::{Drain, put_length, put_string};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
+use crate::text::integer;
 
 /// Valkey's for a hash with a deadline, or -1, behind each value.
 pub(super) const ENCODING: u8 = 22;

@@ -1,6 +1,7 @@
 //! Runs an append-only file as Redis does when it starts: no key expires meanwhile, any keys and databases go together,
 //! and what Redis 8 and Valkey log is understood. An import does this on an engine of its own; no replica runs it.
 
+pub(in crate::commands) mod call;
 mod hashes;
 mod sorted_sets;
 mod strings;
@@ -9,21 +10,22 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use quorate_proto::{Reply, ReplyWriter, Token};
 use quorate_storage::engine::{Engine, EngineError, View};
 
+use self::call::{call, counted, position};
 use super::{name_restore, stream, writer};
-use crate::collections::Generations;
 use crate::collections::stream::Stream;
+use crate::commands::Args;
 use crate::commands::stream::newer;
-use crate::commands::{self, Args, Done, Failure, Stop};
-use crate::databases::Databases;
-use crate::home::{self, Home};
+use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
-use crate::layout::{Space, slot_of};
-use crate::times::EntryTime;
+use crate::layout::databases::Databases;
+use crate::layout::generations::Generations;
+use crate::layout::location::Location;
+use crate::layout::times::EntryTime;
+use crate::layout::value::{Kind, Stored, malformed};
+use crate::layout::{Space, slot_of, unsharded};
 use crate::txn::Txn;
-use crate::value::{Kind, Stored, malformed};
 
 pub use hashes::field_deadline;
 
@@ -134,7 +136,7 @@ impl<E: Engine> Replay<E> {
         }
         self.seed += 1;
         let mut keys = Keys::for_write(&mut txn, SPACE, time, &mut generations, self.seed);
-        (keys.database, keys.home) = (1, Home::Together(SPACE, wanted[0]));
+        (keys.database, keys.location) = (1, Location::Unsharded(SPACE, wanted[0]));
         match name.as_str() {
             "xadd" | "xtrim" => self.is_in_doubt = newer::add_or_trim(&mut keys, args)?,
             _ => dispatch(&mut keys, &name, Args(&words), &mut self.has_field_deadlines)?,
@@ -189,7 +191,7 @@ impl<E: Engine> Replay<E> {
                 let (key, stored) = found?;
                 let (mut txn, mut generations) = (Txn::new(&self.engine), Generations::new(SPACE));
                 let keys = &mut Keys::for_write(&mut txn, SPACE, 0, &mut generations, 0);
-                (keys.database, keys.home) = (1, Home::Together(SPACE, generation));
+                (keys.database, keys.location) = (1, Location::Unsharded(SPACE, generation));
                 let is_timed = stored.kind == Kind::Hash && self.has_field_deadlines;
                 let bytes = &mut head(Head {
                     database,
@@ -221,10 +223,10 @@ fn keys_under(
     view: &dyn View,
     generation: u64,
 ) -> impl Iterator<Item = Result<(Bytes, Stored), EngineError>> {
-    let (start, end) = home::under(home::KEY, SPACE, generation);
+    let (start, end) = unsharded::under(unsharded::KEY, SPACE, generation);
     view.scan(&start, &end).map(move |pair| {
         let (row, value) = pair?;
-        let split = Home::Together(SPACE, generation).split_key(&row);
+        let split = Location::Unsharded(SPACE, generation).split_key(&row);
         let (_, key) = split.ok_or_else(|| malformed("data key is too short"))?;
         Ok((key, Stored::decode(&value)?))
     })
@@ -261,28 +263,4 @@ fn dispatch(keys: &mut Keys<'_, '_>, name: &str, args: Args<'_>, has_field_deadl
         "pfdebug" | "xcfgset" | "xidmprecord" => Ok(()),
         _ => call(keys, &[args.0]).map(drop),
     }
-}
-
-/// Runs the command that these runs of words make.
-pub(in crate::commands) fn call(keys: &mut Keys<'_, '_>, words: &[&[Bytes]]) -> Result<Reply, Stop> {
-    let mut reply = ReplyWriter::default();
-    let mut args = words.concat();
-    commands::correct(&mut args);
-    commands::run(keys, &args, &mut reply)?;
-    let reply = reply.finish();
-    if let Some(Token::Error(why)) = reply.tokens().next() {
-        return Err(Failure::from(String::from_utf8_lossy(&why).into_owned()).into());
-    }
-    Ok(reply)
-}
-
-/// Where the first of these words stands, from a position on.
-pub(in crate::commands) fn position(args: Args<'_>, from: usize, words: &[&str]) -> Option<usize> {
-    (from..args.len()).find(|at| words.iter().any(|word| args.is(*at, word)))
-}
-
-/// The arguments behind their number, which counts things of `each` arguments.
-pub(in crate::commands) fn counted(args: Args<'_>, at: usize, each: usize) -> Result<&[Bytes], Failure> {
-    let count = (args.positive(at)? as usize).saturating_mul(each);
-    args.from(at + 1).get(..count).ok_or(Failure::SYNTAX)
 }

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::Token;
 
-use super::{call, counted, position};
+use super::call::{call, counted, position};
 use crate::collections::{Set, SortedSet};
+use crate::commands::Args;
 use crate::commands::dump::{Value, put};
-use crate::commands::{Args, Done, Failure};
-use crate::decimal;
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
+use crate::layout::value::Kind;
+use crate::text::decimal;
 use crate::txn::Order;
-use crate::value::Kind;
 
 /// ZUNIONSTORE and ZINTERSTORE. With Redis's `AGGREGATE COUNT` a score is the sum of the weights of the member's sources.
 pub(super) fn combine(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {

@@ -1,11 +1,12 @@
 //! What newer servers log for strings.
 
-use super::{call, counted, position};
+use super::call::{call, counted, position};
+use crate::commands::Args;
 use crate::commands::compare::Comparison;
 use crate::commands::limits::check_sources;
-use crate::commands::string::value;
-use crate::commands::{Args, Done, Failure};
+use crate::error::{Done, Failure};
 use crate::keys::Keys;
+use crate::keys::strings::value;
 use crate::layout::KEY_BYTES_MAX;
 
 /// SET and DELEX, whose options begin at `from` and may compare the value or its digest. The rest runs as `name`.

@@ -1,0 +1,141 @@
+//! How commands open a collection by its key, and write it back.
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use crate::error::{Failure, Stop};
+use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::layout::slot_of;
+use crate::layout::times::Clock;
+use crate::layout::value::{Kind, Stored};
+
+/// A type of collection.
+pub(crate) trait Collection: Default {
+    /// Its type.
+    const KIND: Kind;
+
+    /// Reads what [`Collection::encode`] writes. `slot` is the key's.
+    fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError>;
+
+    /// Appends the value of its key.
+    fn encode(&self, out: &mut Vec<u8>);
+
+    /// Whether it has nothing for which its key would stay.
+    fn is_empty(&self) -> bool;
+}
+
+/// A collection that a command reads and changes. [`Keys::close`] writes it back.
+#[derive(Debug)]
+pub(crate) struct Opened<T> {
+    pub(crate) value: T,
+    /// Of a key that exists.
+    before: Option<Stored>,
+}
+
+impl<T> Opened<T> {
+    /// Whether the key existed.
+    pub(crate) fn was_there(&self) -> bool {
+        self.before.is_some()
+    }
+}
+
+impl Keys<'_, '_> {
+    /// A collection to look at; empty if there is no such key.
+    pub(crate) fn read<T: Collection>(&mut self, key: &[u8]) -> Result<T, Stop> {
+        self.open(key).map(|opened| opened.value)
+    }
+
+    /// Decodes a collection. A small one is a single row, so its elements are charged by their bytes.
+    pub(crate) fn unpack<T: Collection>(&self, key: &[u8], stored: &Stored) -> Result<T, EngineError> {
+        self.txn.charge(stored.payload.len() as u64 / 64)?;
+        T::decode(&stored.payload, slot_of(key))
+    }
+
+    /// A collection to change; empty if there is no such key.
+    pub(crate) fn open<T: Collection>(&mut self, key: &[u8]) -> Result<Opened<T>, Stop> {
+        let before = self.find(key)?;
+        let value = match &before {
+            None => T::default(),
+            Some(stored) if stored.kind == T::KIND => self.unpack(key, stored)?,
+            Some(_) => return Err(Failure::WRONG_TYPE.into()),
+        };
+        Ok(Opened { value, before })
+    }
+
+    /// Writes a collection back. An empty one has no key.
+    pub(crate) fn close<T: Collection>(&mut self, key: &[u8], opened: Opened<T>) {
+        let Opened { value, before } = opened;
+        if value.is_empty() {
+            // Its rows went with its elements, so there is nothing to bury.
+            if let Some(before) = before {
+                self.release(key, &before);
+            }
+            return;
+        }
+        if before.is_none() {
+            self.notify_new(key);
+        }
+        self.write_collection(key, &value, before.as_ref());
+    }
+
+    /// Writes the value of a collection that is not empty. It keeps the deadline that it had.
+    pub(crate) fn write_collection<T: Collection>(&mut self, key: &[u8], value: &T, before: Option<&Stored>) {
+        let (deadline_ms, clock) = before.map_or((None, Clock::default()), |before| {
+            (before.deadline_ms, before.clock)
+        });
+        let mut payload = Vec::new();
+        value.encode(&mut payload);
+        let stored = Stored {
+            deadline_ms,
+            clock,
+            kind: T::KIND,
+            is_chunked: false,
+            payload: payload.into(),
+        };
+        if T::KIND == Kind::Hash {
+            self.move_deadline(key, before.and_then(Stored::due_ms), stored.due_ms());
+        }
+        self.txn.put(self.at(key), stored.encode());
+    }
+
+    /// Puts a new collection in place of what the key holds. An empty one removes the key.
+    pub(crate) fn put<T: Collection>(&mut self, key: &[u8], value: T) -> Result<(), Stop> {
+        self.delete(key)?;
+        self.close(key, Opened { value, before: None });
+        Ok(())
+    }
+
+    /// [`Keys::close`] with the command's event, and `del` behind it if nothing is left.
+    pub(crate) fn close_with<T: Collection>(
+        &mut self,
+        key: &[u8],
+        opened: Opened<T>,
+        class: Class,
+        event: &'static str,
+    ) {
+        let is_empty = opened.value.is_empty();
+        self.close(key, opened);
+        self.notify(class, event, key);
+        if is_empty {
+            self.notify(Class::Generic, "del", key);
+        }
+    }
+
+    /// Stores the result of a command in place of what the key holds, with the command's event. An empty one removes the
+    /// key, which is a `del`.
+    pub(crate) fn store<T: Collection>(
+        &mut self,
+        key: &[u8],
+        value: T,
+        class: Class,
+        event: &'static str,
+    ) -> Result<(), Stop> {
+        let was_there = self.delete(key)?;
+        if !value.is_empty() {
+            self.write_collection(key, &value, None);
+        }
+        self.notify_stored(key, was_there, (!value.is_empty()).then_some((class, event)));
+        Ok(())
+    }
+}

@@ -1,0 +1,221 @@
+//! Moves the members of a worn collection away from its removed rows, a few with each removal, as Redis rehashes a table.
+//!
+//! Members lie in the order of their hashes, so removed rows are everywhere among them, and an ordered read passes over these.
+//! Each round of renewal has a prefix of its own for the names of rows. A border goes through the positions: members below it
+//! have the next round's prefix. So a member is still found by one read, and the order of a scan never changes.
+
+use std::ops::Range;
+
+use bytes::{Buf as _, Bytes};
+use quorate_storage::engine::{EngineError, Pair};
+
+use super::Rows;
+use super::rows::TOMBSTONES_MIN;
+use crate::keys::Keys;
+use crate::layout::value::malformed;
+use crate::txn::Order;
+
+pub(super) const POSITION_BYTES: usize = 6;
+/// Positions are below 2^46, so that a cursor is exact also where numbers are floating-point ones, and above 0, which ends a scan.
+pub(super) const POSITIONS: u64 = 1 << 46;
+
+/// The first byte of a prefix. Round 0 has none, and positions begin with lower bytes.
+const REHASHED: u8 = 0x41;
+const PREFIX_BYTES: usize = 1 + size_of::<u32>();
+
+/// A round begins when so many rows were removed for each member.
+const TOMBSTONES_PER_MEMBER: u64 = 3;
+/// The members that a removal moves on average if it moves any, and those that a step of the conversion moves.
+const MOVED_IN_PASSING: u64 = 32;
+const MOVED_BY_CONVERSION: u64 = 256;
+/// A step ends early when it has moved so much.
+const MOVED_WEIGHT_MAX: u64 = 256 << 10;
+/// A row weighs its bytes and so many more.
+const ROW_WEIGHT: u64 = 256;
+/// A removal pays for moving so many times its weight. So a small field that comes and goes does not keep large ones moving.
+const PACE: u64 = 8;
+
+/// Which prefixes the rows of a collection's members have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Rehash {
+    round: u32,
+    /// Positions below it belong to the next round. It is 0 between rounds.
+    border: u64,
+    /// The weight that was moved and that removals have not paid for yet.
+    debt: u64,
+    /// Whether the collection was worn before it could be renewed. The conversion finishes that round.
+    is_overdue: bool,
+}
+
+impl Rehash {
+    /// Takes what [`Rehash::encode`] writes.
+    pub(super) fn decode(from: &mut Bytes) -> Result<Self, EngineError> {
+        let damaged = |_| malformed("renewal of members");
+        Ok(Self {
+            round: from.try_get_u32_le().map_err(damaged)?,
+            border: from.try_get_u64_le().map_err(damaged)?,
+            debt: from.try_get_u64_le().map_err(damaged)?,
+            is_overdue: from.try_get_u8().map_err(damaged)? != 0,
+        })
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.round.to_le_bytes());
+        out.extend_from_slice(&self.border.to_le_bytes());
+        out.extend_from_slice(&self.debt.to_le_bytes());
+        out.push(self.is_overdue.into());
+    }
+
+    /// The name of a row at a position, with the parts that follow that.
+    pub(super) fn name(&self, position: u64, rest: [&[u8]; 2]) -> Vec<u8> {
+        name_in(
+            self.round.wrapping_add((position < self.border).into()),
+            position,
+            rest,
+        )
+    }
+
+    /// The rows at some positions: the position, the rest of the name, and the value.
+    pub(super) fn scan<'k>(
+        &self,
+        rows: &Rows,
+        keys: &'k Keys<'_, '_>,
+        positions: Range<u64>,
+    ) -> Box<dyn Iterator<Item = Result<(u64, Pair), EngineError>> + 'k> {
+        let (start, end, rows) = (positions.start, positions.end.min(POSITIONS), rows.clone());
+        let parts = [
+            (self.round.wrapping_add(1), start..end.min(self.border)),
+            (self.round, start.max(self.border)..end),
+        ];
+        let parts = parts.into_iter().filter(|(_, part)| !part.is_empty());
+        Box::new(parts.flat_map(move |(round, part)| {
+            let [start, end] = [part.start, part.end].map(|position| name_in(round, position, [&[], &[]]));
+            let prefix_bytes = start.len() - POSITION_BYTES;
+            rows.range(keys, &start, &end, Order::Ascending).map(move |pair| {
+                let (mut name, value) = pair?;
+                if name.len() <= prefix_bytes + POSITION_BYTES {
+                    return Err(malformed("name of a member"));
+                }
+                name.advance(prefix_bytes);
+                Ok((name.get_uint(POSITION_BYTES), (name, value)))
+            })
+        }))
+    }
+
+    /// Whether the conversion has work here.
+    pub(super) fn is_old(&self, rows: &Rows) -> bool {
+        self.is_overdue || !rows.is_extended && rows.removed() >= TOMBSTONES_MIN
+    }
+
+    /// One step of the conversion.
+    pub(super) fn convert(
+        &mut self,
+        rows: &mut Rows,
+        count: u64,
+        keys: &mut Keys<'_, '_>,
+    ) -> Result<(), EngineError> {
+        self.adopt(rows, count);
+        if self.is_overdue {
+            self.advance(rows, count, keys, MOVED_BY_CONVERSION)?;
+        }
+        Ok(())
+    }
+
+    /// Does a removal's share of the work. The member had so many bytes, and `count` are left.
+    pub(super) fn after_removal(
+        &mut self,
+        rows: &mut Rows,
+        count: u64,
+        keys: &mut Keys<'_, '_>,
+        bytes: usize,
+    ) -> Result<(), EngineError> {
+        if count == 0
+            || !rows.is_extended && (rows.removed() < TOMBSTONES_MIN || !keys.has_new_encodings()?)
+        {
+            return Ok(());
+        }
+        self.adopt(rows, count);
+        self.debt = self.debt.saturating_sub(PACE * (ROW_WEIGHT + bytes as u64));
+        if self.debt == 0 && (self.border > 0 || self.is_overdue || has_many_tombstones(rows, count)) {
+            self.debt = self.advance(rows, count, keys, MOVED_IN_PASSING)?;
+        }
+        Ok(())
+    }
+
+    /// Whether one step since then was a whole round, in which `count` members had at most so many bytes.
+    pub(super) fn has_moved_all_since(&self, before: &Self, count: u64, bytes: usize) -> bool {
+        before.border == 0 && self.round != before.round && self.debt <= count * ROW_WEIGHT + bytes as u64
+    }
+
+    fn adopt(&mut self, rows: &mut Rows, count: u64) {
+        if !std::mem::replace(&mut rows.is_extended, true) {
+            self.is_overdue = rows.removed() > TOMBSTONES_MIN && has_many_tombstones(rows, count);
+        }
+    }
+
+    /// Moves the border over about so many members. Returns their weight.
+    fn advance(
+        &mut self,
+        rows: &mut Rows,
+        count: u64,
+        keys: &mut Keys<'_, '_>,
+        members: u64,
+    ) -> Result<u64, EngineError> {
+        let mut end = self.border + width_of(members, count);
+        let (mut found, mut weight, mut last) = (Vec::new(), 0, 0);
+        for row in self.scan(rows, keys, self.border..end) {
+            let (position, (rest, value)) = row?;
+            if (weight >= MOVED_WEIGHT_MAX || found.len() as u64 >= 2 * members) && position != last {
+                end = position;
+                break;
+            }
+            weight += ROW_WEIGHT + (rest.len() + value.len()) as u64;
+            last = position;
+            found.push((position, rest, value));
+        }
+        let names: usize = found.iter().map(|(_, rest, _)| rest.len()).sum();
+        if !keys.affords_upkeep(weight as usize + names) {
+            // As a debt, it puts off the next attempt.
+            return Ok(weight);
+        }
+        if self.border == 0 {
+            rows.forget_removals();
+        }
+        let next = self.round.wrapping_add(1);
+        for (position, rest, value) in found {
+            let [from, to] = [self.round, next].map(|round| name_in(round, position, [&rest, &[]]));
+            rows.change_unmetered(keys, &from, None);
+            rows.change_unmetered(keys, &to, Some(value));
+        }
+        assert!(end > self.border, "the border stays at {end}");
+        self.border = end;
+        if end >= POSITIONS {
+            (self.round, self.border, self.is_overdue) = (next, 0, false);
+        }
+        Ok(weight)
+    }
+}
+
+/// The number of positions that have so many of `count` members on average.
+pub(super) fn width_of(members: u64, count: u64) -> u64 {
+    POSITIONS
+        .div_ceil(count.max(1))
+        .saturating_mul(members)
+        .min(POSITIONS)
+}
+
+fn has_many_tombstones(rows: &Rows, count: u64) -> bool {
+    rows.removed() >= TOMBSTONES_MIN.max(TOMBSTONES_PER_MEMBER * count)
+}
+
+fn name_in(round: u32, position: u64, rest: [&[u8]; 2]) -> Vec<u8> {
+    let mut name = Vec::with_capacity(PREFIX_BYTES + POSITION_BYTES + rest[0].len() + rest[1].len());
+    if round > 0 {
+        name.push(REHASHED);
+        name.extend_from_slice(&round.to_be_bytes());
+    }
+    name.extend_from_slice(&position.to_be_bytes()[8 - POSITION_BYTES..]);
+    name.extend_from_slice(rest[0]);
+    name.extend_from_slice(rest[1]);
+    name
+}

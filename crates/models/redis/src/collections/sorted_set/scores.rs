@@ -1,0 +1,50 @@
+//! How scores are encoded: as the value of a member's row, and as the sortable prefix of a key in the score
+//! index.
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use crate::layout::value::malformed;
+
+/// A member and its score.
+pub(crate) type Scored = (Bytes, f64);
+
+/// Members with their scores, in some order.
+pub(crate) type Ordered<'k> = Box<dyn Iterator<Item = Result<Scored, EngineError>> + 'k>;
+
+/// A score as its member's value.
+pub(crate) fn score_of(value: &[u8]) -> Result<f64, EngineError> {
+    let bytes = value.first_chunk().ok_or_else(|| malformed("score"))?;
+    Ok(f64::from_le_bytes(*bytes))
+}
+
+pub(super) fn value_of(score: f64) -> Bytes {
+    // There is one zero.
+    Bytes::copy_from_slice(&(score + 0.0).to_le_bytes())
+}
+
+/// A number whose order is that of scores.
+pub(super) fn sortable(score: f64) -> u64 {
+    let bits = (score + 0.0).to_bits();
+    if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
+}
+
+/// What the order goes by.
+pub(super) fn place_of((member, score): &Scored) -> (u64, &[u8]) {
+    (sortable(*score), member)
+}
+
+/// The same as a key of the tree.
+pub(super) fn key_of(score: f64, member: &[u8]) -> Vec<u8> {
+    [&sortable(score).to_be_bytes(), member].concat()
+}
+
+pub(super) fn scored_of(key: &Bytes) -> Result<Scored, EngineError> {
+    let number = u64::from_be_bytes(*key.first_chunk().ok_or_else(|| malformed("score"))?);
+    let bits = if number >> 63 == 0 {
+        !number
+    } else {
+        number ^ 1 << 63
+    };
+    Ok((key.slice(size_of::<u64>()..), f64::from_bits(bits)))
+}

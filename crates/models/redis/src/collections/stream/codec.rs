@@ -1,0 +1,50 @@
+//! Reads the fields of what a stream stores.
+
+use bytes::{Buf as _, Bytes};
+use quorate_storage::engine::EngineError;
+
+use super::Id;
+use crate::layout::value::malformed;
+
+/// What is left of a row.
+pub(super) struct Decoder(pub(super) Bytes);
+
+impl Decoder {
+    pub(super) fn number(&mut self) -> Result<u64, EngineError> {
+        self.0.try_get_u64_le().map_err(|_| damaged())
+    }
+
+    pub(super) fn signed(&mut self) -> Result<i64, EngineError> {
+        self.number().map(u64::cast_signed)
+    }
+
+    pub(super) fn id(&mut self) -> Result<Id, EngineError> {
+        self.0.try_get_u128().map(Id).map_err(|_| damaged())
+    }
+
+    /// Reads what [`counted`] makes.
+    pub(super) fn name(&mut self) -> Result<Bytes, EngineError> {
+        let length = usize::from(self.0.try_get_u16().map_err(|_| damaged())?);
+        if length > self.0.len().min(NAME_BYTES_MAX) {
+            return Err(damaged());
+        }
+        Ok(self.0.split_to(length))
+    }
+}
+
+/// The name of a group or a consumer behind its length.
+pub(super) fn counted(name: &[u8]) -> Vec<u8> {
+    [&(name.len() as u16).to_be_bytes(), name].concat()
+}
+
+pub(super) fn damaged() -> EngineError {
+    malformed("row of a stream")
+}
+
+/// The longest name of a group or a consumer. Each pending entry repeats both.
+pub(crate) const NAME_BYTES_MAX: usize = 256;
+pub(super) const ENTRY: u8 = b'e';
+pub(super) const GROUP: u8 = b'g';
+pub(super) const CONSUMER: u8 = b'k';
+pub(super) const PENDING: u8 = b'p';
+pub(super) const OWNED: u8 = b'q';

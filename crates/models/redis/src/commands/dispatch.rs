@@ -1,0 +1,167 @@
+//! Looks commands up by name and runs them.
+//!
+//! Each command runs inside a savepoint of the transaction, so a handler may fail at any point: its changes
+//! are rolled back, and the failure becomes its reply.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use quorate_proto::{Answer, Feature, ReplyWriter, Run};
+
+use super::corrected::MARK;
+use super::spec::Reach;
+use super::{Args, find, limits, table, unmark, unmarked};
+use crate::error::{Done, Failure, Stop};
+use crate::keys::Keys;
+use crate::keys::misses::is_missed_element;
+use crate::meter::Meter;
+
+/// Runs commands with nothing between them. One that is refused does not stop the others.
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn run_all(keys: &mut Keys<'_, '_>, run: &Run) -> Result<Answer, Stop> {
+    let mut reply = ReplyWriter::default();
+    for (key, fingerprint) in &run.watched {
+        if keys.fingerprint(key)? != *fingerprint {
+            reply.nil_array();
+            return Ok(Answer::Reply(reply.finish()));
+        }
+    }
+    if run.is_transaction {
+        reply.array(run.commands.len());
+    }
+    keys.txn.meter = (run.commands.len() > 1).then(Meter::default);
+    for args in &run.commands {
+        self::run(keys, args, &mut reply)?;
+    }
+    keys.txn.meter = None;
+    keys.txn.release();
+    Ok(Answer::Reply(reply.finish()))
+}
+
+/// Runs a command and writes its reply. One that is refused only removes the expired keys that it met.
+///
+/// # Errors
+///
+/// [`Stop::Expired`] or [`Stop::Engine`], without a reply. A command that has missed an element at the coordinator is undone.
+pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> Done {
+    keys.expired.clear();
+    let savepoint = keys.txn.savepoint();
+    let generations = keys.generations.clone();
+    let location = (keys.database, keys.location);
+    let expired = keys.counts.expired;
+    let written = reply.len();
+    let published = keys.publications.len();
+    let Some(spec) = args.first().and_then(|name| table::command(name)) else {
+        reply.error(Failure::UNKNOWN_COMMAND.text());
+        return Ok(());
+    };
+    let is_extended = spec.is_extended && args.len() > spec.arity.unsigned_abs() as usize;
+    if !spec.arity_fits(args.len()) && !is_extended {
+        reply.error(Failure::arity(spec.name).text());
+        return Ok(());
+    }
+    if spec.writes && limits::has_written_too_much(keys)? {
+        reply.error(limits::WRITTEN_TOO_MUCH.text());
+        return Ok(());
+    }
+    // In a packed collection, or one that does not exist, arguments cause work but touch no rows.
+    if args.len() > 64 {
+        keys.txn.charge(args.len() as u64 / 4)?;
+    }
+    let mut args = Cow::Borrowed(args);
+    keys.is_corrected = args[0].len() > spec.name.len();
+    if keys.is_corrected {
+        unmark(args.to_mut());
+    }
+    // A relative deadline is worked out before its key is looked up.
+    if keys.clock.is_some()
+        && let (at @ 1.., ..) = spec.key_range()
+        && let Some(key) = args.get(at as usize)
+    {
+        keys.use_clock_of(key);
+    }
+    keys.counts_lookups = !spec.writes && !spec.is_inner;
+    let done = spec.call(keys, &Args(&args), reply).and_then(|()| {
+        // Late in a transaction, refusing a reply that is shorter than the refusal would save nothing.
+        if reply.len() - written > limits::REPLY_TOO_LONG.text().len() {
+            limits::check_reply(reply.len())?;
+        }
+        Ok(())
+    });
+    let refusal = match done {
+        Err(Stop::Refused(failure)) => Ok(failure),
+        Err(Stop::Engine(error)) if is_missed_element(&error) => Err(error),
+        done => return done,
+    };
+    keys.txn.roll_back(savepoint);
+    keys.publications.truncate(published);
+    *keys.generations = generations;
+    (keys.database, keys.location) = location;
+    keys.counts.expired = expired;
+    reply.truncate(written);
+    let failure = refusal?;
+    keys.remove_expired_again()?;
+    reply.error(failure.text());
+    Ok(())
+}
+
+/// The refusal of a command that needs a later version of the cluster, in whichever form it is.
+pub(crate) fn too_new(args: &[Bytes], cluster_version: u16) -> Option<Failure> {
+    // Scripts could list keys and ask for the time before transactions could.
+    find(unmarked(args.first()?))
+        .filter(|spec| spec.feature != Feature::CrossShard)?
+        .too_new(&Args(args), cluster_version)
+}
+
+/// The arguments of a command that stand for databases.
+pub fn databases_of(args: &mut [Bytes]) -> &mut [Bytes] {
+    let places = args.first().and_then(|name| find(name)?.databases);
+    let places = places.map_or(0..0, |places| places(&Args(args)));
+    args.get_mut(places).unwrap_or_default()
+}
+
+/// The newest feature that any of these commands came with.
+#[must_use]
+pub fn feature_of(run: &Run) -> Feature {
+    let names = run.commands.iter().filter_map(|args| args.first());
+    let features = names.filter_map(|name| find(name)).map(|spec| spec.feature);
+    features
+        .max_by_key(|feature| feature.since())
+        .unwrap_or(Feature::DataTypes)
+}
+
+/// Whether these commands can only make what is stored smaller, so that a full disk need not refuse them.
+#[must_use]
+pub fn frees_space(commands: &[Vec<Bytes>], wall_ms: u64) -> bool {
+    commands.iter().all(|args| {
+        let spec = args.first().and_then(|name| find(name));
+        spec.is_none_or(|spec| !spec.writes || spec.frees.holds(&Args(args), wall_ms))
+    })
+}
+
+/// Marks a command that has a corrected form. In an entry that takes [`Corrections`](quorate_proto::Feature::Corrections).
+pub fn correct(args: &mut [Bytes]) {
+    if let Some(spec) = args.first().and_then(|name| find(name))
+        && (spec.has_correction
+            || spec
+                .later_options
+                .is_some_and(|(_, has_one)| has_one(&Args(args))))
+    {
+        args[0] = [&args[0][..], MARK].concat().into();
+    }
+}
+
+/// Whether a command needs more than the shard of the keys that it names.
+#[must_use]
+pub fn reaches_further(database: u8, args: &[Bytes]) -> bool {
+    let reach = args.first().and_then(|name| find(name)?.reach);
+    match reach.map_or(Reach::NamedKeys, |reach| reach(args)) {
+        Reach::NamedKeys => false,
+        Reach::OwnDatabase => database == 0,
+        Reach::Database(other) => (database == 0) != (other == 0),
+        Reach::Everything => true,
+    }
+}

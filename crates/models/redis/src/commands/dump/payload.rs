@@ -1,0 +1,58 @@
+//! The framing of a DUMP payload (version and checksum), and how RDB writes lengths and strings.
+
+use bytes::Bytes;
+
+use super::checksum;
+use crate::error::{Done, Failure};
+
+/// The version of Redis's format that Redis 7.0 writes. It reads this one and all before.
+pub(super) const VERSION: u16 = 10;
+pub(super) const VERSION_BYTES: usize = 2;
+pub(super) const CHECKSUM_BYTES: usize = 8;
+pub(super) const BAD_FORMAT: Failure = Failure::new("ERR Bad data format");
+
+/// Gets the bytes so far after each element, and may take them away.
+pub(super) type Drain<'d> = dyn FnMut(&mut Vec<u8>) -> Done + 'd;
+
+/// Makes a payload for RESTORE of an encoding and a value.
+#[must_use]
+pub fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
+    payload.extend_from_slice(&version.to_le_bytes());
+    let checksum = checksum::of(&payload);
+    payload.extend_from_slice(&checksum.to_le_bytes());
+    payload
+}
+
+/// Type and value, if version and checksum are right.
+pub(super) fn checked(payload: &Bytes, version_max: u16) -> Result<Bytes, Failure> {
+    let value = || {
+        let (rest, checksum) = payload.split_last_chunk::<CHECKSUM_BYTES>()?;
+        let (value, version) = rest.split_last_chunk::<VERSION_BYTES>()?;
+        let is_right = u16::from_le_bytes(*version) <= version_max
+            && checksum::of(rest) == u64::from_le_bytes(*checksum);
+        is_right.then(|| payload.slice(..value.len()))
+    };
+    value().ok_or(Failure::new("ERR DUMP payload version or checksum are wrong"))
+}
+
+/// Appends a string behind its length.
+pub fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+    put_length(out, string.len() as u64);
+    out.extend_from_slice(string);
+}
+
+/// Appends a length or another number. Its highest two bits say how long it is.
+pub fn put_length(out: &mut Vec<u8>, length: u64) {
+    match length {
+        0..64 => out.push(length as u8),
+        64..0x4000 => out.extend_from_slice(&(0x4000 | length as u16).to_be_bytes()),
+        0x4000..=0xffff_ffff => {
+            out.push(0x80);
+            out.extend_from_slice(&(length as u32).to_be_bytes());
+        }
+        _ => {
+            out.push(0x81);
+            out.extend_from_slice(&length.to_be_bytes());
+        }
+    }
+}

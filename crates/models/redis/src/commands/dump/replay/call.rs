@@ -1,0 +1,32 @@
+//! Helpers for translating a logged command into commands that this crate has.
+
+use bytes::Bytes;
+use quorate_proto::{Reply, ReplyWriter, Token};
+
+use crate::commands::{self, Args};
+use crate::error::{Failure, Stop};
+use crate::keys::Keys;
+
+/// Runs the command that these runs of words make.
+pub(in crate::commands) fn call(keys: &mut Keys<'_, '_>, words: &[&[Bytes]]) -> Result<Reply, Stop> {
+    let mut reply = ReplyWriter::default();
+    let mut args = words.concat();
+    commands::correct(&mut args);
+    commands::run(keys, &args, &mut reply)?;
+    let reply = reply.finish();
+    if let Some(Token::Error(why)) = reply.tokens().next() {
+        return Err(Failure::from(String::from_utf8_lossy(&why).into_owned()).into());
+    }
+    Ok(reply)
+}
+
+/// Where the first of these words stands, from a position on.
+pub(in crate::commands) fn position(args: Args<'_>, from: usize, words: &[&str]) -> Option<usize> {
+    (from..args.len()).find(|at| words.iter().any(|word| args.is(*at, word)))
+}
+
+/// The arguments behind their number, which counts things of `each` arguments.
+pub(in crate::commands) fn counted(args: Args<'_>, at: usize, each: usize) -> Result<&[Bytes], Failure> {
+    let count = (args.positive(at)? as usize).saturating_mul(each);
+    args.from(at + 1).get(..count).ok_or(Failure::SYNTAX)
+}

@@ -1,0 +1,21 @@
+//! The signature of a command's implementation, and how one is called.
+
+use quorate_proto::ReplyWriter;
+
+use super::spec::{Command, Route};
+use super::{Args, short};
+use crate::error::Done;
+use crate::keys::Keys;
+
+/// What a command does.
+pub(crate) type Function = fn(&mut Keys<'_, '_>, &Args<'_>, &mut ReplyWriter) -> Done;
+
+impl Command<Function> {
+    pub(super) fn call(&self, keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+        match (self.function, self.route) {
+            (Some(function), _) => function(keys, args, reply),
+            (None, Route::Short(parse)) => short::run(keys, parse(args, keys.now_ms())?, reply),
+            (None, _) => unreachable!("{} has neither a function nor a parser", self.name),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! HGETALL, HKEYS, HVALS, SMEMBERS and LRANGE. Their replies can be long, so they are written in a way that
+//! can stop at a size limit and resume later.
+
+use std::ops::Range;
+
+use quorate_proto::ReplyWriter;
+use quorate_storage::engine::EngineError;
+
+use super::Args;
+use super::args::span;
+use super::limits::{REPLY_BYTES_MAX, REPLY_TOO_LONG};
+use crate::collections::{Hash, List, Set};
+use crate::error::{Done, Stop};
+use crate::keys::Keys;
+use crate::txn::Order;
+
+/// What is replied.
+enum Source {
+    /// Members with their values, or one of the two. A set passes for a hash.
+    Members(Hash, Column),
+    /// Elements of a list.
+    Elements(List, Range<u64>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Column {
+    Members,
+    Values,
+    Both,
+}
+
+/// Runs any of these commands, with its whole reply.
+pub(super) fn whole(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    match write(keys, args, None, REPLY_BYTES_MAX, reply)? {
+        None => Ok(()),
+        Some(_) => Err(REPLY_TOO_LONG.into()),
+    }
+}
+
+/// Writes the reply from a position on, until it has `limit` bytes. Returns where it goes on.
+pub(super) fn write(
+    keys: &mut Keys<'_, '_>,
+    args: &Args<'_>,
+    from: Option<u64>,
+    limit: usize,
+    reply: &mut ReplyWriter,
+) -> Result<Option<u64>, Stop> {
+    Ok(match source(keys, args)? {
+        Source::Members(members, column) => {
+            if from.is_none() {
+                let count = members.live().count(keys)? as usize;
+                match column {
+                    Column::Both => reply.map(count),
+                    Column::Members if args.is(0, "smembers") => reply.set(count),
+                    Column::Members | Column::Values => reply.array(count),
+                }
+            }
+            put_members(keys, &members, column, from.unwrap_or_default(), limit, reply)?
+        }
+        Source::Elements(list, range) => {
+            if from.is_none() {
+                reply.array((range.end - range.start) as usize);
+            }
+            let range = from.unwrap_or(range.start)..range.end;
+            put_elements(keys, &list, range, limit, reply)?
+        }
+    })
+}
+
+/// What the command reads.
+fn source(keys: &mut Keys<'_, '_>, args: &Args<'_>) -> Result<Source, Stop> {
+    let key = args.get(1)?;
+    if args.is(0, "lrange") {
+        let (start, end) = (args.int(2)?, args.int(3)?);
+        let list = keys.read::<List>(key)?;
+        let range = span(start, end, list.len());
+        return Ok(Source::Elements(list, range));
+    }
+    let (members, column) = if args.is(0, "smembers") {
+        (keys.read::<Set>(key)?.0.into(), Column::Members)
+    } else {
+        let column = match () {
+            () if args.is(0, "hkeys") => Column::Members,
+            () if args.is(0, "hvals") => Column::Values,
+            () => Column::Both,
+        };
+        (keys.read::<Hash>(key)?, column)
+    };
+    Ok(Source::Members(members, column))
+}
+
+/// Writes members from a position on. Returns the position of the next part.
+fn put_members(
+    keys: &Keys<'_, '_>,
+    hash: &Hash,
+    column: Column,
+    from: u64,
+    limit: usize,
+    reply: &mut ReplyWriter,
+) -> Result<Option<u64>, EngineError> {
+    let mut last = from;
+    for found in hash.live().positions(keys, from)? {
+        let (position, members) = found?;
+        // Members at one position are never parted, because the next part begins at a position.
+        if reply.len() >= limit && position != last {
+            return Ok(Some(position));
+        }
+        last = position;
+        for (member, value) in members {
+            if column != Column::Values {
+                reply.bulk(&member);
+            }
+            if column != Column::Members {
+                reply.bulk(&value);
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Writes elements of a list. Returns the index of the next part.
+fn put_elements(
+    keys: &Keys<'_, '_>,
+    list: &List,
+    range: Range<u64>,
+    limit: usize,
+    reply: &mut ReplyWriter,
+) -> Result<Option<u64>, EngineError> {
+    for (index, element) in range.clone().zip(list.range(keys, range, Order::Ascending)) {
+        if reply.len() >= limit {
+            return Ok(Some(index));
+        }
+        reply.bulk(&element?);
+    }
+    Ok(None)
+}

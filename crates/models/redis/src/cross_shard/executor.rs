@@ -1,0 +1,393 @@
+//! The passes over a batch, and what it will write.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use quorate_model_common::panics;
+use quorate_proto::{BatchId, Feature, LockToken, Outcome, Prepare, Publication, RowRange, Work};
+use quorate_request::{Address, SLOTS};
+use quorate_storage::engine::EngineError;
+
+use super::fetched::{Fetched, Need};
+use super::rows::{slot_of, space_of, with_space};
+use super::speculation::Speculation;
+use super::transaction::{Effects, TOO_MUCH, Transaction};
+use super::view::{PartialView, Region};
+use crate::counts::KeyCounts;
+use crate::keys::clocks::LocalTime;
+use crate::keys::coordinator::flushed_to;
+use crate::layout::times::EntryTime;
+use crate::layout::{self, FETCHED, FLUSHED, unsharded, without_space};
+use crate::scripts::effects::{fit_an_entry, pack};
+use crate::scripts::{Runner, Setting};
+use crate::txn::Txn;
+
+/// A batch ends behind the transaction with which it has written and replied so much,
+const FULL_BYTES: usize = 1 << 20;
+/// and before one that has so much alone, because together they might not fit into an entry.
+const LARGE_BYTES: usize = 32 << 20;
+
+/// A transaction that has missed in so many passes gets elements with their neighbors, and other guesses for keys in every second pass.
+const STALLS_MAX: u32 = 3;
+
+/// For a transaction that has missed in more passes, the batch's time advances only once it misses nothing. It may name its
+/// keys after the time, and would then miss other ones in each pass.
+const STALLS_WITH_NEW_TIME_MAX: u32 = 2;
+
+/// No more neighbors are fetched once the batch has so much.
+const AROUND_BYTES_MAX: usize = 128 << 20;
+
+/// What a pass and the store tell each other while it runs.
+#[derive(Clone, Debug, Default)]
+pub struct Signals {
+    /// The script that runs is to be cut off, and no other is to begin.
+    pub is_killed: Arc<AtomicBool>,
+    /// Nothing that runs from now on counts.
+    pub has_missed: Arc<AtomicBool>,
+}
+
+/// The transactions of a batch that have run without a miss, in order.
+#[derive(Debug, Default)]
+pub struct Draft {
+    /// What they run on.
+    pub fetched: Fetched,
+    /// The error with which the next one is to end without running.
+    pub refusal: Option<&'static str>,
+    /// Whether it takes no further one.
+    pub is_full: bool,
+    /// The panics that its passes have [contained](panics::contain). The caller takes them out and reports them.
+    pub panics: Vec<EngineError>,
+    written: Written,
+    stalls: u32,
+    /// Whether the next transaction has run without a miss, but at a time that was outdated.
+    awaits_new_time: bool,
+    reads: BTreeMap<Region, RowRange>,
+}
+
+#[derive(Debug, Default)]
+struct Written {
+    ran: Vec<Ran>,
+    /// By slot, and row without its space.
+    changes: BTreeMap<(u16, Bytes), Option<Bytes>>,
+    /// Whether database 0 is emptied before them.
+    flushes: bool,
+    /// The last one that was given out, or 0.
+    generation: u64,
+    bytes: usize,
+    counts: KeyCounts,
+}
+
+#[derive(Debug)]
+struct Ran {
+    effects: Effects,
+    /// For each publication, the slot whose shard sends it.
+    publishers: Vec<u16>,
+    /// The slots that it writes.
+    slots: BTreeSet<u16>,
+    frees_space: bool,
+}
+
+/// One run of a transaction.
+struct Attempt {
+    ran: Ran,
+    changes: Vec<(Bytes, Option<Bytes>)>,
+    /// What it has written, published and replied, with whole pages.
+    bytes: usize,
+    counts: KeyCounts,
+}
+
+impl Draft {
+    /// Gives the batch its time in each shard, which must precede a pass. Returns a slot of each shard that must first answer another
+    /// LockSlots, because its last answer was too slow to tell what its clock shows. Then this is to be called again.
+    pub fn choose_times(&mut self, now: LocalTime) -> Vec<u16> {
+        let may_advance = self.stalls <= STALLS_WITH_NEW_TIME_MAX || self.awaits_new_time;
+        let clocks = &mut self.fetched.clocks;
+        let unconfirmed = clocks.choose(now);
+        if unconfirmed.is_empty() && may_advance && clocks.is_outdated() {
+            clocks.advance();
+            return clocks.choose(now);
+        }
+        unconfirmed
+    }
+
+    /// Runs the next transactions. Those behind the first one that misses run only to find their own misses.
+    ///
+    /// Returns the needs of each from that one on. It may not come to all of them.
+    pub fn pass(
+        &mut self,
+        transactions: &[Arc<Transaction>],
+        mut setting: Setting<'_>,
+        signals: &Signals,
+        runner: &mut dyn Runner,
+    ) -> Vec<Vec<Need>> {
+        setting.spaces = FETCHED.into();
+        if let Some(LocalTime { wall_ms, .. }) = self.fetched.clocks.moment {
+            setting.time = EntryTime {
+                shard_ms: wall_ms,
+                wall_ms: Some(wall_ms),
+            };
+        }
+        let mut view = PartialView::new(&self.fetched, self.written.generation, &signals.has_missed);
+        view.may_ask_counts = setting.cluster_version >= Feature::LargeKeys.since();
+        let mut txn = Txn::new(&view);
+        for ((_, row), value) in &self.written.changes {
+            txn.change(with_space(row), value.clone());
+        }
+        let (mut missed, mut bytes) = (Vec::new(), self.written.bytes);
+        self.stalls += 1;
+        for transaction in transactions {
+            let refusal = self.refusal.filter(|_| missed.is_empty());
+            let is_stalled = missed.is_empty() && self.stalls > STALLS_MAX;
+            view.speculation
+                .replace((is_stalled && self.stalls.is_multiple_of(2)).then(Speculation::default));
+            let mut run = |refusal| Attempt::run(transaction, refusal, (&txn, &view), setting, runner);
+            let attempt = panics::contain(|| Ok(run(refusal))).unwrap_or_else(|panic| {
+                self.panics.push(panic);
+                // O4: only a run that would have counted fails its transaction. Any other comes again, on true rows.
+                if !missed.is_empty() || view.has_needs() {
+                    return None;
+                }
+                self.refusal = Some(panics::REPLY);
+                run(self.refusal)
+            });
+            if is_stalled && self.fetched.bytes() < AROUND_BYTES_MAX {
+                view.read_around(self.stalls - STALLS_MAX);
+            }
+            let mut needs = view.take_needs();
+            if missed.is_empty() && needs.is_empty() && self.fetched.clocks.is_outdated() {
+                // T6: it may have read a write from its own future.
+                self.awaits_new_time = true;
+                return vec![needs];
+            }
+            if missed.is_empty() && self.awaits_new_time {
+                // The new time has led it to other keys. That ends for certain only if their shards take no further write.
+                let slots = BTreeSet::from_iter(needs.iter().map(Need::slot));
+                needs.extend(slots.into_iter().map(|slot| Need::Shards(slot..slot + 1)));
+            }
+            let counts = needs.is_empty() && missed.is_empty();
+            if !counts {
+                missed.push(needs);
+            }
+            let mut is_last = false;
+            if let Some(attempt) = attempt {
+                bytes += attempt.bytes;
+                // The watches of later ones could not be judged behind a flush or a swap.
+                is_last = bytes > FULL_BYTES || attempt.writes(FLUSHED) || attempt.writes(unsharded::TABLE);
+                self.is_full = is_last && counts;
+                for (row, value) in attempt.changes.iter().filter(|_| !is_last) {
+                    txn.change(row.clone(), value.clone());
+                }
+                if counts && (bytes <= LARGE_BYTES || self.written.ran.is_empty()) {
+                    self.written.add(attempt);
+                    self.awaits_new_time = false;
+                    (self.written.bytes, self.stalls, self.refusal) = (bytes, 0, None);
+                }
+            }
+            if is_last || !runner.has_time() || signals.is_killed.load(Ordering::Relaxed) {
+                break;
+            }
+        }
+        for (region, mut range) in view.take_reads() {
+            range.limit = range
+                .limit
+                .max(self.reads.get(&region).map_or(0, |before| before.limit));
+            self.reads.insert(region, range);
+        }
+        missed
+    }
+
+    /// How many transactions have run.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.written.ran.len()
+    }
+
+    /// What they have written, published and replied.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.written.bytes
+    }
+
+    /// Their outcomes.
+    pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
+        self.written.ran.iter().map(|ran| &ran.effects.outcome)
+    }
+
+    /// What they have published, in order.
+    pub fn publications(&self) -> impl Iterator<Item = &Publication> {
+        self.written.ran.iter().flat_map(|ran| &ran.effects.publications)
+    }
+
+    /// What they have found.
+    #[must_use]
+    pub fn key_counts(&self) -> KeyCounts {
+        self.written.counts
+    }
+
+    /// The ranges of elements that were read last, with their slots. The limit of each is the number of rows that were read.
+    pub fn reads(&self) -> impl Iterator<Item = (u16, &RowRange)> {
+        self.reads.values().map(|range| (slot_of(&range.start), range))
+    }
+
+    /// For each transaction, whether a full store with these slots refuses it (H1).
+    pub fn needs_space(&self, slots: &Range<u16>) -> impl Iterator<Item = bool> {
+        let all = self.written.ran.iter();
+        all.map(|ran| !ran.frees_space && ran.slots.range(slots.clone()).next().is_some())
+    }
+
+    /// What is written in the shard that has these slots, if anything.
+    #[must_use]
+    pub fn prepare(&self, slots: &Range<u16>, batch: BatchId, lock_token: LockToken) -> Option<Prepare> {
+        let Written { ran, changes, .. } = &self.written;
+        let changes = changes.range((slots.start, Bytes::new())..(slots.end, Bytes::new()));
+        let answers = ran.iter().flat_map(|ran| &ran.effects.answers);
+        let publications = ran
+            .iter()
+            .flat_map(|ran| ran.publishers.iter().zip(&ran.effects.publications));
+        let prepare = Prepare {
+            at: Address::from_slot(slots.start),
+            batch,
+            lock_token,
+            flushes: self.written.flushes,
+            changes: changes
+                .map(|((_, row), value)| (row.clone(), value.clone()))
+                .collect(),
+            publications: publications
+                .filter(|(slot, _)| slots.contains(slot))
+                .map(|(_, sent)| sent.clone())
+                .collect(),
+            answers: answers
+                .filter(|answer| slots.contains(&answer.slot))
+                .cloned()
+                .collect(),
+            generation: self.written.generation,
+            frees_space: !self.needs_space(slots).any(|needs| needs),
+        };
+        let count = prepare.changes.len() + prepare.answers.len() + prepare.publications.len();
+        (prepare.flushes || count > 0).then_some(prepare)
+    }
+}
+
+impl Written {
+    fn add(&mut self, attempt: Attempt) {
+        assert!(!self.flushes, "a flush ends its batch");
+        let flush = attempt.changes.iter().rfind(|(row, _)| row[0] == FLUSHED);
+        let space = flushed_to(flush.and_then(|(_, value)| value.as_ref()));
+        self.flushes = flush.is_some();
+        if self.flushes {
+            // A key that came and went breaks a watch, so its shard must hear of it as a removal.
+            self.changes.retain(|(_, row), value| {
+                value.take_if(|_| row[0] == layout::DATA);
+                row[0] == layout::DATA || unsharded::KINDS.contains(&row[0])
+            });
+        }
+        for (row, value) in attempt.changes {
+            if row[0] == layout::GENERATIONS {
+                let last = value.and_then(|value| value.first_chunk().copied());
+                self.generation = last.map_or(self.generation, u64::from_le_bytes);
+            } else if unsharded::KINDS.contains(&row[0]) || space_of(&row) == space {
+                let row = without_space(&row);
+                self.changes.insert((slot_of(&row), row), value);
+            } else if row[0] == layout::DATA {
+                let row = without_space(&row);
+                self.changes.entry((slot_of(&row), row)).or_default();
+            }
+        }
+        self.counts += attempt.counts;
+        self.ran.push(attempt.ran);
+    }
+}
+
+impl Attempt {
+    /// `None` if a miss has cut it off. The view has its needs afterwards.
+    fn run(
+        transaction: &Transaction,
+        refusal: Option<&'static str>,
+        (earlier, view): (&Txn<'_>, &PartialView<'_>),
+        setting: Setting<'_>,
+        runner: &mut dyn Runner,
+    ) -> Option<Self> {
+        let (mut txn, counts) = (Txn::new(earlier), RefCell::default());
+        let setting = Setting {
+            counts: &counts,
+            ..setting
+        };
+        view.omits_strings.set(transaction.omits_strings);
+        view.clock.reset();
+        let result = loop {
+            let result = match refusal {
+                Some(error) => Ok(Err(error)),
+                None => transaction.run((&mut txn, earlier, view), setting, runner),
+            };
+            if view.has_needs() || !view.clock.has_replied_wrong_time() {
+                break result;
+            }
+            txn = Txn::new(earlier);
+            counts.take();
+        };
+        let (mut effects, mut changes) = match result {
+            Ok(Ok(effects)) => (effects, txn.into_batch().changes),
+            Ok(Err(error)) => (transaction.refuse(view, error).ok()?, Vec::new()),
+            Err(_) if view.has_missed() => return None,
+            // The damage is another store's, so it does not stop this one.
+            Err(damage) => {
+                let error = format!("ERR {damage}; the transaction has changed nothing");
+                (transaction.refuse(view, &error).ok()?, Vec::new())
+            }
+        };
+        let rows = changes
+            .iter()
+            .map(|(row, value)| row.len() + value.as_ref().map_or(0, Bytes::len));
+        let bytes = rows.sum::<usize>() + effects.bytes();
+        // Only the one writer of a batch gets patches: shards apply them to the fetched pages, and nothing can run on top.
+        let is_alone = earlier.is_empty() && bytes > FULL_BYTES;
+        if is_alone && !view.has_needs() && matches!(transaction.work(), Work::Run { .. }) {
+            let Ok(()) =
+                pack::<Infallible>(&mut changes, |row| Ok(view.fetched.element(&without_space(row))));
+            if !fit_an_entry(&changes, effects.bytes()) {
+                (effects, changes) = (transaction.refuse(view, TOO_MUCH).ok()?, Vec::new());
+            }
+        }
+        let publishers = Vec::from_iter(
+            effects
+                .publications
+                .iter()
+                .map(|sent| transaction.publisher_of(sent)),
+        );
+        let rows = changes
+            .iter()
+            .filter(|(row, _)| ![FLUSHED, layout::GENERATIONS].contains(&row[0]));
+        let mut slots = BTreeSet::from_iter(rows.map(|(row, _)| slot_of(&without_space(row))));
+        slots.extend(effects.answers.iter().map(|answer| answer.slot));
+        slots.extend(&publishers);
+        let frees_space = transaction.frees_space(setting.time.now_ms());
+        let attempt = Self {
+            ran: Ran {
+                effects,
+                publishers,
+                slots,
+                frees_space,
+            },
+            changes,
+            bytes,
+            counts: counts.take(),
+        };
+        // C4: what is written without being read must be held too.
+        let flushed = attempt.writes(FLUSHED).then_some(Need::Shards(0..SLOTS));
+        for mut need in attempt.ran.slots.iter().copied().map(Need::Slot).chain(flushed) {
+            if view.fetched.lacks(&mut need) {
+                view.note(need);
+            }
+        }
+        Some(attempt)
+    }
+
+    fn writes(&self, kind: u8) -> bool {
+        self.changes.iter().any(|(row, _)| row[0] == kind)
+    }
+}

@@ -1,0 +1,209 @@
+//! A shard's rows as a batch of transactions over shards names them: by slot, and without their space (rules C).
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_proto::{FetchedRange, RowRange};
+use quorate_request::SLOTS;
+use quorate_storage::engine::{EngineError, Pairs, View};
+
+use crate::key_stats::CountRequest;
+use crate::layout::value::{Kind, Stored};
+use crate::layout::{
+    COUNT, DATA, DATABASES_SLOT, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, PREPARED, Space, Spaces, prefix_of,
+    range_of, slot_of, unsharded,
+};
+
+/// What a row counts besides its bytes, so that a budget bounds the number of short ones too.
+const ROW_BYTES: usize = 64;
+
+/// The slot that a row belongs to; `None` if it belongs to the whole shard.
+#[must_use]
+pub fn slot_of_row(row: &[u8]) -> Option<u16> {
+    let (kind, body) = row.split_first()?;
+    match *kind {
+        DATA | ELEMENT | GARBAGE | COUNT => body.first_chunk().copied().map(u16::from_be_bytes),
+        EXPIRY => body.get(size_of::<u64>()..).map(slot_of),
+        kind => unsharded::KINDS.contains(&kind).then_some(DATABASES_SLOT),
+    }
+}
+
+/// The slots that rows of a range may belong to; `None` if its kind is not in the order of slots.
+#[must_use]
+pub fn slots_of_range(range: &RowRange) -> Option<Range<u16>> {
+    let kind = *range.start.first()?;
+    if ![DATA, ELEMENT, GARBAGE].contains(&kind) {
+        return unsharded::KINDS
+            .contains(&kind)
+            .then_some(DATABASES_SLOT..DATABASES_SLOT + 1);
+    }
+    let slot_at =
+        |bound: &[u8]| u16::from_be_bytes([1, 2].map(|at| bound.get(at).copied().unwrap_or(0))).min(SLOTS);
+    let end = match range.end.first() {
+        Some(same) if *same == kind => slot_at(&range.end) + u16::from(range.end.len() > 3),
+        _ => SLOTS,
+    };
+    Some(slot_at(&range.start)..end)
+}
+
+/// The slot of an engine key, if it is a key of database 0.
+#[inline]
+#[must_use]
+pub fn slot_of_key_row(encoded: &[u8]) -> Option<u16> {
+    match *encoded {
+        [DATA, _, _, _, _, high, low, ..] => Some(u16::from_be_bytes([high, low])),
+        _ => None,
+    }
+}
+
+/// The row that has what a batch has prepared. `space` is that of the shard's sessions.
+#[must_use]
+pub fn prepared_key(space: Space) -> Vec<u8> {
+    prefix_of(PREPARED, space)
+}
+
+/// `[start, end)` of that row.
+#[must_use]
+pub fn prepared_range(space: Space) -> (Vec<u8>, Vec<u8>) {
+    range_of(PREPARED, space)
+}
+
+/// Reads rows of one shard for one answer.
+pub struct Fetcher<'a> {
+    view: &'a dyn View,
+    spaces: Spaces,
+    slots: Range<u16>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl<'a> Fetcher<'a> {
+    /// It reads `bytes_max` in all, or one row.
+    #[must_use]
+    pub fn new(view: &'a dyn View, spaces: Spaces, slots: Range<u16>, bytes_max: usize) -> Self {
+        Self {
+            view,
+            spaces,
+            slots,
+            bytes: 0,
+            bytes_max,
+        }
+    }
+
+    /// Those of these rows that are the shard's, as far as they fit.
+    ///
+    /// # Errors
+    ///
+    /// The engine's.
+    pub fn rows(&mut self, rows: &[Bytes]) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
+        let mut found = Vec::with_capacity(rows.len());
+        for row in rows {
+            if slot_of_row(row).is_some_and(|slot| self.slots.contains(&slot)) {
+                let value = match CountRequest::of(row) {
+                    Some(question) => question.answer(self.view, self.spaces, self.slots.clone())?,
+                    None => self.view.get(&self.engine_key(row[0], row))?,
+                };
+                if !self.takes(row.len() + value.as_ref().map_or(0, Bytes::len)) {
+                    break;
+                }
+                found.push((row.clone(), value));
+            }
+        }
+        Ok(found)
+    }
+
+    /// The shard's part of a range, as far as it fits; `None` if there is no such part.
+    ///
+    /// # Errors
+    ///
+    /// The engine's, and damage found in it.
+    pub fn range(&mut self, asked: &RowRange) -> Result<Option<FetchedRange>, EngineError> {
+        let Some((mut start, mut end)) = self.own_part(asked).filter(|_| self.bytes <= self.bytes_max) else {
+            return Ok(None);
+        };
+        let (view, kind) = (self.view, start[0]);
+        let (from, to) = (self.engine_key(kind, &start), self.engine_key(kind, &end));
+        let pairs: Pairs<'_> = if to.strip_suffix(&[0]) == Some(&from[..]) {
+            // A lookup costs the engine far less than a scan.
+            Box::new(view.get(&from)?.map(|value| Ok((from.into(), value))).into_iter())
+        } else if asked.is_descending {
+            view.scan_reverse(&from, &to)
+        } else {
+            view.scan(&from, &to)
+        };
+        let mut rows = Vec::new();
+        for pair in pairs {
+            let (key, mut value) = pair?;
+            let row = Bytes::from([&[kind][..], &key[HEADER_BYTES..]].concat());
+            if rows.len() >= asked.limit.max(1) as usize || !self.takes(row.len() + value.len()) {
+                if asked.is_descending {
+                    // The least key behind this one.
+                    start = [&row[..], &[0]].concat().into();
+                } else {
+                    end = row;
+                }
+                break;
+            }
+            if asked.omits_strings && [DATA, unsharded::KEY].contains(&kind) {
+                let stored = Stored::decode(&value)?;
+                if stored.kind == Kind::String && !stored.is_chunked {
+                    value.truncate(value.len() - stored.payload.len());
+                }
+            }
+            rows.push((row, value));
+        }
+        if asked.is_descending {
+            rows.reverse();
+        }
+        Ok((start < end).then_some(FetchedRange {
+            start,
+            end,
+            omits_strings: asked.omits_strings,
+            rows,
+        }))
+    }
+
+    fn own_part(&self, asked: &RowRange) -> Option<(Bytes, Bytes)> {
+        let slots = slots_of_range(asked)
+            .filter(|slots| slots.start < self.slots.end && self.slots.start < slots.end)?;
+        let kind = asked.start[0];
+        let border = |slot: u16| Bytes::from([&[kind][..], &slot.to_be_bytes()].concat());
+        let start = if slots.start < self.slots.start {
+            border(self.slots.start)
+        } else {
+            asked.start.clone()
+        };
+        let end = if slots.end.min(SLOTS) > self.slots.end {
+            border(self.slots.end)
+        } else {
+            asked.end.clone().min(Bytes::from(vec![kind + 1]))
+        };
+        (start < end).then_some((start, end))
+    }
+
+    /// A bound of another kind is the end of this one.
+    fn engine_key(&self, kind: u8, bound: &[u8]) -> Vec<u8> {
+        let space = if unsharded::KINDS.contains(&kind) {
+            self.spaces.sessions
+        } else {
+            self.spaces.data
+        };
+        match bound.strip_prefix(&[kind]) {
+            Some(body) => [&prefix_of(kind, space)[..], body].concat(),
+            None => range_of(kind, space).1,
+        }
+    }
+
+    /// Counts a row, or something else that goes into the answer. Returns whether it fits.
+    pub fn takes(&mut self, bytes: usize) -> bool {
+        let is_first = self.bytes == 0;
+        self.bytes += ROW_BYTES + bytes;
+        is_first || self.bytes <= self.bytes_max
+    }
+}
+
+impl std::fmt::Debug for Fetcher<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} bytes of slots {:?}", self.bytes, self.slots)
+    }
+}

@@ -1,0 +1,142 @@
+//! The forms of large keys that came with [`LargeKeys`](quorate_proto::Feature::LargeKeys): when a shard may create them, and
+//! how it converts the keys that it has (docs/adr/0026).
+//!
+//! A shard creates new forms from its first [`Op::Walked`](quorate_proto::Op::Walked) on. Its leaders then [`search`] its keys
+//! once. Commands handle both forms at any time, because a transaction over shards can bring either.
+
+mod scan;
+mod sorted_sets;
+mod tombstones;
+
+use bytes::Bytes;
+use quorate_proto::Feature;
+use quorate_storage::engine::EngineError;
+
+use crate::keys::Keys;
+use crate::layout::generations::Generations;
+use crate::layout::string_head::WHOLE_BYTES_MAX;
+use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, Kind, Stored, type_and_payload};
+use crate::layout::walk::Walk;
+use crate::layout::{self, DATA, GENERATIONS, PREPARED, WITH_DEADLINES, unsharded};
+use crate::txn::Txn;
+
+pub use crate::layout::walk::Stage;
+pub use scan::search;
+
+/// Whether a value is still to be converted.
+#[must_use]
+pub fn is_old(stored: &Stored) -> bool {
+    match stored.kind {
+        Kind::String => stored.payload.len() > WHOLE_BYTES_MAX,
+        _ => sorted_sets::is_old(stored) || tombstones::is_old(stored),
+    }
+}
+
+/// Whether older nodes could not read a value.
+pub(crate) fn is_new(stored: &Stored) -> bool {
+    match stored.kind {
+        Kind::String => stored.is_chunked,
+        _ => sorted_sets::is_new(stored) || tombstones::is_new(stored),
+    }
+}
+
+/// Takes one bounded step towards the new form. No command can tell the difference.
+fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), EngineError> {
+    match stored.kind {
+        Kind::String => {
+            let chunked = keys.put_in_chunks(key, stored)?;
+            keys.txn.put(keys.at(key), chunked.encode());
+            Ok(())
+        }
+        _ if sorted_sets::is_old(stored) => sorted_sets::convert(keys, key, stored),
+        _ => tombstones::convert(keys, key, stored),
+    }
+}
+
+impl Keys<'_, '_> {
+    /// Applies [`Op::Convert`](quorate_proto::Op::Convert). It lets nothing expire, since the entry's clock may be wrong (T3).
+    pub(crate) fn convert_key(&mut self, database: u8, key: &[u8]) -> Result<(), EngineError> {
+        if database > 0 {
+            self.enter(database)?;
+        }
+        match self.load_even_expired(&self.at(key))? {
+            Some(stored) if is_old(&stored) => convert(self, key, &stored),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns what a key is to hold that gets a value from elsewhere. The walk may have passed that key.
+    pub(crate) fn adopt(&mut self, key: &[u8], stored: &Stored) -> Result<Bytes, EngineError> {
+        if is_old(stored) && self.has_new_encodings()? {
+            if stored.kind == Kind::String {
+                return Ok(self.put_in_chunks(key, stored)?.encode());
+            }
+            if !self.spans_shards {
+                Walk::repeat(self.txn, self.generations)?;
+            }
+        }
+        Ok(stored.encode())
+    }
+}
+
+/// Has the keys walked again if a batch over shards has written one in an old form. Returns whether it has written a new form.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn note_batch(
+    txn: &mut Txn<'_>,
+    generations: &mut Generations,
+    changes: &[(Bytes, Option<Bytes>)],
+) -> Result<bool, EngineError> {
+    let values = changes
+        .iter()
+        .filter(|(row, _)| matches!(row.first(), Some(&(layout::DATA | unsharded::KEY))))
+        .filter_map(|(_, value)| Stored::decode(value.as_ref()?).ok());
+    let (mut has_old, mut has_new) = (false, false);
+    for stored in values {
+        has_old |= is_old(&stored);
+        has_new |= is_new(&stored);
+    }
+    if has_old {
+        Walk::repeat(txn, generations)?;
+    }
+    Ok(has_new)
+}
+
+/// The feature that a cluster must have switched to if it holds this pair.
+#[must_use]
+pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
+    let kind = *key.first()?;
+    // The other row of this kind is one number.
+    if kind == GENERATIONS && value.len() > size_of::<u64>() {
+        return Some(Feature::LargeKeys);
+    }
+    if [DATA, unsharded::KEY].contains(&kind) {
+        if Stored::decode(value).is_ok_and(|stored| is_new(&stored)) {
+            return Some(Feature::LargeKeys);
+        }
+        match type_and_payload(value) {
+            Some([of, ..]) if *of == Kind::Stream as u8 => return Some(Feature::Queues),
+            Some([_, WITH_DEADLINES, ..]) => return Some(Feature::FieldDeadlines),
+            _ => {}
+        }
+    }
+    if kind == PREPARED {
+        return Some(Feature::CrossShard);
+    }
+    if kind == unsharded::COUNT {
+        return Some(Feature::LargeKeys);
+    }
+    if unsharded::KINDS.contains(&kind) {
+        return Some(Feature::Databases);
+    }
+    let flags = *value.first().filter(|_| kind == DATA)?;
+    if flags & HAS_TYPE != 0 {
+        Some(Feature::DataTypes)
+    } else if flags & BY_WALL_CLOCK != 0 {
+        Some(Feature::WallClockDeadlines)
+    } else {
+        None
+    }
+}

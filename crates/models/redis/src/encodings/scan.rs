@@ -1,0 +1,88 @@
+//! Finds the next keys to convert. A leader keeps nothing between two searches, so any other can go on.
+
+use bytes::Bytes;
+use quorate_proto::Op;
+use quorate_storage::engine::{EngineError, View};
+
+use super::is_old;
+use crate::layout::databases::Databases;
+use crate::layout::location::Location;
+use crate::layout::value::{Kind, Stored, malformed};
+use crate::layout::walk::Walk;
+use crate::layout::{DATA, HEADER_BYTES, Spaces, own_keys, range_of, unsharded, without_space};
+use crate::txn::Txn;
+
+/// A search ends after so many keys, bytes, or keys to convert.
+const KEYS_MAX: usize = 2000;
+const BYTES_MAX: usize = 2 << 20;
+const FOUND_MAX: usize = 16;
+/// Steps for a collection at which the search before has stopped too.
+const STEPS_OF_LARGE: usize = 4;
+
+/// The entries that take a shard's conversion further; none if it has ended. The walk moves past a key only when a later
+/// search sees it converted, so any of them may be lost or repeated.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn search(view: &dyn View, spaces: Spaces) -> Result<Vec<Op>, EngineError> {
+    let Some(Walk { pass, next, .. }) = Walk::load(view, spaces.sessions)? else {
+        return Ok(vec![Op::Walked { pass: 0, next: None }]);
+    };
+    let Some(from) = next else {
+        return Ok(Vec::new());
+    };
+    let databases = Databases::load(&Txn::new(view), spaces.sessions)?;
+    let ranges = [range_of(unsharded::KEY, spaces.sessions), own_keys(&spaces)];
+    let rows = ranges
+        .into_iter()
+        .filter_map(|range| rest_of(range, &from))
+        .flat_map(|(start, end)| view.scan(&start, &end));
+    let (mut ops, mut next, mut bytes) = (Vec::new(), None, 0);
+    for (seen, pair) in rows.enumerate() {
+        let (row, value) = pair?;
+        if seen == KEYS_MAX || bytes >= BYTES_MAX || ops.len() >= FOUND_MAX {
+            next.get_or_insert_with(|| without_space(&row));
+            break;
+        }
+        bytes += row.len() + value.len();
+        let stored = Stored::decode(&value)?;
+        if is_old(&stored)
+            && let Some(convert) = conversion_of(&row, spaces, &databases)?
+        {
+            let is_large = stored.kind != Kind::String && without_space(&row) == from;
+            ops.extend(std::iter::repeat_n(
+                convert,
+                if is_large { STEPS_OF_LARGE } else { 1 },
+            ));
+            next.get_or_insert_with(|| without_space(&row));
+        }
+    }
+    ops.push(Op::Walked { pass, next });
+    Ok(ops)
+}
+
+/// What is left of a range of one kind. After a split, `from` may lie in the other shard.
+fn rest_of((start, end): (Vec<u8>, Vec<u8>), from: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let start = match from.split_first() {
+        Some((kind, body)) => [&[*kind][..], &start[1..HEADER_BYTES], body].concat().max(start),
+        None => start,
+    };
+    (start < end).then_some((start, end))
+}
+
+/// `None` for a key of a database that was flushed.
+fn conversion_of(row: &Bytes, spaces: Spaces, databases: &Databases) -> Result<Option<Op>, EngineError> {
+    let too_short = || malformed("data key is too short");
+    let (database, location) = if row[0] == DATA {
+        (0, Location::Sharded(spaces.data))
+    } else {
+        let generation = row[HEADER_BYTES..].first_chunk().ok_or_else(too_short)?;
+        let Some(database) = databases.under(u64::from_be_bytes(*generation)) else {
+            return Ok(None);
+        };
+        (database, databases.location(database))
+    };
+    let (_, key) = location.split_key(row).ok_or_else(too_short)?;
+    Ok(Some(Op::Convert { database, key }))
+}

@@ -1,0 +1,41 @@
+//! The forms of a sorted set's order, and of the deadlines of a hash's fields.
+
+use quorate_storage::engine::EngineError;
+
+use crate::collections::{Collection as _, Hash, SortedSet, split_encoding};
+use crate::keys::Keys;
+use crate::layout::field_times::FieldTimes;
+use crate::layout::slot_of;
+use crate::layout::value::{Kind, Stored};
+
+pub(super) fn is_old(stored: &Stored) -> bool {
+    head_of(stored).is_some_and(|set| set.is_old())
+}
+
+pub(super) fn is_new(stored: &Stored) -> bool {
+    head_of(stored).is_some_and(|set| set.has_tree())
+}
+
+pub(super) fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), EngineError> {
+    if stored.kind == Kind::Hash {
+        let mut hash = Hash::decode(&stored.payload, slot_of(key))?;
+        hash.convert_deadlines(keys)?;
+        keys.write_collection(key, &hash, Some(stored));
+    } else {
+        let mut set = SortedSet::decode(&stored.payload, slot_of(key))?;
+        set.convert(keys)?;
+        keys.write_collection(key, &set, Some(stored));
+    }
+    Ok(())
+}
+
+/// The sorted set in a value, if it is spread. It lacks its slot, so no row can be read with it.
+fn head_of(stored: &Stored) -> Option<SortedSet> {
+    let payload = match stored.kind {
+        Kind::SortedSet => stored.payload.clone(),
+        Kind::Hash => stored.payload.slice_ref(FieldTimes::split(&stored.payload)?.1[1]),
+        _ => return None,
+    };
+    let (is_large, _) = split_encoding(&payload).ok()?;
+    is_large.then(|| SortedSet::decode(&payload, 0).ok())?
+}

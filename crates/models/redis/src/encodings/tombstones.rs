@@ -1,0 +1,51 @@
+//! The forms that keep readers away from removed rows: the renewal of members, and the index of a stream.
+
+use bytes::Bytes;
+use quorate_storage::engine::EngineError;
+
+use crate::collections::stream::Stream;
+use crate::collections::{Collection, Hash, Members, Rows, Set, SortedSet};
+use crate::keys::Keys;
+use crate::layout::slot_of;
+use crate::layout::value::{Kind, Stored, generation_places};
+
+pub(super) fn is_old(stored: &Stored) -> bool {
+    heads_of(stored).any(|head| match stored.kind {
+        Kind::String | Kind::List => false,
+        Kind::Stream => Stream::decode(&head, 0).is_ok_and(|stream| stream.is_old()),
+        Kind::Set | Kind::Hash | Kind::SortedSet => {
+            Members::decode_front(&head, 0).is_ok_and(|(members, _)| members.is_old())
+        }
+    })
+}
+
+pub(super) fn is_new(stored: &Stored) -> bool {
+    heads_of(stored).any(|head| Rows::decode(&head.slice(1..), 0).is_ok_and(|(rows, _)| rows.is_extended))
+}
+
+pub(super) fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), EngineError> {
+    match stored.kind {
+        Kind::String | Kind::List => Ok(()),
+        Kind::Stream => change(keys, key, stored, Stream::convert),
+        Kind::Set => change(keys, key, stored, |set: &mut Set, keys| set.0.convert(keys)),
+        Kind::Hash => change(keys, key, stored, Hash::convert_members),
+        Kind::SortedSet => change(keys, key, stored, SortedSet::convert_members),
+    }
+}
+
+fn change<T: Collection>(
+    keys: &mut Keys<'_, '_>,
+    key: &[u8],
+    stored: &Stored,
+    step: impl FnOnce(&mut T, &mut Keys<'_, '_>) -> Result<(), EngineError>,
+) -> Result<(), EngineError> {
+    let mut value = T::decode(&stored.payload, slot_of(key))?;
+    step(&mut value, keys)?;
+    keys.write_collection(key, &value, Some(stored));
+    Ok(())
+}
+
+/// The payload from each part on that is spread.
+fn heads_of(stored: &Stored) -> impl Iterator<Item = Bytes> {
+    generation_places(stored).map(|(at, _)| stored.payload.slice(at - 1..))
+}

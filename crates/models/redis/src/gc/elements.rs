@@ -1,0 +1,75 @@
+//! Removes the rows of what is gone, a bounded number with each entry.
+//!
+//! The value of a mark is the name of the row at which the next batch begins. From the start it would pass over all that the
+//! batches before it have removed.
+
+use bytes::Bytes;
+use quorate_proto::Op;
+use quorate_storage::engine::{EngineError, Pair, View};
+
+use super::cursor::Frontier;
+use crate::collections::ROWS_SWEPT;
+use crate::layout::value::malformed;
+use crate::layout::{GARBAGE, Space, Spaces, element_key, garbage_key, own_range, split_garbage_key};
+use crate::txn::{Order, Txn};
+
+/// and the bytes after which it ends early, since it reads them.
+const BYTES_SWEPT: usize = 4 << 20;
+
+/// The entries that remove the next elements of a shard's deleted collections.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn element_sweeps(view: &dyn View, spaces: Spaces, marks: &mut Frontier) -> Result<Vec<Op>, EngineError> {
+    let sweep_of = |(mark, _): Pair| {
+        let (slot, generation) = split_garbage_key(&mark).ok_or_else(|| malformed("buried collection"))?;
+        Ok(Op::SweepElements { slot, generation })
+    };
+    let marks = marks.first_marks(view, own_range(&spaces, GARBAGE))?;
+    marks.into_iter().map(sweep_of).collect()
+}
+
+/// Removes the next elements of a collection of database 0 that is buried. Returns how many there were.
+pub(crate) fn sweep_elements(
+    txn: &mut Txn<'_>,
+    space: Space,
+    (slot, generation): (u16, u64),
+) -> Result<usize, EngineError> {
+    let [start, end] = [generation, generation + 1].map(|number| element_key(space, slot, number, &[]));
+    let mark = garbage_key(space, slot, generation);
+    Ok(remove_marked(txn, mark, &[(start, end)], ROWS_SWEPT)?.len())
+}
+
+/// Removes and returns at most `limit` rows that a mark stands for, and the mark with the last ones. They lie in one of
+/// `ranges`, and its start is the prefix of their keys.
+pub(crate) fn remove_marked(
+    txn: &mut Txn<'_>,
+    mark: Vec<u8>,
+    ranges: &[(Vec<u8>, Vec<u8>)],
+    limit: usize,
+) -> Result<Vec<Pair>, EngineError> {
+    let Some(from) = txn.get(&mark)? else {
+        return Ok(Vec::new());
+    };
+    let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
+    for (prefix, end) in ranges {
+        for pair in txn.range(&[prefix, &from[..]].concat(), end, Order::Ascending) {
+            let (key, value) = pair?;
+            if found.len() == limit || bytes >= BYTES_SWEPT {
+                next = Some(Bytes::copy_from_slice(&key[prefix.len()..]));
+                break;
+            }
+            bytes += key.len() + value.len();
+            found.push((key, value));
+        }
+    }
+    for (key, _) in &found {
+        txn.delete(key.clone());
+    }
+    match next {
+        Some(next) => txn.put(mark, next),
+        None => txn.delete(mark),
+    }
+    Ok(found)
+}

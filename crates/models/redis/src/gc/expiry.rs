@@ -1,0 +1,219 @@
+//! Finds the keys whose deadline has passed.
+
+use bytes::Bytes;
+use quorate_proto::{Answer, Op, Run, RunIn};
+use quorate_storage::engine::{EngineError, View};
+
+use crate::collections::FIELDS_SWEPT;
+use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::layout::field_times::ALWAYS_DUE;
+use crate::layout::value::malformed;
+use crate::layout::{
+    EXPIRY, HEADER_BYTES, Space, Spaces, expiry_key, expiry_range, is_own, split_expiry_key,
+};
+
+/// Entries of the expiry index that are due.
+#[derive(Debug, Default)]
+pub struct Due {
+    /// Deadline and key, earliest first.
+    pub entries: Vec<(u64, Bytes)>,
+    /// The engine key behind which there may be more; `None` at the end.
+    pub more: Option<Bytes>,
+}
+
+impl Due {
+    /// Whether a hash among them has expired fields whose rows are left (T4).
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        self.entries
+            .first()
+            .is_some_and(|(due_ms, _)| *due_ms == ALWAYS_DUE)
+    }
+
+    /// Lets the sweep of these entries take all fields that are due by `until_ms`. It goes by its latest entry, so this
+    /// adds a stale one.
+    pub fn reach(&mut self, until_ms: u64) {
+        if let Some((_, key)) = self.entries.last() {
+            self.entries.push((until_ms, key.clone()));
+        }
+    }
+}
+
+/// Entries of the expiry index with deadlines up to and including `until_ms`, earliest first. The leader puts them into
+/// a sweep (T3). Looks at most at `limit` entries behind the engine key `after`, which includes those of other shards
+/// in the same space. Entries may be stale, so the sweep checks the keys themselves.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn due<V: View + ?Sized>(
+    view: &V,
+    spaces: impl Into<Spaces>,
+    until_ms: u64,
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Result<Due, EngineError> {
+    let spaces = spaces.into();
+    let (mut start, end_of_index) = expiry_range(spaces.data);
+    // One of another space is from before a flush.
+    if let Some(after) = after.filter(|after| after.starts_with(&start)) {
+        // The least key behind it.
+        start = [after, &[0]].concat();
+    }
+    let end = match until_ms.checked_add(1) {
+        Some(behind) => expiry_key(spaces.data, behind, b""),
+        None => end_of_index,
+    };
+    let mut due = Due::default();
+    if start >= end {
+        return Ok(due);
+    }
+    let mut last = None;
+    for (at, pair) in view.scan(&start, &end).enumerate() {
+        if at == limit {
+            due.more = last;
+            break;
+        }
+        let (encoded, _) = pair?;
+        let (deadline_ms, key) =
+            split_expiry_key(&encoded).ok_or_else(|| malformed("expiry key is too short"))?;
+        if is_own(&spaces, &key) {
+            due.entries.push((deadline_ms, key));
+        }
+        last = Some(encoded);
+    }
+    Ok(due)
+}
+
+/// The earliest deadline in a space from `from_ms` on, if there is any.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn first_deadline(view: &dyn View, space: Space, from_ms: u64) -> Result<Option<u64>, EngineError> {
+    let (start, end) = (expiry_key(space, from_ms, b""), expiry_range(space).1);
+    let first = view.scan(&start, &end).next();
+    first
+        .map(|pair| {
+            let (deadline_ms, _) =
+                split_expiry_key(&pair?.0).ok_or_else(|| malformed("expiry key is too short"))?;
+            Ok(deadline_ms)
+        })
+        .transpose()
+}
+
+/// The earliest deadline that changes give to a key of database 0.
+#[must_use]
+pub fn earliest_deadline(changes: &[(Bytes, Option<Bytes>)]) -> Option<u64> {
+    let entries = changes.iter().filter(|change| needs_sweep(change));
+    entries
+        .filter_map(|(entry, _)| {
+            entry[HEADER_BYTES..]
+                .first_chunk()
+                .copied()
+                .map(u64::from_be_bytes)
+        })
+        .min()
+}
+
+/// Whether a change gives a key of database 0 a deadline.
+#[must_use]
+pub fn needs_sweep((key, value): &(Bytes, Option<Bytes>)) -> bool {
+    value.is_some() && key.first() == Some(&EXPIRY)
+}
+
+/// Stands in a sweep for a key that a read has found expired. This deadline has always passed, and no key has it.
+const FOUND_BY_READ: u64 = 0;
+
+/// The write that removes a key of a database if it has expired by then.
+#[must_use]
+pub fn removal_of(database: u8, key: Bytes) -> Op {
+    if database == 0 {
+        return Op::Sweep {
+            due: vec![(FOUND_BY_READ, key)],
+        };
+    }
+    // Any write removes an expired key that it meets, even one that changes nothing else.
+    let run = Run {
+        keys: vec![key.clone()],
+        commands: vec![vec![Bytes::from_static(b"touch"), key]],
+        is_transaction: false,
+        watched: Vec::new(),
+        seed: 0,
+    };
+    Op::RunIn(Box::new(RunIn { database, run }))
+}
+
+impl Keys<'_, '_> {
+    /// Removes the keys of `due` that have expired, and their entries in the expiry index, which may be stale (T3).
+    pub(crate) fn sweep(&mut self, due: &[(u64, Bytes)]) -> Result<Answer, EngineError> {
+        let (mut removed, mut expired) = (0, Vec::new());
+        // The leader names only times that its steady clock has reached. The entry's clock may have jumped ahead.
+        let steady_ms = due.iter().map(|(deadline_ms, _)| *deadline_ms).max();
+        let until_ms = steady_ms.filter(|ms| *ms != FOUND_BY_READ).unwrap_or(u64::MAX);
+        let mut budget = FIELDS_SWEPT;
+        for (deadline_ms, key) in due {
+            if let Some(ended_ms) = self.sweep_key(*deadline_ms, key, until_ms, &mut budget)? {
+                removed += 1;
+                if Class::Expired.is_in(self.key_events) {
+                    expired.push((ended_ms, self.database, key.clone()));
+                }
+            }
+        }
+        self.notify_swept(expired);
+        Ok(Answer::Int(removed))
+    }
+
+    /// Removes an entry of the expiry index, and its key if that has expired; returns the key's own deadline then. An
+    /// entry whose time has not come stays, because without it nothing would remove its key.
+    ///
+    /// A hash that stays loses the fields that are due by `until_ms`. `budget` bounds those whose rows are removed.
+    pub(crate) fn sweep_key(
+        &mut self,
+        deadline_ms: u64,
+        key: &[u8],
+        until_ms: u64,
+        budget: &mut usize,
+    ) -> Result<Option<u64>, EngineError> {
+        if deadline_ms > self.now_ms() {
+            return Ok(None);
+        }
+        let (at, entry) = (self.at(key), self.location.expiry_key(deadline_ms, key));
+        let found = self.load_even_expired(&at)?;
+        let until_ms = until_ms.min(self.now_ms());
+        if let Some(hash) = found
+            .as_ref()
+            .filter(|stored| stored.field_times().is_some() && !stored.is_expired(until_ms))
+        {
+            let is_current = hash.due_ms() == Some(deadline_ms);
+            if !is_current {
+                self.txn.delete(entry);
+            }
+            if hash.has_fields_due(until_ms) || is_current && *budget > 0 {
+                self.expire_fields(key, hash, until_ms, budget)?;
+            }
+            return Ok(None);
+        }
+        self.txn.delete(entry);
+        // The key may have been written since, with a later deadline or none.
+        let ended = found.filter(|stored| stored.has_ended(self.read_time()));
+        Ok(ended.and_then(|stored| {
+            self.counts.expired += 1;
+            self.erase(key, at, &stored);
+            stored.deadline_ms
+        }))
+    }
+
+    /// Publishes the keys that a sweep has removed, given with their deadlines and databases. They are sorted, since a
+    /// stale entry of the index finds a key before its turn.
+    pub(crate) fn notify_swept(&mut self, mut expired: Vec<(u64, u8, Bytes)>) {
+        expired.sort_by_key(|(deadline_ms, ..)| *deadline_ms);
+        let selected = self.database;
+        for (_, database, key) in expired {
+            self.database = database;
+            self.notify_expired(&key);
+        }
+        self.database = selected;
+    }
+}

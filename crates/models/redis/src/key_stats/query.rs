@@ -1,0 +1,206 @@
+//! Answers from the counts. Where there is none, the caller scans the keys, with the same result.
+
+use std::iter;
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_proto::ScanPosition;
+use quorate_request::SLOTS;
+use quorate_storage::engine::{Counted, EngineError, Pair, Pairs, View};
+
+use super::buckets::{self, Page};
+use super::remote::CountRequest;
+use super::rows::{Count, Progress, row_of, sum, total_row};
+use super::watermark::Index;
+use crate::keys::Keys;
+use crate::layout::location::Location;
+use crate::layout::times::ReadTime;
+use crate::layout::value::{Stored, is_listed, malformed};
+use crate::layout::{Space, Spaces, slot_of, split_expiry_key, unsharded};
+
+/// The most entries of the expiry index that one request looks up. If sweeps are further behind, pages count the keys.
+const DUE_MAX: usize = 1 << 16;
+/// A database is sparse if it has so many buckets for each key.
+const SPARSE_BUCKETS: usize = 8;
+
+/// The keys that have not expired. `slots` matter only in database 0, and `sessions` is the space of the shard's sessions.
+pub(crate) fn live(
+    view: &dyn View,
+    sessions: Space,
+    location: Location,
+    slots: Range<u16>,
+    time: ReadTime,
+) -> Result<Option<Count>, EngineError> {
+    let Some(stored) = stored(view, sessions, location, &slots)? else {
+        return Ok(None);
+    };
+    without_expired(
+        stored,
+        view,
+        (sessions, location, slots),
+        time,
+        DUE_MAX.min(stored.keys as usize),
+    )
+}
+
+/// The same for the selected database, with what was written and is not settled yet.
+pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineError> {
+    let (location, time) = (keys.location, keys.read_time());
+    let mut settled: &dyn View = &*keys.txn;
+    while let Some((beneath, _)) = settled.layer() {
+        settled = beneath;
+    }
+    let sessions = keys.generations.space();
+    let count = if keys.spans_shards {
+        CountRequest::ask(settled, location, time)?
+    } else if let Some(stored) = stored(&*keys.txn, sessions, location, &(0..SLOTS))? {
+        // Without a bound, which one replica might reach and another not.
+        without_expired(stored, settled, (sessions, location, 0..SLOTS), time, usize::MAX)?
+            .map(|live| live.keys)
+    } else {
+        None
+    };
+    let Some(mut count) = count else { return Ok(None) };
+    for (slots, time) in keys.read_times() {
+        let (start, end) = location.scan_range(
+            ScanPosition {
+                slot: slots.start,
+                hash: 0,
+            },
+            slots.end,
+        );
+        count += keys.txn.surplus(&Counted {
+            start: &start,
+            end: &end,
+            counts: &|value| Ok(is_listed(&Stored::decode(value)?, time)),
+            version: [time.shard_ms, time.wall_ms],
+        })?;
+    }
+    // It is below zero only where the coordinator has guessed rows, and then it is not used.
+    Ok(Some(count.max(0) as u64))
+}
+
+impl CountRequest {
+    /// The value of its row in the shard that has these slots. There is none if the keys have to be scanned.
+    pub(crate) fn answer(
+        &self,
+        view: &dyn View,
+        spaces: Spaces,
+        slots: Range<u16>,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let location = self
+            .generation
+            .map_or(Location::Sharded(spaces.data), |generation| {
+                Location::Unsharded(spaces.sessions, generation)
+            });
+        Ok(live(view, spaces.sessions, location, slots, self.time)?.map(|live| Self::value_of(live.keys)))
+    }
+}
+
+/// The rows of the keys from a position up to a slot, if there are so few that a scan should skip the buckets without any.
+pub(crate) fn sparse_rows(
+    view: &dyn View,
+    sessions: Space,
+    location: Location,
+    from: ScanPosition,
+    end_slot: u16,
+) -> Result<Option<Pairs<'_>>, EngineError> {
+    let Some(own) = counted_buckets(view, sessions, location)? else {
+        return Ok(None);
+    };
+    match Count::load(view, &total_row(location, &own))?.keys as usize {
+        0 => return Ok(Some(Box::new(iter::empty()))),
+        keys if keys > own.len() / SPARSE_BUCKETS => return Ok(None),
+        _ => {}
+    }
+    let of_bucket = move |bucket| {
+        or_failure(Count::load(view, &row_of(location, bucket, &[])).map(|count| {
+            let [start, end] = [bucket, bucket + 1].map(|at| {
+                location
+                    .scan_range(buckets::start_of(location, at).max(from), SLOTS)
+                    .0
+            });
+            view.scan(&start, &end).take(count.keys as usize)
+        }))
+    };
+    let asked = buckets::between(location, from, end_slot);
+    let parts = buckets::by_page(asked.start.max(own.start)..asked.end.min(own.end));
+    Ok(Some(Box::new(parts.flat_map(move |part| {
+        let page = Page::load(view, location, own.start, part.start);
+        or_failure(page.map(|page| part.filter(move |bucket| page.has(*bucket)).flat_map(of_bucket)))
+    }))))
+}
+
+fn or_failure<'a>(
+    rows: Result<impl Iterator<Item = Result<Pair, EngineError>> + 'a, EngineError>,
+) -> Pairs<'a> {
+    match rows {
+        Ok(rows) => Box::new(rows),
+        Err(error) => Box::new(iter::once(Err(error))),
+    }
+}
+
+/// The shard's buckets of a database, once all keys are counted.
+fn counted_buckets(
+    view: &dyn View,
+    sessions: Space,
+    location: Location,
+) -> Result<Option<Range<u16>>, EngineError> {
+    Ok(match Progress::load(view, sessions)? {
+        Progress::Before(_) => None,
+        complete @ Progress::Complete(_) => complete.buckets(location),
+    })
+}
+
+/// The keys that have rows.
+fn stored(
+    view: &dyn View,
+    sessions: Space,
+    location: Location,
+    slots: &Range<u16>,
+) -> Result<Option<Count>, EngineError> {
+    let Some(own) = counted_buckets(view, sessions, location)? else {
+        return Ok(None);
+    };
+    match location {
+        Location::Sharded(space) if *slots != own => sum(view, space, slots.clone()).map(Some),
+        _ => Count::load(view, &total_row(location, &own)).map(Some),
+    }
+}
+
+/// Takes off the keys that wait for a sweep; `None` if more than `due_max` entries of the expiry index are due.
+fn without_expired(
+    mut count: Count,
+    view: &dyn View,
+    (sessions, location, slots): (Space, Location, Range<u16>),
+    time: ReadTime,
+    due_max: usize,
+) -> Result<Option<Count>, EngineError> {
+    if count.indexed == 0 {
+        return Ok(Some(count));
+    }
+    let until_ms = time.shard_ms.max(time.wall_ms);
+    for (passed, pair) in Index::of(location).due(view, sessions, until_ms)?.enumerate() {
+        let (entry, _) = pair?;
+        if passed == due_max {
+            return Ok(None);
+        }
+        let parts = match location {
+            Location::Sharded(_) => {
+                split_expiry_key(&entry).map(|(due_ms, key)| (due_ms, slots.contains(&slot_of(&key)), key))
+            }
+            Location::Unsharded(_, own) => {
+                unsharded::split_expiry(&entry).map(|(due_ms, under, key)| (due_ms, under == own, key))
+            }
+        };
+        let (due_ms, is_asked_for, key) = parts.ok_or_else(|| malformed("expiry key is too short"))?;
+        if is_asked_for && let Some(value) = view.get(&location.data_key(&key))? {
+            let stored = Stored::decode(&value)?;
+            // A key may have stale entries beside its own.
+            if stored.due_ms() == Some(due_ms) && !is_listed(&stored, time) {
+                count = count - Count::of(&stored);
+            }
+        }
+    }
+    Ok(Some(count))
+}

@@ -1,0 +1,164 @@
+//! What batches and splits do to the counts.
+
+use quorate_storage::engine::{Changes, EngineError, View};
+
+use super::buckets::{PAGE_BUCKETS, Page, place_of};
+use super::rows::{Change, Count, Progress, row_of, sum, total_row, write};
+use super::watermark::Index;
+use crate::layout::location::Location;
+use crate::layout::value::is_lasting_string;
+use crate::layout::{COUNT, DATA, EXPIRY, HEADER_BYTES, Space, Spaces, unsharded};
+use crate::txn::Txn;
+
+/// Fewer rows are quicker one by one.
+const PEEKED_MIN: usize = 4;
+
+/// Adds to a shard's counts what its entries have changed. It is called once, behind the last one in the transaction.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it. The transaction is unchanged then.
+pub fn settle(txn: &mut Txn<'_>, spaces: Spaces) -> Result<(), EngineError> {
+    let rows = new_counts(txn, spaces)?;
+    write(txn, rows);
+    Ok(())
+}
+
+fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError> {
+    let (beneath, changes) = txn.as_layer();
+    // A read through the transaction makes it index its changes, which plain SETs are spared.
+    let mut counts = beneath;
+    let (mut differences, mut may_move_marks) = (Vec::new(), false);
+    let known = lasting_strings(beneath, changes);
+    for (at, (row, value)) in changes.iter().enumerate() {
+        // Keys in another space were flushed by a later entry.
+        if row[0] == DATA && row[1..HEADER_BYTES] == spaces.data.0.to_be_bytes() || row[0] == unsharded::KEY {
+            let old = match known.get(at) {
+                Some(true) => Count::LASTING,
+                _ => Count::of_row(beneath.get(row)?.as_ref())?,
+            };
+            let difference = Count::of_row(value.as_ref())? - old;
+            // A change that makes no difference may undo an earlier one.
+            if difference != Count::ZERO || !differences.is_empty() {
+                differences.push((&row[..], difference));
+            }
+        } else if matches!(row[0], COUNT | EXPIRY | unsharded::COUNT | unsharded::EXPIRY) {
+            may_move_marks = true;
+            if row[0] == unsharded::COUNT {
+                counts = txn;
+            }
+        }
+    }
+    let mut rows = Vec::new();
+    if differences.is_empty() && !may_move_marks {
+        return Ok(rows);
+    }
+    let progress = Progress::load(counts, spaces.sessions)?;
+    if may_move_marks && let Progress::Complete(slots) = &progress {
+        for index in [Index::Sharded(spaces.data), Index::Unsharded(spaces.sessions)] {
+            rows.extend(index.settle(txn, slots)?);
+        }
+    }
+    // The last change of a key wins.
+    differences.reverse();
+    differences.sort_by_key(|(row, _)| *row);
+    differences.dedup_by_key(|(row, _)| *row);
+    differences.retain(|(row, difference)| *difference != Count::ZERO && progress.covers(row));
+    add(counts, &progress, &differences, &mut rows)?;
+    Ok(rows)
+}
+
+/// Marks changes that replace a string without a deadline, as far as that is quick to tell.
+fn lasting_strings(view: &dyn View, changes: &Changes) -> Vec<bool> {
+    if changes.len() < PEEKED_MIN {
+        return Vec::new();
+    }
+    let mut known = vec![false; changes.len()];
+    view.peek(changes, &mut |at, value| known[at] = is_lasting_string(value));
+    known
+}
+
+/// Appends to `rows` what the differences of these keys, whose rows ascend, make of counts, pages and totals.
+pub(super) fn add(
+    view: &dyn View,
+    progress: &Progress,
+    keys: &[(impl AsRef<[u8]>, Count)],
+    rows: &mut Vec<Change>,
+) -> Result<(), EngineError> {
+    let place = |(row, _): &(_, Count)| place_of(AsRef::<[u8]>::as_ref(row));
+    for keys in keys.chunk_by(|one, next| place(one).0 == place(next).0) {
+        let (location, _) = place(&keys[0]);
+        let own = progress.buckets(location);
+        for keys in keys.chunk_by(|one, next| place(one).1 / PAGE_BUCKETS == place(next).1 / PAGE_BUCKETS) {
+            let mut page: Option<Page> = None;
+            for keys in keys.chunk_by(|one, next| place(one) == place(next)) {
+                let (_, bucket) = place(&keys[0]);
+                let row = row_of(location, bucket, &[]);
+                // The search for a row that is not there goes through all tables.
+                let old = match &page {
+                    Some(page) if !page.has(bucket) => Count::ZERO,
+                    _ => Count::load(view, &row)?,
+                };
+                let new = plus(old, keys);
+                rows.push((row, new.encode()));
+                if let Some(own) = &own
+                    && (old.keys == 0) != (new.keys == 0)
+                {
+                    match &mut page {
+                        Some(page) => page.flip(bucket),
+                        None => page
+                            .insert(Page::load(view, location, own.start, bucket)?)
+                            .flip(bucket),
+                    }
+                }
+            }
+            rows.extend(page.and_then(Page::into_change));
+        }
+        if let Some(own) = own {
+            let row = total_row(location, &own);
+            let total = plus(Count::load(view, &row)?, keys);
+            rows.push((row, total.encode()));
+        }
+    }
+    Ok(())
+}
+
+fn plus<Row>(mut count: Count, keys: &[(Row, Count)]) -> Count {
+    keys.iter().for_each(|(_, difference)| count += *difference);
+    count
+}
+
+/// Gives the slots from `border` on to a new shard, whose sessions lie in `child`. Their counts stay where they are.
+///
+/// # Errors
+///
+/// The engine's, and damage found in it.
+pub fn split(txn: &mut Txn<'_>, parent: Spaces, child: Space, border: u16) -> Result<(), EngineError> {
+    let progress = Progress::load(txn, parent.sessions)?;
+    let Progress::Complete(slots) = progress else {
+        progress.save(txn, child);
+        return Ok(());
+    };
+    let location = Location::Sharded(parent.data);
+    let given = sum(txn, parent.data, border..slots.end)?;
+    let kept = Count::load(txn, &total_row(location, &slots))? - given;
+    // The mark may be at an entry of the child. The next sweep sets it anew.
+    txn.delete(Index::of(location).mark_row(&slots));
+    let mut lower = Page::load(txn, location, slots.start, border)?;
+    let mut upper = Page::load(txn, location, border, border)?;
+    for slot in border..border.next_multiple_of(PAGE_BUCKETS) {
+        if lower.has(slot) {
+            lower.flip(slot);
+            upper.flip(slot);
+        }
+    }
+    write(txn, [lower, upper].into_iter().filter_map(Page::into_change));
+    for (space, slots, total) in [
+        (parent.sessions, slots.start..border, kept),
+        (child, border..slots.end, given),
+    ] {
+        total.save(txn, total_row(location, &slots));
+        Progress::Complete(slots).save(txn, space);
+    }
+    Ok(())
+}

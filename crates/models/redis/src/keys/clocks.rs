@@ -1,0 +1,205 @@
+//! The time of a batch in each of its shards (T5 to T7).
+//!
+//! A key goes by the clock of its shard's leader, which every answer to a LockSlots reports. The answers are of different moments,
+//! but time stands still within a transaction. So the batch picks one moment, and asks what each clock showed then. The
+//! coordinator knows when it sent a LockSlots and when the answer came, which gives a range for each clock:
+//!
+//! ```text
+//! reported + (moment - answered)  <=  the leader's clock at the moment  <=  reported + (moment - asked)
+//! ```
+//!
+//! A shard gets the latest time within its range that the coordinator or another shard has. So clocks that agree give the whole
+//! batch one time, exactly as in Redis, and a clock outside of a shard's range has no effect on that shard.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use quorate_proto::LockedSlots;
+
+use crate::layout::times::EntryTime;
+
+/// A shard may get a time that is so much later than what its leader's clock is known to have reached. Beyond that the leader
+/// is asked again, which costs a round trip whenever an answer has taken longer than this on its way back.
+const UNCONFIRMED_MS_MAX: u64 = 10;
+
+/// What the coordinator's own clocks show at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalTime {
+    /// Its monotonic clock.
+    pub mono_us: u64,
+    /// Its wall clock.
+    pub wall_ms: u64,
+}
+
+/// What a leader's wall clock showed at some moment between a LockSlots and its answer.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockReading {
+    /// What it showed.
+    pub wall_ms: u64,
+    /// When the LockSlots was sent, by the coordinator's monotonic clock.
+    pub asked_us: u64,
+    /// When the answer came, by the same clock.
+    pub answered_us: u64,
+}
+
+impl ClockReading {
+    /// The clock shows at least this at a moment.
+    fn earliest_ms(self, at_us: u64) -> u64 {
+        self.shifted_ms(self.answered_us, at_us)
+    }
+
+    /// The clock shows at most this at a moment. The reading may have been rounded down by a millisecond.
+    fn latest_ms(self, at_us: u64) -> u64 {
+        self.shifted_ms(self.asked_us, at_us) + 1
+    }
+
+    fn shifted_ms(self, from_us: u64, to_us: u64) -> u64 {
+        let wall_us = self.wall_ms.saturating_mul(1000);
+        wall_us.saturating_add(to_us).saturating_sub(from_us) / 1000
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct ShardClock {
+    /// The first slot behind the shard.
+    pub(super) end: u16,
+    /// The last one that has come.
+    reading: ClockReading,
+    /// The shard's time, by which deadlines of cluster version 1 are judged.
+    shard_ms: u64,
+    /// No write of a held slot has a later time.
+    written_ms: u64,
+    /// The batch's time in this shard, or a lower bound until it is chosen. It never goes back.
+    time_ms: u64,
+    is_chosen: bool,
+}
+
+impl ShardClock {
+    pub(super) fn time(&self) -> EntryTime {
+        EntryTime {
+            shard_ms: self.shard_ms.max(self.time_ms),
+            wall_ms: Some(self.time_ms),
+        }
+    }
+}
+
+/// The clocks of the shards that a batch holds.
+#[derive(Debug, Default)]
+pub(crate) struct Clocks {
+    /// By first slot.
+    pub(super) shards: BTreeMap<u16, ShardClock>,
+    /// The moment whose time the batch has.
+    pub(crate) moment: Option<LocalTime>,
+}
+
+impl Clocks {
+    /// Takes the answer to a LockSlots. Slots that were held before have not been written since.
+    pub(crate) fn read(&mut self, locked: &LockedSlots, reading: ClockReading, has_new_slots: bool) {
+        let slots = locked.span.slots();
+        let shard = self.shards.entry(slots.start).or_insert(ShardClock {
+            end: slots.end,
+            reading,
+            shard_ms: 0,
+            written_ms: 0,
+            time_ms: 0,
+            is_chosen: false,
+        });
+        shard.reading = reading;
+        if has_new_slots {
+            shard.shard_ms = locked.shard_ms;
+            // The shard's time stays ahead after a leader's clock has been, and would then never be reached.
+            shard.written_ms = locked.shard_ms.min(reading.wall_ms);
+        }
+    }
+
+    /// Gives a time to the shards that have none. Returns a slot of each whose leader must be asked again first.
+    pub(crate) fn choose(&mut self, now: LocalTime) -> Vec<u16> {
+        let moment = *self.moment.get_or_insert(now);
+        for shard in self.shards.values_mut().filter(|shard| !shard.is_chosen) {
+            shard.time_ms = shard.time_ms.max(shard.reading.earliest_ms(moment.mono_us));
+        }
+        let mut times = Vec::from_iter(self.shards.values().map(|shard| shard.time_ms));
+        times.push(moment.wall_ms);
+        times.sort_unstable();
+        let mut unconfirmed = Vec::new();
+        for (slot, shard) in self.shards.iter_mut().filter(|(_, shard)| !shard.is_chosen) {
+            let latest_ms = shard.reading.latest_ms(moment.mono_us);
+            let possible = &times[..times.partition_point(|time_ms| *time_ms <= latest_ms)];
+            let time_ms = possible
+                .last()
+                .map_or(shard.time_ms, |last_ms| shard.time_ms.max(*last_ms));
+            // A clock that was read after the moment has shown all of its range.
+            let is_confirmed = shard.reading.asked_us >= moment.mono_us;
+            if is_confirmed || time_ms <= shard.time_ms + UNCONFIRMED_MS_MAX {
+                (shard.time_ms, shard.is_chosen) = (time_ms, true);
+            } else {
+                unconfirmed.push(*slot);
+            }
+        }
+        unconfirmed
+    }
+
+    /// Whether a slot that was held after the moment may have a write that is later than the batch's time.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.shards.values().any(|shard| shard.written_ms > shard.time_ms)
+    }
+
+    /// Lets [`Self::choose`] pick a new moment.
+    pub(crate) fn advance(&mut self) {
+        self.moment = None;
+        self.shards.values_mut().for_each(|shard| shard.is_chosen = false);
+    }
+
+    fn of(&self, slot: u16) -> Option<&ShardClock> {
+        let (_, shard) = self.shards.range(..=slot).next_back()?;
+        (slot < shard.end).then_some(shard)
+    }
+}
+
+/// The clocks as one transaction uses them.
+#[derive(Debug)]
+pub(crate) struct TransactionClock<'a> {
+    pub(super) clocks: &'a Clocks,
+    /// The latest time among the shards that it has used.
+    latest_ms: Cell<Option<u64>>,
+    /// What TIME has replied in this run.
+    replied_ms: Cell<Option<u64>>,
+}
+
+impl<'a> TransactionClock<'a> {
+    pub(crate) fn new(clocks: &'a Clocks) -> Self {
+        Self {
+            clocks,
+            latest_ms: Cell::default(),
+            replied_ms: Cell::default(),
+        }
+    }
+
+    /// Another transaction begins.
+    pub(crate) fn reset(&self) {
+        self.latest_ms.set(None);
+        self.replied_ms.set(None);
+    }
+
+    /// The time of a slot's shard. `None` if that is not held yet, in which case the run will not count.
+    pub(crate) fn of(&self, slot: u16) -> Option<EntryTime> {
+        let shard = self.clocks.of(slot)?;
+        self.latest_ms.set(self.latest_ms.get().max(Some(shard.time_ms)));
+        Some(shard.time())
+    }
+
+    /// The reply to TIME, which is the same throughout a run.
+    pub(super) fn time_reply(&self, otherwise_ms: u64) -> u64 {
+        let replied_ms = self.replied_ms.get().or(self.latest_ms.get());
+        let replied_ms = replied_ms.unwrap_or(otherwise_ms);
+        self.replied_ms.set(Some(replied_ms));
+        replied_ms
+    }
+
+    /// Ends a run. Returns whether it must be repeated, because TIME was called before the transaction came to the shard
+    /// that decides it. The next run gets that shard's time.
+    pub(crate) fn has_replied_wrong_time(&self) -> bool {
+        let times = self.replied_ms.take().zip(self.latest_ms.get());
+        times.is_some_and(|(replied_ms, latest_ms)| replied_ms != latest_ms)
+    }
+}

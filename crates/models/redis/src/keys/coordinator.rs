@@ -1,0 +1,80 @@
+//! The methods of [`Keys`] that matter only at the coordinator of cross-shard transactions, where each shard
+//! has its own time and all of database 0 is accessible.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_request::SLOTS;
+use quorate_storage::engine::EngineError;
+
+use super::{Keys, Time};
+use crate::layout::location::Location;
+use crate::layout::times::{EntryTime, ReadTime};
+use crate::layout::{DATABASES_SLOT, FETCHED, FLUSHED, Space, prefix_of, slot_of};
+
+impl Keys<'_, '_> {
+    /// At the coordinator, goes by the clock of this key's shard from now on.
+    #[inline]
+    pub(crate) fn use_clock_of(&mut self, key: &[u8]) {
+        if let Some(time) = self.clock.and_then(|clock| clock.of(slot_in(self.location, key))) {
+            self.time = Time::Entry(time);
+        }
+    }
+
+    /// The times that decide whether a key of any database has expired.
+    pub(crate) fn read_time_of(&self, location: Location, key: &[u8]) -> ReadTime {
+        let time = self.clock.and_then(|clock| clock.of(slot_in(location, key)));
+        time.map_or(self.read_time(), EntryTime::read)
+    }
+
+    /// The slots of the selected database, divided where their time changes. All its shards must be held.
+    pub(crate) fn read_times(&self) -> Vec<(Range<u16>, ReadTime)> {
+        let mut parts: Vec<(Range<u16>, ReadTime)> = Vec::new();
+        if let (Some(clock), Location::Sharded(_)) = (self.clock, self.location) {
+            for (start, shard) in clock.clocks.shards.range(..SLOTS) {
+                let time = shard.time().read();
+                match parts.last_mut() {
+                    Some((slots, before)) if *before == time => slots.end = shard.end,
+                    _ => parts.push((*start..shard.end, time)),
+                }
+            }
+        }
+        if parts.is_empty() {
+            parts.push((0..SLOTS, self.read_time_of(self.location, &[])));
+        }
+        parts
+    }
+
+    /// What TIME replies. At the coordinator that is the latest time of the shards that the transaction uses (T6).
+    pub(crate) fn transaction_ms(&self) -> u64 {
+        self.clock
+            .map_or(self.now_ms(), |clock| clock.time_reply(self.now_ms()))
+    }
+
+    /// The space of database 0.
+    pub(crate) fn sharded_space(&self) -> Result<Space, EngineError> {
+        assert!(self.spans_shards, "a shard has only a part of database 0");
+        Ok(flushed_to(self.txn.get(&prefix_of(FLUSHED, FETCHED))?.as_ref()))
+    }
+
+    /// Empties database 0. That is one row, so it is undone like any other write.
+    pub(crate) fn flush_sharded(&mut self) -> Result<(), EngineError> {
+        let next = self.sharded_space()?.0 + 1;
+        self.txn
+            .put(prefix_of(FLUSHED, FETCHED), next.to_be_bytes().to_vec());
+        self.enter(self.database)
+    }
+}
+
+fn slot_in(location: Location, key: &[u8]) -> u16 {
+    match location {
+        Location::Sharded(_) => slot_of(key),
+        Location::Unsharded(..) => DATABASES_SLOT,
+    }
+}
+
+/// The space that a row of kind [`FLUSHED`] names.
+pub(crate) fn flushed_to(value: Option<&Bytes>) -> Space {
+    let number = value.and_then(|value| value.first_chunk());
+    number.map_or(FETCHED, |number| Space(u32::from_be_bytes(*number)))
+}

@@ -1,0 +1,101 @@
+//! Which events of keys are published: Redis's `notify-keyspace-events`.
+
+use bytes::Bytes;
+use quorate_proto::{KeyEvents, Publication};
+use quorate_storage::engine::EngineError;
+
+use super::Keys;
+
+/// A class of events. Its number is that of its bit in [`KeyEvents`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Class {
+    Generic,
+    String,
+    List,
+    Set,
+    Hash,
+    SortedSet,
+    Expired,
+    Stream = 8,
+    New = 10,
+}
+
+impl Class {
+    const fn bit(self) -> u16 {
+        1 << self as u16
+    }
+
+    pub(crate) fn is_in(self, events: KeyEvents) -> bool {
+        events.0 & self.bit() != 0 && (events.by_key() || events.by_event())
+    }
+}
+
+impl Keys<'_, '_> {
+    /// Publishes an event of a key of the selected database, if its class is switched on. That is taken back if the
+    /// command is refused.
+    #[inline]
+    pub(crate) fn notify(&mut self, class: Class, event: &'static str, key: &[u8]) {
+        if class.is_in(self.key_events) {
+            self.publications.push(Publication::KeyEvent {
+                database: self.database,
+                event: Bytes::from_static(event.as_bytes()),
+                key: Bytes::copy_from_slice(key),
+            });
+        }
+    }
+
+    /// Publishes that a key comes into being, before the event of the command that makes it.
+    #[inline]
+    pub(crate) fn notify_new(&mut self, key: &[u8]) {
+        self.notify(Class::New, "new", key);
+    }
+
+    #[inline]
+    pub(crate) fn notify_expired(&mut self, key: &[u8]) {
+        self.notify(Class::Expired, "expired", key);
+    }
+
+    /// Publishes what a write that reads nothing would have found. It only looks: replicas learn of the setting at
+    /// different times, and must store the same.
+    #[inline]
+    pub(crate) fn notify_unread(&mut self, key: &[u8]) -> Result<(), EngineError> {
+        if self.key_events.0
+            & (Class::Expired.bit() | Class::New.bit() | Class::Hash.bit() | Class::Generic.bit())
+            == 0
+        {
+            return Ok(());
+        }
+        self.use_clock_of(key);
+        match self.load_even_expired(&self.location.data_key(key))? {
+            Some(old) if old.has_ended(self.read_time()) => self.notify_expired(key),
+            Some(old) => {
+                self.notify_fields(key, &old, self.now_ms());
+                if !old.has_no_field_left(self.now_ms()) {
+                    return Ok(());
+                }
+            }
+            None => {}
+        }
+        self.notify_new(key);
+        Ok(())
+    }
+
+    /// The events of a result that has replaced a key. An empty one has none of its own.
+    pub(crate) fn notify_stored(
+        &mut self,
+        key: &[u8],
+        was_there: bool,
+        event: Option<(Class, &'static str)>,
+    ) {
+        match event {
+            Some((class, event)) => {
+                if !was_there {
+                    self.notify_new(key);
+                }
+                self.notify(class, event, key);
+            }
+            None if was_there => self.notify(Class::Generic, "del", key),
+            None => {}
+        }
+    }
+}

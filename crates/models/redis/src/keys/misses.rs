@@ -1,0 +1,69 @@
+//! What a command does when it reads an element that is not fetched yet (C13).
+//!
+//! The elements of a collection must agree with each other and with the counts in its key, and commands rely on that. So an element
+//! is never guessed: the read fails, and the command is undone. That alone would take a pass for each element. Three things let
+//! one pass find many misses, and none of them shows a command a state that commands could not have left:
+//!
+//! - A command that names many elements reads them all before it changes any: [`Keys::look_ahead`].
+//! - A lookup whose caller is right with any answer may take a miss for absence: [`absent_if_missed`].
+//! - The transaction or script goes on behind the command that was undone: [`MissedCommands`].
+
+use quorate_storage::engine::EngineError;
+
+use super::Keys;
+
+const READ_OF_AN_ELEMENT: &str = "read of an element";
+
+/// The error of a read behind which the transaction cannot go on.
+pub(crate) fn missed() -> EngineError {
+    EngineError {
+        action: "read",
+        reason: "the row is not fetched yet".into(),
+    }
+}
+
+/// The error of a read that ends only its command.
+pub(crate) fn missed_element() -> EngineError {
+    EngineError {
+        action: READ_OF_AN_ELEMENT,
+        ..missed()
+    }
+}
+
+/// Whether a command has ended at an element that the coordinator has yet to fetch.
+pub(crate) fn is_missed_element(error: &EngineError) -> bool {
+    error.action == READ_OF_AN_ELEMENT
+}
+
+/// Lets a command go on as if a missed element were absent. Only for a lookup whose answer is neither compared with a count or an
+/// index, nor decides how the collection is changed.
+#[inline]
+pub(crate) fn absent_if_missed<T>(found: Result<Option<T>, EngineError>) -> Result<Option<T>, EngineError> {
+    match found {
+        Err(error) if is_missed_element(&error) => Ok(None),
+        found => found,
+    }
+}
+
+impl Keys<'_, '_> {
+    /// At the coordinator, tries `read` on all items, so that what they miss is fetched in one round trip. Fails if any has missed.
+    /// On a shard it does nothing.
+    #[inline]
+    pub(crate) fn look_ahead<T, R>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+        mut read: impl FnMut(T) -> Result<R, EngineError>,
+    ) -> Result<(), EngineError> {
+        let mut outcome = Ok(());
+        if self.spans_shards {
+            for item in items {
+                match read(item) {
+                    Ok(_) => {}
+                    Err(error) if is_missed_element(&error) => outcome = Err(error),
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,101 @@
+//! Where the keys of a database lie in the engine.
+//!
+//! Database 0 is spread over the shards by slots. The others lie together in the shard that has slot 0, in the space of
+//! its sessions: a flush of database 0 switches the shard's data to an empty space and leaves them, and a split gives
+//! away slots from the upper end, so it never moves them.
+
+use bytes::Bytes;
+
+use super::{HEADER_BYTES, Space, prefix_of, range_of};
+
+/// First byte of the row that says under which generation each database lies.
+pub(crate) const TABLE: u8 = b'B';
+/// First byte of a key of these databases.
+pub(crate) const KEY: u8 = b'D';
+/// First byte of an element of one of their large collections.
+pub(crate) const ELEMENT: u8 = b'E';
+/// First byte of the mark of a generation whose rows are to be removed.
+pub(crate) const GARBAGE: u8 = b'G';
+/// First byte of the counts of their keys, and of the rows that say how far a shard is counted and swept.
+pub(crate) const COUNT: u8 = b'H';
+/// First byte of an entry of their expiry index.
+pub(crate) const EXPIRY: u8 = b'X';
+
+/// The kinds of rows of the databases from 1 on.
+pub(crate) const KINDS: [u8; 6] = [TABLE, KEY, ELEMENT, GARBAGE, COUNT, EXPIRY];
+
+pub(crate) const NUMBER_BYTES: usize = 8;
+pub(crate) const HASH_BYTES: usize = 4;
+
+/// `[start, end)` of the rows of one kind that lie under a generation.
+pub(crate) fn under(kind: u8, space: Space, generation: u64) -> (Vec<u8>, Vec<u8>) {
+    (
+        numbered(kind, space, generation, 0),
+        numbered(kind, space, generation + 1, 0),
+    )
+}
+
+/// The row that says under which generation each database lies.
+pub(crate) fn table_key(space: Space) -> Vec<u8> {
+    prefix_of(TABLE, space)
+}
+
+/// Deadline, generation and the user's key of an entry of the expiry index.
+pub(crate) fn split_expiry(encoded: &Bytes) -> Option<(u64, u64, Bytes)> {
+    let body = encoded.get(HEADER_BYTES..)?;
+    let (deadline_ms, rest) = body.split_first_chunk::<NUMBER_BYTES>()?;
+    let generation = rest.first_chunk::<NUMBER_BYTES>()?;
+    let key = encoded.slice(HEADER_BYTES + 2 * NUMBER_BYTES..);
+    Some((
+        u64::from_be_bytes(*deadline_ms),
+        u64::from_be_bytes(*generation),
+        key,
+    ))
+}
+
+/// The generation of a row of kind [`GARBAGE`].
+pub(crate) fn garbage_generation(encoded: &[u8]) -> Option<u64> {
+    let generation = encoded.get(HEADER_BYTES..)?.try_into().ok()?;
+    Some(u64::from_be_bytes(generation))
+}
+
+/// `[start, end)` of the entries of the expiry index with deadlines up to and including `until_ms`.
+pub(crate) fn due_range(space: Space, until_ms: u64) -> (Vec<u8>, Vec<u8>) {
+    let (start, end) = range_of(EXPIRY, space);
+    match until_ms.checked_add(1) {
+        Some(after) => (start, numbered(EXPIRY, space, after, 0)),
+        None => (start, end),
+    }
+}
+
+/// `[start, end)` of each kind of rows.
+pub mod ranges {
+    use super::{COUNT, ELEMENT, EXPIRY, GARBAGE, KEY, Space, TABLE, range_of};
+
+    macro_rules! ranges {
+        ($($name:ident $kind:ident $what:literal),+) => {$(
+            #[doc = $what]
+            #[must_use]
+            pub fn $name(space: Space) -> (Vec<u8>, Vec<u8>) {
+                range_of($kind, space)
+            }
+        )+};
+    }
+
+    ranges! {
+        table TABLE "The generations of the databases.",
+        keys KEY "Their keys.",
+        elements ELEMENT "Elements of their large collections.",
+        buried GARBAGE "The marks of generations that are gone.",
+        counts COUNT "The counts of their keys.",
+        expiry EXPIRY "Their expiry index."
+    }
+}
+
+pub(crate) fn numbered(kind: u8, space: Space, number: u64, more: usize) -> Vec<u8> {
+    let mut encoded = Vec::with_capacity(HEADER_BYTES + NUMBER_BYTES + more);
+    encoded.push(kind);
+    encoded.extend_from_slice(&space.0.to_be_bytes());
+    encoded.extend_from_slice(&number.to_be_bytes());
+    encoded
+}

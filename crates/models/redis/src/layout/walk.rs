@@ -1,0 +1,81 @@
+//! The row that says how far a shard has converted its keys: `pass:u64 LE, flags:u8, next`.
+
+use bytes::Bytes;
+use quorate_storage::engine::{EngineError, View};
+
+use super::value::malformed;
+use super::{Space, generations_key};
+use crate::txn::Txn;
+
+/// Follows the key of the count of generations.
+pub(crate) const WALK: &[u8] = b"f";
+
+const UNDER_WAY: u8 = 1;
+const REPEATS: u8 = 2;
+
+/// The forms that a shard has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stage {
+    /// It creates old ones.
+    Old,
+    /// It creates new ones, and may have old ones.
+    Converting,
+    /// It has no old ones.
+    Converted,
+}
+
+/// A walk over the keys of a shard.
+#[derive(Debug)]
+pub(crate) struct Walk {
+    /// Counts from 1, so that an entry that comes twice cannot end a later pass.
+    pub(crate) pass: u64,
+    /// The row, without its space, at which the pass goes on; `None` if the walk has ended.
+    pub(crate) next: Option<Bytes>,
+    /// Whether an old form may have moved to where the pass has been.
+    pub(super) repeats: bool,
+}
+
+impl Walk {
+    pub(super) fn begin(pass: u64) -> Self {
+        Self {
+            pass,
+            next: Some(Bytes::new()),
+            repeats: false,
+        }
+    }
+
+    /// That of the shard whose sessions lie in `space`, if it has begun.
+    pub(crate) fn load(view: &dyn View, space: Space) -> Result<Option<Self>, EngineError> {
+        let Some(row) = view.get(&key(space))? else {
+            return Ok(None);
+        };
+        let Some((pass, [flags, next @ ..])) = row.split_first_chunk() else {
+            return Err(malformed("state of the conversion"));
+        };
+        Ok(Some(Self {
+            pass: u64::from_le_bytes(*pass),
+            next: (flags & UNDER_WAY != 0).then(|| row.slice_ref(next)),
+            repeats: flags & REPEATS != 0,
+        }))
+    }
+
+    pub(crate) fn save(&self, txn: &mut Txn<'_>, space: Space) {
+        let flags = u8::from(self.next.is_some()) * UNDER_WAY + u8::from(self.repeats) * REPEATS;
+        let next = self.next.as_deref().unwrap_or_default();
+        txn.put(
+            key(space),
+            [&self.pass.to_le_bytes()[..], &[flags], next].concat(),
+        );
+    }
+
+    pub(crate) fn stage(&self) -> Stage {
+        match self.next {
+            Some(_) => Stage::Converting,
+            None => Stage::Converted,
+        }
+    }
+}
+
+fn key(space: Space) -> Vec<u8> {
+    [&generations_key(space)[..], WALK].concat()
+}

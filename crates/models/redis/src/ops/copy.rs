@@ -1,0 +1,115 @@
+//! What commands can do only where all shards are in view.
+
+use bytes::Bytes;
+use quorate_storage::engine::{EngineError, Pair};
+
+use crate::collections::{Collection as _, FIELD_DEADLINE_MS_MAX, Hash};
+use crate::error::Stop;
+use crate::keys::Keys;
+use crate::layout::location::Location;
+use crate::layout::slot_of;
+use crate::layout::times::Clock;
+use crate::layout::value::{Stored, generation_places};
+use crate::txn::Order;
+
+impl Keys<'_, '_> {
+    /// Copies the elements of a key of any database, and returns the value with which the key `to` of this one has them.
+    /// If the two shards' clocks differ, the key and its fields keep the time that they have left, not their deadlines (T7).
+    pub(crate) fn copy_elements(
+        &mut self,
+        (location, from): (Location, &[u8]),
+        to: &[u8],
+        stored: &Stored,
+    ) -> Result<Stored, EngineError> {
+        let (mut copy, slot) = (stored.clone(), slot_of(to));
+        let (before, after) = (
+            self.read_time_of(location, from),
+            self.read_time_of(self.location, to),
+        );
+        let ahead_ms = after.wall_ms.wrapping_sub(before.wall_ms).cast_signed();
+        let key_ahead_ms = match stored.clock {
+            Clock::Wall => ahead_ms,
+            Clock::Shard => after.shard_ms.wrapping_sub(before.shard_ms).cast_signed(),
+        };
+        let shift = |at_ms: u64| {
+            at_ms
+                .saturating_add_signed(key_ahead_ms)
+                .min(i64::MAX.cast_unsigned())
+        };
+        copy.deadline_ms = stored.deadline_ms.map(shift);
+        if ahead_ms != 0 && stored.field_times().is_some() {
+            copy.payload = self.copy_fields((location, from), to, stored, ahead_ms)?;
+            return Ok(copy);
+        }
+        for (at, old) in generation_places(stored) {
+            let [start, end] =
+                [old, old + 1].map(|generation| location.element_key(slot_of(from), generation, &[]));
+            let rows: Vec<Pair> = self
+                .txn
+                .range(&start, &end, Order::Ascending)
+                .collect::<Result<_, _>>()?;
+            let new = self.generations.next(self.txn)?;
+            self.own_strings_from = self.own_strings_from.min(new);
+            for (row, value) in rows {
+                self.txn
+                    .put(self.location.element_key(slot, new, &row[start.len()..]), value);
+            }
+            let behind = &copy.payload[at + size_of::<u64>()..];
+            copy.payload = [&copy.payload[..at], &new.to_le_bytes(), behind].concat().into();
+        }
+        Ok(copy)
+    }
+
+    /// Builds a hash anew for the key `to`, with the deadlines of its fields so much later. Returns its payload.
+    fn copy_fields(
+        &mut self,
+        (location, from): (Location, &[u8]),
+        to: &[u8],
+        stored: &Stored,
+        ahead_ms: i64,
+    ) -> Result<Bytes, EngineError> {
+        let hash = Hash::decode(&stored.payload, slot_of(from))?;
+        let selected = std::mem::replace(&mut self.location, location);
+        let fields: Result<Vec<_>, _> = hash.iter(self).collect();
+        self.location = selected;
+        self.use_clock_of(to);
+        let shift = |at_ms: u64| at_ms.saturating_add_signed(ahead_ms).min(FIELD_DEADLINE_MS_MAX);
+        let (mut copy, mut payload) = (Hash::default(), Vec::new());
+        for mut field in fields? {
+            field.deadline_ms = field.deadline_ms.map(shift);
+            copy.restore(self, slot_of(to), field)?;
+        }
+        copy.encode(&mut payload);
+        Ok(payload.into())
+    }
+
+    /// Replaces a key's value by that of another key, with its deadline.
+    pub(crate) fn put_stored(&mut self, key: &[u8], stored: &Stored) -> Result<(), Stop> {
+        let at = self.at(key);
+        if let Some(old) = self.load(key, &at)? {
+            self.erase(key, at.clone(), &old);
+        }
+        if let Some(deadline_ms) = stored.due_ms() {
+            self.txn
+                .put(self.location.expiry_key(deadline_ms, key), Bytes::new());
+        }
+        let encoded = self.adopt(key, stored)?;
+        self.txn.put(at, encoded);
+        // For Redis such a key is new even if it replaces one.
+        self.notify_new(key);
+        Ok(())
+    }
+
+    /// Renames a key, and replaces the key that has the new name. The elements of a large collection stay where they
+    /// are, unless that is under another slot.
+    pub(crate) fn rename(&mut self, from: &[u8], to: &[u8], stored: &Stored) -> Result<(), Stop> {
+        if self.spans_shards && matches!(self.location, Location::Sharded(_)) && slot_of(from) != slot_of(to)
+        {
+            let copy = self.copy_elements((self.location, from), to, stored)?;
+            self.erase(from, self.at(from), stored);
+            return self.put_stored(to, &copy);
+        }
+        self.release(from, stored);
+        self.put_stored(to, stored)
+    }
+}

@@ -1,0 +1,142 @@
+//! A page of SCAN.
+
+use std::iter;
+
+use bytes::Bytes;
+use quorate_proto::{Answer, ScanIn, ScanPosition, Tally};
+use quorate_storage::engine::{EngineError, Pairs, View};
+
+use crate::key_stats;
+use crate::layout::Spaces;
+use crate::layout::databases::Databases;
+use crate::layout::location::Location;
+use crate::layout::times::ReadTime;
+use crate::layout::value::{Stored, is_listed, malformed};
+use crate::text::glob::{glob_match, match_rows};
+use crate::txn::Txn;
+
+/// Looks at about `limit` keys, live or not, but at least at one, or a scan could stand still. A run of keys at one position
+/// is never cut: the next page's cursor is a position, so it could not go on in the middle of the run.
+pub(crate) fn scan(
+    view: &dyn View,
+    spaces: Spaces,
+    time: ReadTime,
+    asked: &ScanIn,
+) -> Result<Answer, EngineError> {
+    let location = match asked.database {
+        0 => Location::Sharded(spaces.data),
+        database => Databases::load(&Txn::new(view), spaces.sessions)?.location(database),
+    };
+    let slots = asked.from.slot..asked.end_slot;
+    // The counts do not have what is not written yet.
+    if slots.is_empty() || view.layer().is_some() {
+        return scan_location(view, location, |_| time, asked);
+    }
+    let counts_all =
+        asked.count_only && asked.from.hash == 0 && asked.kind.is_none() && asked.pattern.is_none();
+    if counts_all && let Some(live) = key_stats::live(view, spaces.sessions, location, slots, time)? {
+        let page = Page {
+            keys: Vec::new(),
+            count: live.keys as u64,
+            tally: live.tally(time.wall_ms),
+        };
+        return Ok(page.into_answer(None));
+    }
+    match key_stats::sparse_rows(view, spaces.sessions, location, asked.from, asked.end_slot)? {
+        Some(rows) => page_of(view, rows, location, |_| time, asked),
+        None => scan_location(view, location, |_| time, asked),
+    }
+}
+
+/// The same in the database that lies there. At the coordinator, keys have the times of their shards.
+pub(crate) fn scan_location(
+    view: &dyn View,
+    location: Location,
+    time_of: impl Fn(&[u8]) -> ReadTime,
+    asked: &ScanIn,
+) -> Result<Answer, EngineError> {
+    page_of(
+        view,
+        rows_of(view, location, asked.from, asked.end_slot),
+        location,
+        time_of,
+        asked,
+    )
+}
+
+fn rows_of(view: &dyn View, location: Location, from: ScanPosition, end_slot: u16) -> Pairs<'_> {
+    match location.scan_range(from, end_slot) {
+        (start, end) if start < end => view.scan(&start, &end),
+        _ => Box::new(iter::empty()),
+    }
+}
+
+fn page_of(
+    view: &dyn View,
+    rows: Pairs<'_>,
+    location: Location,
+    time_of: impl Fn(&[u8]) -> ReadTime,
+    asked: &ScanIn,
+) -> Result<Answer, EngineError> {
+    let mut page = Page::default();
+    let mut looked_at = 0u32;
+    let mut last = None;
+    for pair in rows {
+        let (encoded, value) = pair?;
+        let (position, key) = location
+            .split_key(&encoded)
+            .ok_or_else(|| malformed("data key is too short"))?;
+        if looked_at >= asked.limit.max(1) && last != Some(position) {
+            return Ok(page.into_answer(Some(position)));
+        }
+        looked_at = looked_at.saturating_add(1);
+        last = Some(position);
+        let (stored, time) = (Stored::decode(&value)?, time_of(&key));
+        if let Some(pattern) = &asked.pattern {
+            view.charge(match_rows(pattern, &key))?;
+        }
+        let wanted = is_listed(&stored, time)
+            && asked
+                .kind
+                .as_ref()
+                .is_none_or(|kind| kind.eq_ignore_ascii_case(stored.kind.name().as_bytes()))
+            && asked
+                .pattern
+                .as_ref()
+                .is_none_or(|pattern| glob_match(pattern, &key));
+        if !wanted {
+            continue;
+        }
+        page.count += 1;
+        if !asked.count_only {
+            page.keys.push(key);
+        } else if let Some(deadline_ms) = stored.deadline_ms {
+            page.tally.expiring += 1;
+            page.tally.left_ms = page
+                .tally
+                .left_ms
+                .saturating_add(deadline_ms.saturating_sub(time.wall_ms));
+        }
+    }
+    Ok(page.into_answer(None))
+}
+
+#[derive(Default)]
+struct Page {
+    keys: Vec<Bytes>,
+    count: u64,
+    tally: Tally,
+}
+
+impl Page {
+    fn into_answer(mut self, next: Option<ScanPosition>) -> Answer {
+        if self.tally.expiring > 0 {
+            self.keys.push(self.tally.encode());
+        }
+        Answer::Page {
+            next,
+            keys: self.keys,
+            count: self.count,
+        }
+    }
+}

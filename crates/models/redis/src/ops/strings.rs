@@ -1,0 +1,238 @@
+//! SET and its kin, APPEND, SETRANGE, MSETNX.
+
+use bytes::Bytes;
+use quorate_proto::{Answer, CommandError, Expiry, SetCondition, SetExpiry};
+use quorate_storage::engine::EngineError;
+
+use super::{WRONG_TYPE, bulk_or_nil};
+use crate::keys::Keys;
+use crate::keys::events::Class;
+use crate::keys::string_edit::Edit;
+use crate::layout::VALUE_BYTES_MAX;
+use crate::layout::string_head::WHOLE_BYTES_MAX;
+use crate::layout::value::{Kind, Stored};
+
+const TOO_LONG: Answer = Answer::Error(CommandError::TooLong);
+
+impl Keys<'_, '_> {
+    /// SET without conditions. It reads nothing, so it leaves a stale entry in the expiry index to the sweep. But if
+    /// the shard may have large keys, it must check whether it overwrites one.
+    ///
+    /// The value lies in `within`, whose memory a long one shares.
+    #[inline]
+    pub(super) fn set_unread(
+        &mut self,
+        key: &[u8],
+        (value, within): (&[u8], &Bytes),
+        expiry: Option<Expiry>,
+    ) -> Result<Answer, EngineError> {
+        let is_long =
+            value.len() > WHOLE_BYTES_MAX && (!fits(value.len() as u64) || self.has_new_encodings()?);
+        if is_long || self.generations.any(self.txn)? {
+            let expiry = expiry.map_or(SetExpiry::Clear, SetExpiry::Set);
+            return self.set(key, &within.slice_ref(value), expiry, SetCondition::Always);
+        }
+        self.notify_unread(key)?;
+        let at = self.location.data_key(key);
+        let Some(expiry) = expiry else {
+            self.txn.put(at, self.encode(None, value));
+            self.notify_set(key, false);
+            return Ok(Answer::Ok);
+        };
+        self.notify_set(key, true);
+        match self.future_ms(expiry) {
+            Some(deadline) => {
+                self.txn
+                    .put(self.location.expiry_key(deadline, key), Bytes::new());
+                self.txn.put(at, self.encode(Some(deadline), value));
+            }
+            None => {
+                self.txn.delete(at);
+                self.notify_expired(key);
+            }
+        }
+        Ok(Answer::Ok)
+    }
+
+    /// SET that depends on the old value.
+    pub(super) fn set(
+        &mut self,
+        key: &[u8],
+        value: &Bytes,
+        expiry: SetExpiry,
+        condition: SetCondition,
+    ) -> Result<Answer, EngineError> {
+        if !fits(value.len() as u64) {
+            return Ok(TOO_LONG);
+        }
+        let at = self.at(key);
+        let old = self.load(key, &at)?;
+        let holds = match condition {
+            SetCondition::Always => true,
+            SetCondition::IfAbsent => old.is_none(),
+            SetCondition::IfPresent => old.is_some(),
+        };
+        if !holds {
+            return Ok(Answer::Nil);
+        }
+        self.overwrite(key, at, old.as_ref(), value, expiry)?;
+        Ok(Answer::Ok)
+    }
+
+    /// SET with GET. An error if the key does not hold a string.
+    pub(super) fn get_set(
+        &mut self,
+        key: &[u8],
+        value: &Bytes,
+        expiry: SetExpiry,
+        condition: SetCondition,
+    ) -> Result<Answer, EngineError> {
+        let held = self.load(key, &self.at(key))?;
+        if held.as_ref().is_some_and(|held| held.kind != Kind::String) {
+            return Ok(WRONG_TYPE);
+        }
+        let old = held.map(|held| self.whole(key, &held)).transpose()?;
+        let done = self.set(key, value, expiry, condition)?;
+        Ok(match done {
+            Answer::Error(_) => done,
+            _ => bulk_or_nil(old),
+        })
+    }
+
+    pub(super) fn get_delete(&mut self, key: &[u8]) -> Result<Answer, EngineError> {
+        let at = self.at(key);
+        let Some(stored) = self.load(key, &at)? else {
+            return Ok(Answer::Nil);
+        };
+        if stored.kind != Kind::String {
+            return Ok(WRONG_TYPE);
+        }
+        let value = self.whole(key, &stored)?;
+        self.erase(key, at, &stored);
+        self.notify(Class::Generic, "del", key);
+        Ok(Answer::Bulk(value))
+    }
+
+    /// Overwrites a value that was read.
+    fn overwrite(
+        &mut self,
+        key: &[u8],
+        at: Bytes,
+        old: Option<&Stored>,
+        value: &Bytes,
+        expiry: SetExpiry,
+    ) -> Result<(), EngineError> {
+        let deadline_ms = match expiry {
+            SetExpiry::Clear => None,
+            SetExpiry::Keep => old.and_then(|old| old.deadline_ms),
+            SetExpiry::Set(expiry) => match self.future_ms(expiry) {
+                Some(deadline) => Some(deadline),
+                None => {
+                    // The new deadline has already passed. Redis would store the key and let it expire.
+                    match old {
+                        Some(old) => self.erase(key, at, old),
+                        None => {
+                            self.txn.touch(at, None);
+                            self.notify_new(key);
+                        }
+                    }
+                    self.notify_set(key, true);
+                    self.notify_expired(key);
+                    return Ok(());
+                }
+            },
+        };
+        self.put_string(key, at, old, deadline_ms, value)?;
+        self.notify_set(key, matches!(expiry, SetExpiry::Set(_)));
+        Ok(())
+    }
+
+    fn notify_set(&mut self, key: &[u8], gives_deadline: bool) {
+        self.notify(Class::String, "set", key);
+        if gives_deadline {
+            self.notify(Class::Generic, "expire", key);
+        }
+    }
+
+    pub(super) fn compare_and_set(
+        &mut self,
+        key: &[u8],
+        expected: &[u8],
+        value: &Bytes,
+        expiry: SetExpiry,
+    ) -> Result<Answer, EngineError> {
+        if !fits(value.len() as u64) {
+            return Ok(TOO_LONG);
+        }
+        let at = self.at(key);
+        let Some(old) = self.load(key, &at)? else {
+            return Ok(Answer::Int(-1));
+        };
+        if old.kind != Kind::String {
+            return Ok(WRONG_TYPE);
+        }
+        if old.string_len() != expected.len() || self.whole(key, &old)? != expected {
+            return Ok(Answer::Int(0));
+        }
+        self.overwrite(key, at, Some(&old), value, expiry)?;
+        Ok(Answer::Int(1))
+    }
+
+    pub(super) fn append(&mut self, key: &[u8], value: &[u8]) -> Result<Answer, EngineError> {
+        self.write_at(key, None, value, "append")
+    }
+
+    pub(super) fn set_range(&mut self, key: &[u8], offset: u64, value: &[u8]) -> Result<Answer, EngineError> {
+        self.write_at(key, Some(offset), value, "setrange")
+    }
+
+    /// Writes at an offset, or behind the last byte. An absent key counts as an empty string.
+    fn write_at(
+        &mut self,
+        key: &[u8],
+        offset: Option<u64>,
+        value: &[u8],
+        event: &'static str,
+    ) -> Result<Answer, EngineError> {
+        let at = self.at(key);
+        let old = self.load(key, &at)?;
+        let length = match &old {
+            Some(old) if old.kind != Kind::String => return Ok(WRONG_TYPE),
+            old => old.as_ref().map_or(0, Stored::string_len) as u64,
+        };
+        if offset.is_some() && value.is_empty() {
+            return Ok(Answer::Int(length as i64));
+        }
+        let offset = offset.unwrap_or(length);
+        let end = offset.saturating_add(value.len() as u64);
+        if !fits(end) {
+            return Ok(TOO_LONG);
+        }
+        let mut edit = Edit::begin(self, key, old.as_ref(), end as usize)?;
+        edit.write(self, offset as usize, value)?;
+        edit.finish(self, at)?;
+        self.notify(Class::String, event, key);
+        Ok(Answer::Int(end.max(length) as i64))
+    }
+
+    pub(super) fn set_all_if_absent(&mut self, pairs: &[(Bytes, Bytes)]) -> Result<Answer, EngineError> {
+        if pairs.iter().any(|(_, value)| !fits(value.len() as u64)) {
+            return Ok(TOO_LONG);
+        }
+        for (key, _) in pairs {
+            let at = self.at(key);
+            if self.load(key, &at)?.is_some() {
+                return Ok(Answer::Int(0));
+            }
+        }
+        for (key, value) in pairs {
+            // A key may be named twice.
+            self.set_unread(key, (value, value), None)?;
+        }
+        Ok(Answer::Int(1))
+    }
+}
+
+fn fits(value_bytes: u64) -> bool {
+    value_bytes <= VALUE_BYTES_MAX
+}

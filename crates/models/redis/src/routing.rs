@@ -1,0 +1,115 @@
+//! Finds the slot that a request is routed by, and the keys that it names.
+
+use bytes::Bytes;
+use quorate_proto::{ForwardBody, Op, Query, RunIn};
+use quorate_request::Address;
+
+use crate::layout::{DATABASES_SLOT, slot_of};
+
+/// Length of the longest key in a request, 0 without any.
+#[must_use]
+pub fn longest_key(body: &ForwardBody) -> usize {
+    match body {
+        ForwardBody::Write(Op::CrossShard(request)) | ForwardBody::Read(Query::CrossShard(request)) => {
+            request.work.keys().map(Bytes::len).max().unwrap_or(0)
+        }
+        ForwardBody::Write(op) => op.keys().map(Bytes::len).max().unwrap_or(0),
+        ForwardBody::Manage(_) => 0,
+        ForwardBody::Read(Query::Run(run) | Query::RunIn(RunIn { run, .. })) => {
+            run.keys.iter().map(Bytes::len).max().unwrap_or(0)
+        }
+        ForwardBody::Read(Query::Wait(wait)) => wait.run.keys.iter().map(Bytes::len).max().unwrap_or(0),
+        ForwardBody::Read(Query::OptimisticRead(read)) => read.keys.iter().map(Bytes::len).max().unwrap_or(0),
+        ForwardBody::Read(query) => key_of_query(query).map_or(0, Bytes::len),
+    }
+}
+
+/// The slot that a write was routed by; `None` for one on the whole shard.
+#[must_use]
+pub fn slot_of_op(op: &Op) -> Option<u16> {
+    match op {
+        Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(DATABASES_SLOT),
+        Op::Sets { last_slot, .. } => Some(*last_slot),
+        Op::Load { slot, .. } | Op::ForgetSessions { slot } => Some(*slot),
+        Op::SettleAt(address) if address.key_space().is_none() => Some(DATABASES_SLOT),
+        Op::Convert { database: 1.., .. } => Some(DATABASES_SLOT),
+        Op::Ran(ran) => Some(ran.slot),
+        Op::Sweep { .. } | Op::SweepElements { .. } => None,
+        op => op.keys().next().map(|key| slot_of(key)),
+    }
+}
+
+/// The address that a write was routed by; `None` for one on the whole shard.
+#[inline]
+#[must_use]
+pub fn address_of_op(op: &Op) -> Option<Address> {
+    slot_of_op(op).map(Address::from_slot)
+}
+
+/// The address that a read was routed by; `None` for one on the whole shard.
+#[inline]
+#[must_use]
+pub fn address_of_query(query: &Query) -> Option<Address> {
+    slot_of_query(query).map(Address::from_slot)
+}
+
+/// The address that a request was routed by; `None` for one on the whole shard.
+#[must_use]
+pub fn address_of_body(body: &ForwardBody) -> Option<Address> {
+    match body {
+        ForwardBody::Write(op) => address_of_op(op),
+        ForwardBody::Read(query) => address_of_query(query),
+        ForwardBody::Manage(_) => None,
+    }
+}
+
+/// The slot that a read was routed by; `None` for one on the whole shard.
+#[must_use]
+pub fn slot_of_query(query: &Query) -> Option<u16> {
+    match query {
+        Query::Scan { from, .. } => Some(from.slot),
+        Query::ScanIn(scan) | Query::Listing { page: scan, .. } if scan.database == 0 => Some(scan.from.slot),
+        Query::RunIn(_) | Query::ScanIn(_) | Query::Listing { .. } => Some(DATABASES_SLOT),
+        Query::Rest(rest) => Some(rest.slot),
+        Query::Wait(wait) if wait.database > 0 => Some(DATABASES_SLOT),
+        Query::Leave { slot, .. } => Some(*slot),
+        Query::Backup(backup) => Some(backup.slot),
+        Query::ValidateRead(read) => read.slots.first().copied(),
+        query => key_of_query(query).map(|key| slot_of(key)),
+    }
+}
+
+/// The key that a read is about; `None` for one on more than that.
+pub fn key_of_query(query: &Query) -> Option<&Bytes> {
+    match query {
+        Query::Get { key }
+        | Query::Exists { key }
+        | Query::StrLen { key }
+        | Query::GetRange { key, .. }
+        | Query::Deadline { key } => Some(key),
+        Query::Run(run) => run.keys.first(),
+        Query::RunIn(run_in) => run_in.run.keys.first(),
+        Query::Wait(wait) => wait.run.keys.first(),
+        Query::OptimisticRead(read) => read.keys.first(),
+        Query::Scan { .. }
+        | Query::ScanIn(_)
+        | Query::Listing { .. }
+        | Query::Rest(_)
+        | Query::Backup(_)
+        | Query::Ordered(_)
+        | Query::RawBackup { .. }
+        | Query::Control(_)
+        | Query::Timestamps { .. }
+        | Query::TxnTimestamps { .. }
+        | Query::LockSlots(_)
+        | Query::Release(_)
+        | Query::Decision(_)
+        | Query::CrossShard(_)
+        | Query::ValidateRead(_)
+        | Query::Leave { .. }
+        | Query::Replicas { .. }
+        | Query::KillScript
+        | Query::ReadIndex
+        | Query::Barrier => None,
+    }
+}

@@ -1,0 +1,63 @@
+//! A digest of a shard's whole content.
+
+use std::hash::Hasher as _;
+
+use quorate_storage::engine::{EngineError, View};
+use siphasher::sip::SipHasher13;
+
+use crate::layout::{
+    COUNT, ELEMENT, GARBAGE, GENERATIONS, HEADER_BYTES, PREPARED, Spaces, answer_range, control_range,
+    expiry_range, is_own, own_keys, own_range, range_of, session_range, split_expiry_key, unsharded,
+};
+
+/// The position of the expiry index among the kinds.
+const EXPIRY_AT: usize = 3;
+/// From this position on, kinds without pairs are left out, so that versions that do not know them get the same digest.
+const SILENT_FROM: usize = 5;
+
+/// Hashes all pairs in their order, without their space, including those of the session table and the controller.
+/// Replicas with equal content get equal digests. Reads everything.
+///
+/// # Errors
+///
+/// The engine's.
+pub fn digest<V: View + ?Sized>(view: &V, spaces: impl Into<Spaces>) -> Result<u64, EngineError> {
+    let spaces = spaces.into();
+    let Spaces { data, sessions, .. } = spaces;
+    let ranges = [
+        own_keys(&spaces),
+        session_range(sessions),
+        answer_range(sessions),
+        expiry_range(data),
+        control_range(sessions),
+        own_range(&spaces, ELEMENT),
+        own_range(&spaces, GARBAGE),
+        range_of(GENERATIONS, sessions),
+    ]
+    .into_iter()
+    .chain(unsharded::KINDS.map(|kind| range_of(kind, sessions)))
+    .chain([range_of(PREPARED, sessions), own_range(&spaces, COUNT)]);
+    let mut hasher = SipHasher13::new_with_key(b"quorate/digest/1");
+    for (kind, (start, end)) in ranges.enumerate() {
+        if kind < SILENT_FROM {
+            hasher.write(&[kind as u8]);
+        }
+        let mut pairs = 0u64;
+        for pair in view.scan(&start, &end) {
+            let (key, value) = pair?;
+            if kind == EXPIRY_AT && !split_expiry_key(&key).is_some_and(|(_, key)| is_own(&spaces, &key)) {
+                continue;
+            }
+            for part in [&key[HEADER_BYTES..], &value[..]] {
+                // With the lengths, ("ab", "c") and ("a", "bc") differ.
+                hasher.write(&(part.len() as u64).to_le_bytes());
+                hasher.write(part);
+            }
+            pairs += 1;
+        }
+        if kind < SILENT_FROM || pairs > 0 {
+            hasher.write(&pairs.to_le_bytes());
+        }
+    }
+    Ok(hasher.finish())
+}

@@ -1,0 +1,127 @@
+//! Exports and imports a shard's pairs for snapshots, without their local prefix.
+//!
+//! A relative key is an engine key without the four bytes of the space, such as `'d' slot hash key`. Both kinds sort in
+//! the same order.
+
+use bytes::Bytes;
+use quorate_model_common::Exported;
+use quorate_model_common::layout::is_session_body;
+use quorate_storage::engine::{EngineError, View};
+
+use crate::layout::unsharded::{self, HASH_BYTES, NUMBER_BYTES};
+use crate::layout::{
+    ANSWER, COLLECTION_BYTES, CONTROL, COUNT, DATA, DEADLINE_BYTES, ELEMENT, EXPIRY, GARBAGE, GENERATIONS,
+    HEADER_BYTES, PREPARED, SESSION, Space, Spaces, is_own, own_range, prefix_of, range_of, scan_position,
+    split_expiry_key, split_position,
+};
+
+/// Returns pairs behind `after`, with about `max_bytes` together at most, but at least one pair. Skipped pairs of other
+/// shards in the same space count too, so there may be none if these alone have more.
+///
+/// # Errors
+///
+/// The engine's.
+pub fn export<V: View + ?Sized>(
+    view: &V,
+    spaces: impl Into<Spaces>,
+    after: Option<&[u8]>,
+    max_bytes: usize,
+) -> Result<Exported, EngineError> {
+    let spaces = spaces.into();
+    let Spaces { data, sessions, .. } = spaces;
+    let mut last = None;
+    let mut pairs = Vec::new();
+    let mut bytes = 0usize;
+    let databases = unsharded::KINDS.map(|kind| (kind, sessions));
+    for (kind, space) in databases.into_iter().chain([
+        (CONTROL, sessions),
+        (DATA, data),
+        (ELEMENT, data),
+        (GARBAGE, data),
+        (COUNT, data),
+        (GENERATIONS, sessions),
+        (PREPARED, sessions),
+        (SESSION, sessions),
+        (ANSWER, sessions),
+        (EXPIRY, data),
+    ]) {
+        let (mut start, end) = match kind {
+            DATA | ELEMENT | GARBAGE | COUNT => own_range(&spaces, kind),
+            _ => range_of(kind, space),
+        };
+        match after.and_then(<[u8]>::split_first) {
+            Some((done, _)) if *done > kind => continue,
+            Some((done, body)) if *done == kind => {
+                start = prefix_of(kind, space);
+                start.extend_from_slice(body);
+                // The least key behind this one.
+                start.push(0);
+            }
+            _ => {}
+        }
+        for pair in view.scan(&start, &end) {
+            let (key, value) = pair?;
+            let body = &key[HEADER_BYTES..];
+            bytes = bytes.saturating_add(1 + body.len() + value.len());
+            if bytes > max_bytes && last.is_some() {
+                return Ok(Exported { pairs, more: last });
+            }
+            let mut relative = Vec::with_capacity(1 + body.len());
+            relative.push(kind);
+            relative.extend_from_slice(body);
+            let relative = Bytes::from(relative);
+            last = Some(relative.clone());
+            if kind != EXPIRY || split_expiry_key(&key).is_some_and(|(_, key)| is_own(&spaces, &key)) {
+                pairs.push((relative, value));
+            }
+        }
+    }
+    Ok(Exported { pairs, more: None })
+}
+
+/// The engine key of a relative key. `None` if it is malformed. That includes a data key whose slot or hash is wrong,
+/// because no read would ever find it.
+#[must_use]
+pub fn import_key(space: Space, relative: &[u8]) -> Option<Vec<u8>> {
+    let (kind, body) = relative.split_first()?;
+    if !is_body(*kind, body) {
+        return None;
+    }
+    let mut full = prefix_of(*kind, space);
+    full.extend_from_slice(body);
+    Some(full)
+}
+
+/// Whether this is what follows the header of some well-formed key of this kind.
+fn is_body(kind: u8, body: &[u8]) -> bool {
+    match kind {
+        DATA => split_position(body).is_some_and(|(position, key)| position == scan_position(key)),
+        COUNT => matches!(body, [_, _] | [_, _, 0..=2]),
+        CONTROL => !body.is_empty(),
+        EXPIRY => body.len() >= DEADLINE_BYTES,
+        SESSION | ANSWER => is_session_body(kind, body),
+        ELEMENT => body.len() >= COLLECTION_BYTES,
+        GARBAGE => body.len() == COLLECTION_BYTES,
+        GENERATIONS => body.is_empty() || body == crate::layout::walk::WALK,
+        PREPARED => body.is_empty(),
+        kind => is_unsharded_body(kind, body),
+    }
+}
+
+/// Whether this is what follows the header of some well-formed row of one of [`unsharded::KINDS`].
+fn is_unsharded_body(kind: u8, body: &[u8]) -> bool {
+    match kind {
+        unsharded::TABLE => body.is_empty(),
+        unsharded::KEY => body.get(NUMBER_BYTES..).is_some_and(|rest| {
+            rest.split_first_chunk::<HASH_BYTES>()
+                .is_some_and(|(hash, key)| scan_position(key).hash == u32::from_be_bytes(*hash))
+        }),
+        unsharded::ELEMENT => body.len() >= NUMBER_BYTES,
+        unsharded::GARBAGE => body.len() == NUMBER_BYTES,
+        unsharded::COUNT => {
+            matches!(body, [] | [2]) || body.get(NUMBER_BYTES..).is_some_and(|rest| is_body(COUNT, rest))
+        }
+        unsharded::EXPIRY => body.len() >= 2 * NUMBER_BYTES,
+        _ => false,
+    }
+}
