@@ -1,4 +1,4 @@
-//! Applies writes to the state.
+//! The entry point for writes: applies one operation from the Raft log to a shard's state.
 
 use quorate_proto::{Answer, CommandError, Op, Run, UnsplittableSet};
 use quorate_random::Rng;
@@ -17,17 +17,19 @@ use crate::layout::walk::Walk;
 use crate::txn::Txn;
 use crate::{commands, ops};
 
-/// Applies a write at the time of its entry. The result depends only on the state, the time and the write. If it finds
-/// an expired key, it removes it, so that a key that was reported as gone never comes back (T2).
+/// Applies a write at the time of its log entry. The result depends only on the state, the time and the
+/// write. Expired keys that the write encounters are removed, so that a key once reported as gone never comes
+/// back (T2).
 ///
-/// The caller handles [`Op::Flush`], [`Op::Load`], [`Op::ExpireSessions`], [`Op::ForgetSessions`], [`Op::Control`] and
-/// [`Op::Split`], which concern more than the keys: a flush switches the shard to an empty space, a load depends on its
-/// slots, and the others change the session table, the controller and two shards. Here they do nothing, and their answer is Ok.
+/// The caller handles the operations that concern more than keys: [`Op::Flush`] switches the shard to an
+/// empty space, [`Op::Load`] depends on the shard's slots, and [`Op::ExpireSessions`],
+/// [`Op::ForgetSessions`], [`Op::Control`] and [`Op::Split`] change the session table, the controller or two
+/// shards. Here they do nothing and answer Ok.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it. They are the replica's own, so they stop it; what every replica refuses
-/// alike is an [`Answer::Error`].
+/// Fails if the storage engine fails or holds corrupt data. That is local to this replica, and stops it. An
+/// error that every replica would produce is returned as an [`Answer::Error`].
 pub fn apply(
     txn: &mut Txn<'_>,
     space: Space,
@@ -38,7 +40,7 @@ pub fn apply(
     apply_to(&mut Keys::for_write(txn, space, time, generations, 0), op)
 }
 
-/// Like [`apply`], for a caller that wants what the write publishes.
+/// Like [`apply`], but on the caller's [`Keys`], from which it can take the published messages afterwards.
 ///
 /// # Errors
 ///
@@ -76,7 +78,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             let swept = sweep_elements(shard.txn, space, (*slot, *generation))?;
             Ok(Answer::Int(swept as i64))
         }
-        // Its sender has not heard of a database that has left.
+        // The sender does not know yet that a database has moved to a dedicated shard.
         Op::FlushDatabases if shard.databases()?.given_away() != UnsplittableSet::NONE => {
             Ok(Answer::Error(CommandError::ShardChanged))
         }
@@ -99,7 +101,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             Walk::advance(shard.txn, shard.generations, *pass, next.clone()).map(|()| Answer::Ok)
         }
         Op::Convert { database, key } => shard.convert_key(*database, key).map(|()| Answer::Ok),
-        // The session table keeps this answer, so that the write never runs.
+        // The session table stores this answer, which keeps the write in question from ever running.
         Op::Settle { .. } | Op::SettleAt(_) => Ok(Answer::NeverRuns),
         Op::Flush
         | Op::CountKeys

@@ -1,4 +1,4 @@
-//! Which keys clients must drop from their caches after a write.
+//! Finds the keys that a write has changed, for invalidating client-side caches (CLIENT TRACKING).
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -8,12 +8,12 @@ use crate::layout::{HEADER_BYTES, Space, unsharded};
 use crate::txn::Txn;
 use crate::waits::{Changed, changed};
 
-/// The keys whose rows are among these, each once; `None` if a database was flushed or swapped. `txn` has written the rows,
-/// and `space` is that of the shard's sessions.
+/// The distinct keys whose rows are among `rows`; `None` if a database was flushed or swapped. `txn` must
+/// already contain the changes. `space` is the shard's session space.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn changed_keys(txn: &Txn<'_>, space: Space, rows: &[Bytes]) -> Result<Option<Vec<Bytes>>, EngineError> {
     let is_unsharded = |row: &Bytes| row.first() == Some(&unsharded::KEY);
     let databases = rows
@@ -21,7 +21,7 @@ pub fn changed_keys(txn: &Txn<'_>, space: Space, rows: &[Bytes]) -> Result<Optio
         .any(is_unsharded)
         .then(|| Databases::load(txn, space))
         .transpose()?;
-    // Texts of scripts, and the keys of a flushed database that a sweep removes, are in none.
+    // Script sources, and the keys of a flushed database that a sweep removes, belong to no database.
     let database_of = |row: &Bytes| {
         let generation = u64::from_be_bytes(*row.get(HEADER_BYTES..)?.first_chunk()?);
         databases.as_ref()?.under(generation)

@@ -1,7 +1,8 @@
-//! Databases that have a shard of their own (docs/adr/0024).
+//! Databases that have been given a dedicated shard (docs/adr/0024).
 //!
-//! Such a shard has the same rows and takes the same requests as the shard of slot 0, from which it was split. So a request
-//! still names that slot, and its database says which of the two it is for.
+//! Databases 1 to 15 normally live in the shard that has slot 0. A dedicated shard is split from that shard,
+//! and has the same rows and accepts the same requests. So a request still names slot 0, and its database
+//! number decides which shard gets it.
 
 use bytes::Bytes;
 use quorate_proto::{Op, Query, RunIn, Unsplittable, UnsplittableSet};
@@ -16,19 +17,19 @@ use crate::txn::Txn;
 
 pub use crate::layout::databases::REFUSAL;
 
-/// The database from 1 on that a write follows.
+/// The unsharded database that a write must be routed to, if any.
 #[must_use]
 pub fn unsplittable_of_op(op: &Op) -> Option<Unsplittable> {
     match op {
         Op::RunIn(run_in) => unsplittable_of_run(run_in),
         Op::SettleAt(address) => Unsplittable::at(address.slot()),
-        // A record begins with its database.
+        // The first byte of a record is its database.
         Op::Load { records, .. } => unsplittable_of(*records.first()?),
         _ => None,
     }
 }
 
-/// The database from 1 on that a read follows.
+/// The unsharded database that a read must be routed to, if any.
 #[must_use]
 pub fn unsplittable_of_query(query: &Query) -> Option<Unsplittable> {
     match query {
@@ -49,7 +50,7 @@ fn unsplittable_of_run(RunIn { database, run }: &RunIn) -> Option<Unsplittable> 
     unsplittable_of(*database).filter(|_| !stays)
 }
 
-/// Whether a command is on what all databases share, whichever is selected.
+/// Whether a command works on what all databases share, such as scripts and functions.
 fn is_common(command: &[Bytes]) -> bool {
     let spec = command.first().and_then(|name| commands::find(name));
     spec.is_some_and(|spec| spec.is_common_to_databases)
@@ -58,21 +59,21 @@ fn is_common(command: &[Bytes]) -> bool {
             .is_some_and(|call| matches!(call.mode, ScriptMode::Load | ScriptMode::Keep))
 }
 
-/// Whether a database has no key in the shard whose sessions lie in `space`.
+/// Whether a database has no keys in the shard whose session space is `space`.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn is_empty(view: &dyn View, space: Space, database: u8) -> Result<bool, EngineError> {
     let txn = Txn::new(view);
     Databases::load(&txn, space)?.is_empty(&txn, database)
 }
 
-/// The databases that have left that shard.
+/// The databases that have moved from this shard to dedicated shards.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn given_away(view: &dyn View, space: Space) -> Result<UnsplittableSet, EngineError> {
     Ok(Databases::load(&Txn::new(view), space)?.given_away())
 }
@@ -83,16 +84,16 @@ pub fn row_of_given_away(space: Space) -> Vec<u8> {
     crate::layout::unsharded::table_key(space)
 }
 
-/// Records that a database has left that shard.
+/// Records that a database has moved from this shard to a dedicated shard.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn give_away(txn: &mut Txn<'_>, space: Space, database: u8) -> Result<(), EngineError> {
     Databases::load(txn, space)?.give_away(txn, database)
 }
 
-/// Writes the first state of a database's own shard.
+/// Writes the initial state of a database's dedicated shard.
 pub fn begin(txn: &mut Txn<'_>, space: Space, database: u8) {
     Databases::dedicate(txn, space, database);
 }

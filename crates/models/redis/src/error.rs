@@ -1,11 +1,12 @@
-//! Why a command is refused, in Redis's words.
+//! How a command fails: with an error reply for the client ([`Failure`]), or without any reply ([`Stop`]).
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-/// Why a command is refused. It depends on the command and the replicated state alone, so every replica refuses it alike.
+/// The error reply of a refused command. It depends only on the command and the replicated state, so every
+/// replica produces the same one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure(Cow<'static, [u8]>);
 
@@ -13,19 +14,19 @@ impl Failure {
     /// The key holds a value of another type.
     pub const WRONG_TYPE: Self =
         Self::new("WRONGTYPE Operation against a key holding the wrong kind of value");
-    /// The options make no sense.
+    /// The options are invalid.
     pub const SYNTAX: Self = Self::new("ERR syntax error");
-    /// An argument, or what is stored, is no 64-bit integer.
+    /// An argument or a stored value is not a 64-bit integer.
     pub const NOT_AN_INTEGER: Self = Self::new("ERR value is not an integer or out of range");
-    /// An argument is no number.
+    /// An argument is not a number.
     pub const NOT_A_FLOAT: Self = Self::new("ERR value is not a valid float");
-    /// An index is not there.
+    /// An index is out of range.
     pub const OUT_OF_RANGE: Self = Self::new("ERR index out of range");
     /// A count is negative.
     pub const NOT_POSITIVE: Self = Self::new("ERR value is out of range, must be positive");
-    /// There must be a key, and there is none.
+    /// The command requires a key that does not exist.
     pub const NO_SUCH_KEY: Self = Self::new("ERR no such key");
-    /// A sum leaves 64 bits.
+    /// The result does not fit into 64 bits.
     pub const OVERFLOW: Self = Self::new("ERR increment or decrement would overflow");
     /// The value would be too long.
     pub const TOO_LONG: Self = Self::new("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
@@ -34,7 +35,7 @@ impl Failure {
     /// No such command.
     pub const UNKNOWN_COMMAND: Self = Self::new("ERR unknown command");
 
-    /// A refusal with a fixed text, which begins with its code.
+    /// An error with a fixed text, which begins with the error code.
     #[must_use]
     pub const fn new(text: &'static str) -> Self {
         Self(Cow::Borrowed(text.as_bytes()))
@@ -61,7 +62,7 @@ impl From<String> for Failure {
 
 impl From<Vec<u8>> for Failure {
     fn from(mut text: Vec<u8>) -> Self {
-        // It may quote an argument, and the end of a line would end the reply.
+        // The text may quote an argument, and a line break would end the reply early.
         for byte in text.iter_mut().filter(|byte| b"\r\n".contains(byte)) {
             *byte = b' ';
         }
@@ -72,12 +73,14 @@ impl From<Vec<u8>> for Failure {
 /// Why a command ended without a reply.
 #[derive(Debug)]
 pub enum Stop {
-    /// It was refused, and has changed nothing. [`run`] makes a reply of it.
+    /// The command was refused, and has changed nothing. [`run`](crate::commands::run) turns this into an
+    /// error reply.
     Refused(Failure),
-    /// A read met a key that has expired by the wall clock and is still there: the caller has it removed through the log and
-    /// reads again (T2). Answering "absent" at once could be contradicted by a later read on a node whose clock is behind.
+    /// A read found a key that has expired by the wall clock but is still stored. The caller has it removed
+    /// through the log and reads again (T2). Answering "absent" at once could be contradicted by a later read
+    /// on a node whose clock is behind.
     Expired(Bytes),
-    /// The engine's error, or damage found in it. It stops the replica.
+    /// The storage engine has failed or holds corrupt data. This stops the replica.
     Engine(EngineError),
 }
 
@@ -93,5 +96,5 @@ impl From<Failure> for Stop {
     }
 }
 
-/// What a command's function returns; its reply is in the writer.
+/// The result of a command's function. The reply itself goes to the `ReplyWriter`.
 pub(crate) type Done = Result<(), Stop>;

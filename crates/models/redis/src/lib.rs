@@ -1,33 +1,55 @@
-//! The key-value state machine: how the engine stores keys, and what commands do to them.
+//! The Redis data model: how keys are stored in the engine, and what commands do to them.
 //!
-//! The result of [`apply`] depends only on the state, the entry's times and the write, so it is the same on every
-//! replica. It reads and writes through a [`Txn`], which collects the changes of a whole turn into one engine batch.
-//! [`query`] answers reads from any [`View`](quorate_storage::engine::View).
+//! This is the state machine of a shard. The result of [`apply`] depends only on the state, the write and the
+//! times in its log entry, so it is the same on every replica. It reads and writes through a [`Txn`], which
+//! collects the changes of many entries into one engine batch. [`query`] answers reads from any
+//! [`View`](quorate_storage::engine::View).
 //!
-//! Nothing here reads a clock (rules T): [`apply`] only knows the [times](EntryTime) of the entry. If a key's deadline
-//! has passed by these times, the key does not exist for any write, even if its bytes are still there. They are removed
-//! when a write reads them, or with a [`Sweep`](quorate_proto::Op::Sweep) of the keys that [`due`] finds (T3).
+//! Nothing here reads a clock (rules T): [`apply`] knows only the [times](EntryTime) of the entry. A key
+//! whose deadline has passed by these times does not exist for any write, even if its row is still there. The
+//! row is removed when a write reads it, or by a [`Sweep`](quorate_proto::Op::Sweep) of the keys that [`due`]
+//! finds (T3).
 //!
-//! A shard's state consists of these pairs, under its [`Spaces`]. Only shard 0 has pairs of the first kind, the
-//! controller's:
+//! # Layers
+//!
+//! Each module imports only those above it in this table.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `text`, `error` | Redis's numbers and glob patterns; how a command fails |
+//! | `layout`, `routing` | how keys and values are stored; which slot a request goes to |
+//! | `keys` | [`Keys`], the context of a command: lookups, lazy expiry, strings, notifications |
+//! | `collections` | lists, sets, sorted sets, hashes and streams |
+//! | `encodings`, `key_stats`, `gc` | conversion of old encodings; key counts; garbage collection |
+//! | `ops` | basic operations, such as SET, INCR and EXPIRE |
+//! | `commands` | the declaration and the implementation of each command |
+//! | `apply`, `query` | the entry points for writes and reads |
+//! | `scripts`, `sessions`, `dedicated` | Lua scripts; exactly-once writes; databases with a shard of their own |
+//! | `waits`, `watches`, `changed_keys` | the leader's part of blocking commands, WATCH and client-side caching |
+//! | `cross_shard`, `backup`, `snapshot` | cross-shard transactions; backups; Raft snapshots |
+//!
+//! # Rows
+//!
+//! A shard's state consists of these rows (key-value pairs in the engine), under the prefixes in its
+//! [`Spaces`]. A *generation* is a number that is given out once, to a large collection or a database. Only
+//! shard 0 has `'c'` rows.
 //!
 //! ```text
-//! 'c' space:u32 row                     ->  the controller's
+//! 'c' space:u32 row                     ->  a row of the controller
 //! 'd' space:u32 slot:u16 hash:u32 key   ->  flags:u8 [deadline_ms:u64 LE] [type:u8] payload
 //! 'e' space:u32 slot:u16 generation:u64 name  ->  an element of a large collection, or a chunk of a long string
-//! 'g' space:u32 slot:u16 generation:u64       ->  name: a large collection is gone, its rows from this one on are left
-//! 'h' space:u32 slot:u16 [0]            ->  how many keys the slot has [the shard that begins there]
+//! 'g' space:u32 slot:u16 generation:u64       ->  garbage marker: the name of the first row that is left
+//! 'h' space:u32 slot:u16 [0]            ->  the key count of the slot [of the shard that begins there]
 //! 'n' space:u32                         ->  the last generation that was given out
-//! 'n' space:u32 'f'                     ->  how far large keys are converted to their new forms
-//! 'p' space:u32                         ->  what a batch over shards has prepared
+//! 'n' space:u32 'f'                     ->  how far large keys are converted to the new encodings
+//! 'p' space:u32                         ->  the prepared writes of a cross-shard batch
 //! 's' space:u32                         ->  totals of the session table
-//! 's' space:u32 client:u128             ->  lowest number wanted, the answers held
+//! 's' space:u32 client:u128             ->  lowest sequence number still needed, the stored answers
 //! 'w' space:u32 client:u128 seq:u64 position:u32  ->  fingerprint slot answer
 //! 'x' space:u32 deadline_ms:u64 key     ->  (empty)
 //! ```
 //!
-//! The shard that has slot 0 also has the databases from 1 on, in the space of its sessions. The keys of each lie under a
-//! generation:
+//! The shard that has slot 0 also stores the databases 1 to 15, in its session space:
 //!
 //! ```text
 //! 'B' space:u32                         ->  the generations of databases 1 to 15
@@ -38,10 +60,10 @@
 //! 'X' space:u32 deadline_ms:u64 generation:u64 key  ->  (empty)
 //! ```
 //!
-//! Numbers in keys are big-endian, so that they sort by value. Invariant: a key is in the expiry index under the
-//! earliest of its own deadline and those of its fields.
-//! The index may also have stale entries: a plain SET reads nothing, so it leaves the entry of a deadline
-//! that it has overwritten. So the sweep checks the key's own deadline before it removes anything.
+//! Numbers in keys are big-endian, so that they sort by value. Invariant: a key is in the expiry index
+//! (`'x'`) under the earliest of its own deadline and those of its fields. The index may also have stale
+//! entries: a plain SET reads nothing, so it leaves the entry of a deadline that it overwrites. A sweep
+//! therefore checks the key's own deadline before it removes anything.
 
 mod apply;
 pub mod backup;

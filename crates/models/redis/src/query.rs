@@ -1,4 +1,4 @@
-//! Answers reads.
+//! The entry point for reads: answers a query from a view of a shard's state.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Query, Run, ScanIn};
@@ -22,8 +22,9 @@ use crate::txn::Txn;
 pub enum Read {
     /// The answer.
     Answer(Answer),
-    /// The key or a field has expired by the wall clock, but still exists. The caller removes it through the log and reads again
-    /// (T2). If the answer were "absent" at once, a later read on a node with a slower clock could contradict it.
+    /// The key or one of its fields has expired by the wall clock, but is still stored. The caller removes it
+    /// through the log and reads again (T2). Answering "absent" at once could be contradicted by a later read
+    /// on a node whose clock is behind.
     ExpiredByWall {
         /// The key's database.
         database: u8,
@@ -36,7 +37,7 @@ pub enum Read {
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it; they stop the replica.
+/// Fails if the storage engine fails or holds corrupt data, which stops the replica.
 pub fn query(
     view: &dyn View,
     spaces: impl Into<Spaces>,
@@ -46,7 +47,7 @@ pub fn query(
     query_counting(view, spaces.into(), time, query, &mut KeyCounts::default())
 }
 
-/// The same, and adds its hits and misses to `counts`.
+/// Like [`query`], and adds the hits and misses to `counts`.
 ///
 /// # Errors
 ///
@@ -108,9 +109,9 @@ pub fn query_counting(
         Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. } => {
             Ok(Read::Answer(Answer::Error(CommandError::NotController)))
         }
-        // The store that keeps the view answers these.
+        // The store answers these from a view that it keeps open.
         Query::Rest(_) | Query::Backup(_) => Ok(Read::Answer(Answer::Nil)),
-        // For another model.
+        // These belong to the ordered data model.
         Query::Ordered(_) | Query::RawBackup { .. } => Ok(Read::Answer(Answer::Nil)),
         // The leader answers these from what it keeps in memory.
         Query::Wait(_)
@@ -179,7 +180,8 @@ fn one_key(
         Some(bytes) => Some(Stored::decode(&bytes)?),
         None => None,
     };
-    // The shard's time never goes back, so a key that has expired by it can never return, even if it is not removed.
+    // The shard's time never goes back, so a key that has expired by it stays expired even if its row is not
+    // removed.
     let live = stored.filter(|stored| stored.clock == Clock::Wall || !stored.is_expired(time.shard_ms));
     if live
         .as_ref()

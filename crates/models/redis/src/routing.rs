@@ -79,7 +79,7 @@ pub fn slot_of_query(query: &Query) -> Option<u16> {
     }
 }
 
-/// The key that a read is about; `None` for one on more than that.
+/// The first key of a read; `None` if it names no key.
 pub fn key_of_query(query: &Query) -> Option<&Bytes> {
     match query {
         Query::Get { key }

@@ -1,10 +1,12 @@
-//! Sessions for Redis's writes: the table that every shard has, and what makes two writes the same.
+//! Exactly-once writes: the session table of a shard, and the fingerprint by which a retried write is
+//! recognized.
 
 pub use quorate_model_common::sessions::*;
 use quorate_proto::{Op, Run, RunIn};
 use siphasher::sip::SipHasher13;
 
-/// A hash of a write as the client sent it. Repeats have the same hash, because their deadlines are still relative.
+/// A hash of a write as the client sent it. Retries have the same hash, because their deadlines are still
+/// relative.
 #[must_use]
 pub fn fingerprint(op: &Op) -> u64 {
     let mut bytes = Vec::new();
@@ -19,7 +21,7 @@ pub fn fingerprint(op: &Op) -> u64 {
     SipHasher13::new_with_key(b"quorate/session1").hash(&bytes)
 }
 
-/// The commands without what the node adds to them, which differs when they are repeated.
+/// The commands without what the node has added to them, which can differ between retries.
 fn as_sent(run: &Run) -> Run {
     let mut sent = Run {
         watched: Vec::new(),

@@ -1,5 +1,5 @@
-//! What a leader needs to know for clients that are blocked: which keys a batch has changed, and whether a command would find
-//! something.
+//! The leader's support for blocking commands such as BLPOP: which keys a batch has changed, and whether a
+//! blocked command would now find something.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::layout::value::malformed;
 use crate::layout::{self, Space, Spaces, unsharded};
 use crate::txn::Txn;
 
-/// What a changed row means for those who wait.
+/// What a changed row means for blocked clients and watches.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Changed {
     /// This key has changed, in some database.
@@ -26,10 +26,10 @@ pub enum Changed {
     Database,
 }
 
-/// What a change of this row of the engine means, if anything.
+/// Interprets a change of this engine row; `None` if the row is neither a key nor the table of databases.
 #[must_use]
 pub fn changed(row: &Bytes) -> Option<Changed> {
-    // Where the key begins does not depend on the space.
+    // The offset of the user key does not depend on the space.
     let location = match *row.first()? {
         layout::DATA => Location::Sharded(Space(0)),
         unsharded::KEY => Location::Unsharded(Space(0), 0),
@@ -43,13 +43,14 @@ pub fn changed(row: &Bytes) -> Option<Changed> {
 #[must_use]
 pub fn sources(wait: &Wait) -> &[Bytes] {
     match (spec(wait).map(|spec| spec.keys), &wait.run.keys[..]) {
-        // A key that is declared by itself behind the first one is a destination.
+        // A second key that is declared separately is a destination, as in BLMOVE.
         (Some([_, _]), [source, _]) => std::slice::from_ref(source),
         (_, keys) => keys,
     }
 }
 
-/// Divides a wait into one for each slot of its sources. Each finds something if the whole command would find it there.
+/// Splits a wait into one wait per slot of its source keys. Each succeeds if the whole command would find
+/// something in that slot.
 #[must_use]
 pub fn by_slot(wait: &Wait) -> Vec<(u16, Wait)> {
     let mut positions: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
@@ -64,7 +65,7 @@ pub fn by_slot(wait: &Wait) -> Vec<(u16, Wait)> {
             watched: Vec::new(),
             ..wait.run
         };
-        // The answer lies with the first key.
+        // The session's answer is stored in the slot of the first key.
         let session = wait.session.filter(|_| positions[0] == 0);
         (
             slot,
@@ -98,7 +99,7 @@ fn narrowed(wait: &Wait, pick: impl Fn(&[Bytes]) -> Vec<Bytes>) -> Vec<Bytes> {
             &args[3 + all..],
         ]
         .concat(),
-        // It is refused, which ends the wait.
+        // The command is invalid, and its error ends the wait.
         "blmove" if !args[3..5].iter().all(is_end) => [&args[..2], &keys, &args[3..]].concat(),
         "blmove" | "brpoplpush" => vec!["blpop".into(), args[1].clone(), "0".into()],
         _ => [&args[..1], &keys, &args[1 + all..]].concat(),
@@ -109,22 +110,22 @@ fn spec(wait: &Wait) -> Option<&'static Spec> {
     commands::find(wait.run.commands.first()?.first()?)
 }
 
-/// What a blocking command would find.
+/// What a blocking command would find if it ran now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Prospect {
     /// An element, or an error.
     Something,
     /// Nothing.
     Nothing,
-    /// A key of another type. That refuses a new command, and does not end a wait.
+    /// A key of another type. That is an error for a new command, but does not wake a blocked one.
     OtherType,
 }
 
-/// Runs the command of a wait on a transaction that will be thrown away.
+/// Does a dry run of a blocked command. The caller must discard `txn`.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn try_out(
     txn: &mut Txn<'_>,
     spaces: Spaces,

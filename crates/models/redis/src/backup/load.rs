@@ -1,4 +1,4 @@
-//! Writes a page of records into a shard.
+//! Restore: writes a page of backup records into a shard.
 
 use std::ops::Range;
 
@@ -16,12 +16,12 @@ use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::ops;
 
-/// Writes the records at the beginning of a page that lie in `slots`, and answers how many they are. So the sender need not know
-/// where the shard ends, which a split may change at any time.
+/// Writes the leading records of a page that belong to `slots`, and answers how many those are. So the sender
+/// need not know where the shard ends, which a split can change at any time.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn load(keys: &mut Keys<'_, '_>, slots: &Range<u16>, page: &Bytes) -> Result<Answer, EngineError> {
     let Ok(records) = decode(page) else {
         return Ok(Answer::Error(CommandError::BadRecords));
@@ -40,7 +40,7 @@ pub fn load(keys: &mut Keys<'_, '_>, slots: &Range<u16>, page: &Bytes) -> Result
         match put(keys, record) {
             Ok(()) => count += 1,
             Err(Stop::Engine(error)) => return Err(error),
-            // Somebody has replaced a collection between two of its records.
+            // A client has replaced the collection between two of its records.
             Err(Stop::Refused(_) | Stop::Expired(_)) => return Ok(Answer::Error(CommandError::WrongType)),
         }
     }
@@ -85,7 +85,7 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
         Content::TimedHash(fields) => extend_hash(keys, place, fields)?,
         Content::Stream(pieces) => extend_stream(keys, place, &pieces)?,
     }
-    // With an earlier deadline, the first elements could expire and the others stay.
+    // Set only with the last record. Otherwise the first elements could expire while the later ones stay.
     if let Some(expiry) = expiry.filter(|_| record.is_last) {
         let condition = ExpireCondition::Always;
         ops::apply(
@@ -100,7 +100,7 @@ fn put(keys: &mut Keys<'_, '_>, record: Record) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Adds the fields to a hash that have not expired.
+/// Adds fields to a hash, skipping expired ones.
 fn extend_hash(
     keys: &mut Keys<'_, '_>,
     (key, is_first): (&Bytes, bool),
@@ -118,7 +118,7 @@ fn extend_hash(
     Ok(())
 }
 
-/// Adds pieces to a stream, up to one that does not fit.
+/// Adds pieces to a stream. Fails at the first one that is inconsistent with the stream.
 fn extend_stream(
     keys: &mut Keys<'_, '_>,
     (key, is_first): (&Bytes, bool),
@@ -131,7 +131,7 @@ fn extend_stream(
     for piece in pieces.iter().filter_map(Piece::decode) {
         fits = fits && opened.value.add(keys, piece)?;
     }
-    // Nothing takes back the rows that were written, so the key must count them.
+    // The rows written so far are not rolled back, so the key's value must account for them.
     keys.close_stream(key, opened)?;
     if fits {
         Ok(())
@@ -140,7 +140,7 @@ fn extend_stream(
     }
 }
 
-/// Adds elements to a collection. The first ones replace what the key holds.
+/// Adds elements to a collection. The key's first record replaces any existing value.
 fn extend<T: Collection, E>(
     keys: &mut Keys<'_, '_>,
     (key, is_first): (&Bytes, bool),

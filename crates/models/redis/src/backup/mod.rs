@@ -1,5 +1,8 @@
-//! Keys as [`Record`]s, which do not depend on shards, spaces or generations: a backup reads them from a view ([`page`]), and a
-//! restore writes them into any other shard ([`load`]). Both do a page at a time, so that the work of one step is bounded.
+//! Backup and restore of keys, as [`Record`](quorate_proto::Record)s that do not depend on shards, spaces or
+//! generations.
+//!
+//! A backup reads records from a view ([`page`]), and a restore writes them into any other shard ([`load`]).
+//! Both work a page at a time, which bounds the work of each step.
 
 mod load;
 mod read;

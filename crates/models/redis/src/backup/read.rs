@@ -1,6 +1,7 @@
-//! Reads the keys of a view as pages of records.
+//! Backup: reads the keys of a view as pages of records.
 //!
-//! Databases 1 to 15 come first, since they lie at slot 0, and then database 0. So the slots of the records never fall.
+//! Databases 1 to 15 come first, since they belong to slot 0, and then database 0. So the slots of the
+//! records never decrease.
 
 use std::ops::Range;
 
@@ -20,7 +21,7 @@ use crate::layout::value::{Kind, Stored, malformed};
 use crate::layout::{DATABASES_SLOT, Spaces, slot_of};
 use crate::txn::{Order, Txn};
 
-/// A page ends before it would have more rows or bytes than this, unless it has nothing else.
+/// The limits of a page. Only a single oversized item can exceed them.
 const PAGE_ROWS: usize = PAGE_ROWS_MAX / 4;
 const PAGE_BYTES: usize = 256 << 10;
 
@@ -30,21 +31,21 @@ pub struct Cursor {
     database: u8,
     /// The engine's key of the next key; `None` at the beginning of the database.
     row: Option<Bytes>,
-    /// That key's next element, if an earlier page had some.
+    /// The next element of that key, if an earlier page ended within it.
     element: Option<Element>,
 }
 
 /// Where an element is in its collection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Element {
-    /// An index or a position.
+    /// An index in a list, or a scan position.
     At(u64),
-    /// The place of a piece of a stream.
+    /// The row name of a piece of a stream.
     Piece(Bytes),
 }
 
 impl Cursor {
-    /// Before the first key of the slots from this one on.
+    /// A cursor at the first key of the slots from `slot` on.
     #[must_use]
     pub fn first(slot: u16) -> Self {
         Self::before(u8::from(slot == DATABASES_SLOT || slot >= SLOTS))
@@ -59,16 +60,16 @@ impl Cursor {
     }
 }
 
-/// Some records.
+/// A page of backup records.
 #[derive(Debug)]
 pub struct Page {
-    /// Their bytes. There are none if all keys that were looked at have expired.
+    /// The encoded records. Empty if all examined keys have expired.
     pub records: Bytes,
-    /// Where the next page begins; `None` behind the last one.
+    /// Where the next page begins; `None` after the last page.
     pub next: Option<Cursor>,
 }
 
-/// What a page has taken so far.
+/// The size of a page so far.
 #[derive(Default)]
 struct Taken {
     rows: usize,
@@ -76,7 +77,7 @@ struct Taken {
 }
 
 impl Taken {
-    /// Counts this in, unless the page must end before it.
+    /// Adds an item's size if the item fits into the page. Returns whether it does.
     fn admit(&mut self, rows: usize, bytes: usize) -> bool {
         let fits = self.rows == 0 || self.rows + rows <= PAGE_ROWS && self.bytes + bytes <= PAGE_BYTES;
         if fits {
@@ -92,7 +93,7 @@ impl Taken {
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn page(
     view: &dyn View,
     (spaces, time): (Spaces, ReadTime),
@@ -175,7 +176,8 @@ fn read_database(
     Ok(None)
 }
 
-/// As much of a value as the page takes, from an element on, and the element that follows. `None` if it takes nothing.
+/// Reads as much of a value as fits into the page, starting at `element`. Also returns the next element.
+/// `None` if nothing fits.
 fn content_of(
     keys: &Keys<'_, '_>,
     key: &[u8],
@@ -260,7 +262,7 @@ fn content_of(
     }
 }
 
-/// Those of these fields that live, with their deadlines.
+/// Adds the deadlines to these fields, and drops the expired ones.
 fn unexpired(
     keys: &Keys<'_, '_>,
     hash: &Hash,
@@ -280,7 +282,7 @@ fn unexpired(
     Ok(fields)
 }
 
-/// Members with their values, and the position of those that follow.
+/// Members with their values, and the position at which to continue.
 type Found = (Vec<(Bytes, Bytes)>, Option<Element>);
 
 fn members_of(
@@ -293,7 +295,7 @@ fn members_of(
     for at in members.positions(keys, from) {
         let (position, members) = at?;
         let bytes = members.iter().map(|(member, value)| member.len() + value.len());
-        // Members at one position are never parted, because the next page begins at a position.
+        // Members with the same position stay together, because the next page begins at a position.
         if !admit(members.len(), bytes.sum()) && last != Some(position) {
             return Ok((found, Some(Element::At(position))));
         }

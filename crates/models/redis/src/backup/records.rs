@@ -17,11 +17,11 @@ pub fn slot_of_record(record: &Record) -> u16 {
     }
 }
 
-/// Reads a page of records.
+/// Decodes a page of records.
 ///
 /// # Errors
 ///
-/// What is wrong with it, if it has anything that a shard could not store.
+/// Returns a description if the page is malformed or has something that a shard could not store.
 pub fn decode(page: &Bytes) -> Result<Vec<Record>, String> {
     let (mut records, mut rows) = (Vec::new(), 0);
     for record in Record::decode_all(page.clone()) {

@@ -12,16 +12,16 @@ use crate::layout::value::{Kind, Stored};
 
 /// A type of collection.
 pub(crate) trait Collection: Default {
-    /// Its type.
+    /// The type tag of its keys.
     const KIND: Kind;
 
-    /// Reads what [`Collection::encode`] writes. `slot` is the key's.
+    /// Reads what [`Collection::encode`] writes. `slot` is the key's slot.
     fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError>;
 
-    /// Appends the value of its key.
+    /// Appends the payload of its key's value.
     fn encode(&self, out: &mut Vec<u8>);
 
-    /// Whether it has nothing for which its key would stay.
+    /// Whether its key should be deleted. Never true of a stream.
     fn is_empty(&self) -> bool;
 }
 
@@ -29,7 +29,7 @@ pub(crate) trait Collection: Default {
 #[derive(Debug)]
 pub(crate) struct Opened<T> {
     pub(crate) value: T,
-    /// Of a key that exists.
+    /// The stored value, if the key existed.
     before: Option<Stored>,
 }
 
@@ -41,18 +41,18 @@ impl<T> Opened<T> {
 }
 
 impl Keys<'_, '_> {
-    /// A collection to look at; empty if there is no such key.
+    /// Opens a collection for reading. It is empty if the key does not exist.
     pub(crate) fn read<T: Collection>(&mut self, key: &[u8]) -> Result<T, Stop> {
         self.open(key).map(|opened| opened.value)
     }
 
-    /// Decodes a collection. A small one is a single row, so its elements are charged by their bytes.
+    /// Decodes a collection. A small one is a single row, so the read budget is charged by its size.
     pub(crate) fn unpack<T: Collection>(&self, key: &[u8], stored: &Stored) -> Result<T, EngineError> {
         self.txn.charge(stored.payload.len() as u64 / 64)?;
         T::decode(&stored.payload, slot_of(key))
     }
 
-    /// A collection to change; empty if there is no such key.
+    /// Opens a collection for changing. It is empty if the key does not exist.
     pub(crate) fn open<T: Collection>(&mut self, key: &[u8]) -> Result<Opened<T>, Stop> {
         let before = self.find(key)?;
         let value = match &before {
@@ -63,11 +63,11 @@ impl Keys<'_, '_> {
         Ok(Opened { value, before })
     }
 
-    /// Writes a collection back. An empty one has no key.
+    /// Writes a collection back. Deletes the key if the collection is empty.
     pub(crate) fn close<T: Collection>(&mut self, key: &[u8], opened: Opened<T>) {
         let Opened { value, before } = opened;
         if value.is_empty() {
-            // Its rows went with its elements, so there is nothing to bury.
+            // Its rows were removed along with its elements, so no garbage is left.
             if let Some(before) = before {
                 self.release(key, &before);
             }
@@ -79,7 +79,7 @@ impl Keys<'_, '_> {
         self.write_collection(key, &value, before.as_ref());
     }
 
-    /// Writes the value of a collection that is not empty. It keeps the deadline that it had.
+    /// Writes the key's row for a non-empty collection, keeping its deadline.
     pub(crate) fn write_collection<T: Collection>(&mut self, key: &[u8], value: &T, before: Option<&Stored>) {
         let (deadline_ms, clock) = before.map_or((None, Clock::default()), |before| {
             (before.deadline_ms, before.clock)
@@ -99,14 +99,14 @@ impl Keys<'_, '_> {
         self.txn.put(self.at(key), stored.encode());
     }
 
-    /// Puts a new collection in place of what the key holds. An empty one removes the key.
+    /// Replaces a key's value by a new collection. An empty collection deletes the key.
     pub(crate) fn put<T: Collection>(&mut self, key: &[u8], value: T) -> Result<(), Stop> {
         self.delete(key)?;
         self.close(key, Opened { value, before: None });
         Ok(())
     }
 
-    /// [`Keys::close`] with the command's event, and `del` behind it if nothing is left.
+    /// Like [`Keys::close`], and publishes the command's event, followed by `del` if the collection is empty.
     pub(crate) fn close_with<T: Collection>(
         &mut self,
         key: &[u8],
@@ -122,8 +122,8 @@ impl Keys<'_, '_> {
         }
     }
 
-    /// Stores the result of a command in place of what the key holds, with the command's event. An empty one removes the
-    /// key, which is a `del`.
+    /// Replaces a key by the result of a command such as SUNIONSTORE, and publishes the event. An empty
+    /// result deletes the key.
     pub(crate) fn store<T: Collection>(
         &mut self,
         key: &[u8],

@@ -6,19 +6,19 @@ use quorate_storage::engine::EngineError;
 use crate::layout::value::malformed;
 use crate::layout::{LARGE, SMALL};
 
-/// A small collection has at most so many elements,
+/// The most elements in a small collection.
 pub(super) const SMALL_ELEMENTS_MAX: usize = 128;
 
-/// and so many bytes.
+/// The most bytes in a small collection.
 pub(super) const SMALL_BYTES_MAX: usize = 4096;
 
-/// The most bytes that are copied so that a collection can leave its generation.
+/// The most bytes that one command copies to rebuild a collection under a new generation.
 pub(super) const COPIED_BYTES_MAX: usize = 4 << 20;
 
-/// Rows that one entry removes,
+/// The most rows that one log entry removes in a sweep.
 pub(crate) const ROWS_SWEPT: usize = 1000;
 
-/// Whether the value of a collection says that it is spread, and the rest of it.
+/// Splits a collection's payload into whether the collection is large, and the rest.
 pub(crate) fn split_encoding(payload: &Bytes) -> Result<(bool, Bytes), EngineError> {
     match payload.first() {
         Some(&SMALL) => Ok((false, payload.slice(1..))),
@@ -27,12 +27,12 @@ pub(crate) fn split_encoding(payload: &Bytes) -> Result<(bool, Bytes), EngineErr
     }
 }
 
-/// Begins the value of a collection that is not spread.
+/// Begins the payload of a small collection.
 pub(crate) fn begin_small(out: &mut Vec<u8>) {
     out.push(SMALL);
 }
 
-/// All these elements, unless they are too large to be copied in passing.
+/// Collects these elements; `None` if they exceed [`COPIED_BYTES_MAX`].
 pub(crate) fn to_copy<T>(
     elements: impl Iterator<Item = Result<T, EngineError>>,
     bytes_of: impl Fn(&T) -> usize,
@@ -49,7 +49,7 @@ pub(crate) fn to_copy<T>(
     Ok(Some(all))
 }
 
-/// The items of a result, or its error as the only one.
+/// Flattens a fallible iterator: yields its items, or its error as the only item.
 pub(crate) fn flattened<T>(
     items: Result<impl Iterator<Item = Result<T, EngineError>>, EngineError>,
 ) -> impl Iterator<Item = Result<T, EngineError>> {

@@ -1,4 +1,5 @@
-//! When the fields of a hash expire: as a write meets the hash, as a read asks for that, or in a sweep (rules T).
+//! Expiry of hash fields. Fields expire when a write opens their hash, when a read asks for them, or in a
+//! sweep (rules T).
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -10,13 +11,14 @@ use crate::keys::{Keys, Time};
 use crate::layout::slot_of;
 use crate::layout::value::Stored;
 
-/// Expired fields that one sweep removes, of all its hashes together,
+/// The most expired fields that one sweep removes, over all its hashes.
 pub(crate) const FIELDS_SWEPT: usize = 1024;
-/// and that a command removes in passing. One turn may apply thousands of commands.
+/// The most expired fields that a command removes on the side. It is small because one event loop iteration
+/// may apply thousands of commands.
 const FIELDS_IN_PASSING: usize = 16;
 
 impl Keys<'_, '_> {
-    /// What is left of a hash that a write finds with fields due.
+    /// Expires the due fields of a hash that a write has found, and returns what is left of the hash.
     #[cold]
     pub(crate) fn load_due_hash(
         &mut self,
@@ -30,7 +32,7 @@ impl Keys<'_, '_> {
         self.load_even_expired(&self.at(key))
     }
 
-    /// Lets the fields expire that are due by `until_ms`, and the key with the last of them.
+    /// Expires the fields that are due by `until_ms`. Removes the key if no field is left.
     pub(crate) fn expire_fields(
         &mut self,
         key: &[u8],
@@ -50,7 +52,7 @@ impl Keys<'_, '_> {
         Ok(())
     }
 
-    /// Publishes what becomes of a value's fields by `until_ms`.
+    /// Publishes the keyspace notifications for the fields that expire by `until_ms`.
     pub(crate) fn notify_fields(&mut self, key: &[u8], stored: &Stored, until_ms: u64) {
         if stored.has_fields_due(until_ms) {
             self.notify(Class::Hash, "hexpired", key);
@@ -60,8 +62,8 @@ impl Keys<'_, '_> {
         }
     }
 
-    /// A hash of which only these fields are looked at. A read does not wait for the log because others are due: in a
-    /// busy hash some always are.
+    /// Reads a hash for a command that looks only at `fields`. The read is not stopped because other fields
+    /// are due: in a busy hash some always are.
     pub(crate) fn read_fields(&mut self, key: &[u8], fields: &[Bytes]) -> Result<Hash, Stop> {
         let (stop, now_ms) = match (self.read::<Hash>(key), self.time) {
             (Err(stop @ Stop::Expired(_)), Time::Read(time)) => (stop, time.wall_ms),
@@ -85,8 +87,8 @@ impl Keys<'_, '_> {
         Ok(hash)
     }
 
-    /// A hash whose fields may get this deadline. After a clock has gone back, the backlog could hide them before their
-    /// time, so it has to go first.
+    /// Opens a hash whose fields may get the deadline `at_ms`. If the clock has gone back, the backlog of
+    /// expired fields could hide them too early, so the backlog is removed first.
     pub(crate) fn open_for_deadline(&mut self, key: &[u8], at_ms: Option<u64>) -> Result<Opened<Hash>, Stop> {
         let at_ms = at_ms.filter(|at_ms| *at_ms > self.now_ms());
         let is_in_the_way = |hash: &Hash| at_ms.is_some_and(|at_ms| hash.hides(at_ms));
@@ -104,12 +106,12 @@ impl Keys<'_, '_> {
         self.open(key)
     }
 
-    /// Writes a hash back, with the command's events.
+    /// Writes a hash back, and publishes the command's keyspace notifications.
     pub(crate) fn close_hash(&mut self, key: &[u8], mut hash: Opened<Hash>, events: &[&'static str]) -> Done {
         hash.value.settle(self)?;
         let is_empty = hash.value.is_empty();
         if is_empty && !hash.was_there() {
-            // It has come and gone, which breaks a watch.
+            // The key was created and removed again, which must abort a WATCH.
             self.txn.touch(self.at(key), None);
             self.notify_new(key);
         }

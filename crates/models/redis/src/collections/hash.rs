@@ -1,14 +1,15 @@
-//! Hashes: fields with values, and some of them with deadlines.
+//! Hashes, including deadlines for single fields.
 //!
-//! A hash without deadlines is stored as its [`Members`]. One with deadlines also has a sorted set of those fields, scored by
-//! deadline. Each of the two is small or spread on its own:
+//! A hash without deadlines is stored as its [`Members`]. A hash with deadlines also has a sorted set of
+//! those fields, scored by deadline. Each of the two can be small or large independently:
 //!
 //! ```text
 //! 2  next_ms  last_ms  expired_ms  lasting  length of the members  members  sorted set
 //! ```
 //!
-//! Any number of fields may expire at once, and an entry must not take long. So fields expire by one number, `expired_ms`,
-//! which hides them whatever a clock says later. Their rows, the *backlog*, are removed a few at a time (T4).
+//! Any number of fields can expire at once, but applying a log entry must not take long. So fields expire
+//! logically, by raising `expired_ms`, which hides them even if the clock later goes back. Their rows, the
+//! *backlog*, are removed a few at a time (T4).
 
 use bytes::Bytes;
 use quorate_proto::Field;
@@ -21,20 +22,20 @@ use crate::layout::field_times::{FieldTimes, NEVER};
 use crate::layout::value::{Kind, malformed};
 use crate::txn::Order;
 
-/// The latest deadline of a field, as in Redis. A score holds it exactly.
+/// The latest possible deadline of a field, as in Redis. A score represents it exactly.
 pub(crate) const FIELD_DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
 
-/// Removing a field reads it, so a long one counts once more for each so many bytes.
+/// Removing a field reads it, so a long field is charged once more for each this many bytes.
 const BYTES_PER_FIELD: usize = 4096;
 
 /// A hash. After a change it must be [settled](Self::settle) before it is stored.
 #[derive(Default, Debug)]
 pub(crate) struct Hash {
-    /// Both include the backlog.
+    /// `fields` and `deadlines` both include the backlog.
     fields: Members,
     deadlines: SortedSet,
     times: FieldTimes,
-    /// Whether `times` are only bounds, because a deadline that they name may be gone.
+    /// Whether `times` must be recomputed, because a deadline that they name may be gone.
     is_unsettled: bool,
 }
 
@@ -96,13 +97,13 @@ impl Hash {
         !self.deadlines.is_empty()
     }
 
-    /// [Converts](Members::convert) some of the fields.
+    /// Does one step of [`Members::convert`] on the fields and on their deadlines.
     pub(crate) fn convert_members(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         self.fields.convert(keys)?;
         self.deadlines.convert_members(keys)
     }
 
-    /// [Converts](SortedSet::convert) some of the deadlines.
+    /// Does one step of [`SortedSet::convert`] on the deadlines.
     pub(crate) fn convert_deadlines(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         self.deadlines.convert(keys)
     }
@@ -116,7 +117,7 @@ impl Hash {
         Live::without(&self.fields, &self.deadlines, self.times.expired_ms)
     }
 
-    /// The fields with the backlog.
+    /// All stored fields, including the backlog.
     pub(crate) fn stored(&self) -> &Members {
         &self.fields
     }
@@ -134,7 +135,7 @@ impl Hash {
         self.fields.get(keys, field)
     }
 
-    /// [Looks ahead](Keys::look_ahead) at some fields and their deadlines.
+    /// Prefetches fields and their deadlines; see [`Keys::look_ahead`].
     pub(crate) fn look_ahead<'f>(
         &self,
         keys: &Keys<'_, '_>,
@@ -168,7 +169,7 @@ impl Hash {
         }))
     }
 
-    /// Sets a field, which keeps its deadline. Returns whether it is new. `slot` is the key's.
+    /// Sets a field and keeps its deadline. Returns whether the field is new. `slot` is the key's slot.
     pub(crate) fn update(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -183,7 +184,7 @@ impl Hash {
         Ok(self.fields.insert(keys, slot, field, value)?.is_none() || was_hidden)
     }
 
-    /// The same, but it loses its deadline.
+    /// Like [`Self::update`], but clears the field's deadline.
     pub(crate) fn insert(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -227,7 +228,7 @@ impl Hash {
         self.fields.remove(keys, field)
     }
 
-    /// Gives a field that exists a deadline that is not [hidden](Self::hides).
+    /// Sets the deadline of an existing field. The deadline must not be a [hidden](Self::hides) one.
     pub(crate) fn set_deadline(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -243,7 +244,7 @@ impl Hash {
         Ok(())
     }
 
-    /// Takes the deadline from a field. Returns whether it had one.
+    /// Clears the deadline of a field. Returns whether it had one.
     pub(crate) fn persist(&mut self, keys: &mut Keys<'_, '_>, field: &Bytes) -> Result<bool, EngineError> {
         let Some(before_ms) = self.deadline_ms(keys, field)? else {
             return Ok(false);
@@ -257,7 +258,8 @@ impl Hash {
         self.is_unsettled |= deadline_ms <= self.times.next_ms || deadline_ms == self.times.last_ms;
     }
 
-    /// Lets the fields expire whose deadline is `until_ms` or earlier, and removes as much of the backlog as `budget` allows.
+    /// Expires the fields whose deadline is `until_ms` or earlier, and removes as much of the backlog as
+    /// `budget` allows.
     pub(crate) fn expire(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -293,7 +295,7 @@ impl Hash {
         self.settle(keys)
     }
 
-    /// Makes the times exact. If only a backlog is left, that is buried, and the hash is empty.
+    /// Recomputes `times`. If only a backlog is left, marks it as garbage and empties the hash.
     pub(crate) fn settle(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         if std::mem::take(&mut self.is_unsettled) {
             let FieldTimes {

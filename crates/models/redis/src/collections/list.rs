@@ -1,7 +1,8 @@
 //! Lists.
 //!
-//! The elements of a list that is spread have positions without gaps, so that an element is found by its index, and both ends
-//! without passing over what was removed there. Where one is inserted or removed in the middle, the shorter side moves.
+//! The elements of a large list are rows with consecutive positions. So an element is found by its index with
+//! one read, and both ends are found without scanning tombstones. Inserting or removing in the middle moves
+//! the shorter side.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,7 +17,7 @@ use crate::keys::Keys;
 use crate::layout::value::{Kind, malformed};
 use crate::txn::Order;
 
-/// Where the first element stands: there is room for more than will ever come on both sides.
+/// The position of the first element pushed, which leaves ample space on both sides.
 const MIDDLE: u64 = 1 << 63;
 
 /// An end of a list.
@@ -31,9 +32,9 @@ pub(crate) enum End {
 /// A list.
 #[derive(Debug)]
 pub(crate) enum List {
-    /// In the key's value.
+    /// Stored inline in the key's value.
     Small(VecDeque<Bytes>),
-    /// In rows of their own, at these positions.
+    /// Stored as one row per element, at the positions `at`.
     Large { rows: Rows, at: Range<u64> },
 }
 
@@ -158,7 +159,7 @@ impl List {
         Ok(element)
     }
 
-    /// Puts another element at an index below the length.
+    /// Replaces the element at an index below the length.
     pub(crate) fn set(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -198,7 +199,8 @@ impl List {
         self.promote_if_large(keys, slot)
     }
 
-    /// Removes the elements at ascending indices below the length. No other one moves more than once.
+    /// Removes the elements at these indices, which must ascend and be in range. No other element moves more
+    /// than once.
     pub(crate) fn remove(&mut self, keys: &mut Keys<'_, '_>, indices: &[u64]) -> Result<(), EngineError> {
         let length = self.len();
         let (rows, at) = match self {
@@ -210,7 +212,8 @@ impl List {
             }
             Self::Large { rows, at } => (rows, at),
         };
-        // The positions between one that is removed and the next. The longest run stays, and the others close up to it.
+        // A run is the positions between two removed elements. The longest run stays in place, and the others
+        // move towards it.
         let run = |number: usize| {
             let start = number.checked_sub(1).map_or(0, |before| indices[before] + 1);
             at.start + start..at.start + indices.get(number).unwrap_or(&length)
@@ -234,7 +237,8 @@ impl List {
         Ok(())
     }
 
-    /// Keeps a range of indices only. If that is the smaller part of a long list, it is copied and the list is buried.
+    /// Keeps only a range of indices (LTRIM). If that is the smaller part of a long list, it is copied to a
+    /// new generation and the old one becomes garbage.
     pub(crate) fn keep(&mut self, keys: &mut Keys<'_, '_>, range: Range<u64>) -> Result<(), EngineError> {
         let count = range.end - range.start;
         if let Self::Large { rows, .. } = &*self
@@ -290,7 +294,8 @@ fn name_of(position: u64) -> [u8; 8] {
     position.to_be_bytes()
 }
 
-/// Puts the elements at some positions, without those at the ascending ones of `except`, at the positions from `to` on.
+/// Moves the elements at the positions `from` to consecutive positions starting at `to`, skipping the
+/// positions in `except`, which ascend.
 fn move_rows(
     rows: &mut Rows,
     keys: &mut Keys<'_, '_>,

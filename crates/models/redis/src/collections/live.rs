@@ -1,4 +1,5 @@
-//! The members of a collection as commands see them: without the expired fields that a hash has not removed yet.
+//! A view of a collection's members that hides the backlog: the expired fields of a hash whose rows are not
+//! removed yet.
 
 use std::ops::Range;
 
@@ -13,9 +14,10 @@ use crate::keys::Keys;
 use crate::layout::value::malformed;
 use crate::txn::Order;
 
-/// After so many picks of expired fields, any field that lives will do.
+/// After this many random picks have hit expired fields, any live field is accepted.
 const PICKS_MAX: usize = 64;
-/// Fields are found by their deadlines only if their names take at most so much memory, with so many bytes more for each.
+/// Listing fields through their deadlines sorts their names in memory. These are the limit for that, and the
+/// overhead per name.
 const NAMES_BYTES_MAX: usize = 8 << 20;
 const NAME_BYTES: usize = size_of::<(u64, Bytes)>();
 
@@ -23,12 +25,12 @@ const NAME_BYTES: usize = size_of::<(u64, Bytes)>();
 #[derive(Clone, Copy)]
 pub(crate) struct Live<'c> {
     all: &'c Members,
-    /// The deadlines, and the latest that hides its field.
+    /// The deadlines of the fields, and the latest deadline that counts as expired.
     backlog: Option<(&'c SortedSet, f64)>,
 }
 
 impl Members {
-    /// All of them.
+    /// A view that hides nothing.
     pub(crate) fn live(&self) -> Live<'_> {
         Live {
             all: self,
@@ -38,7 +40,7 @@ impl Members {
 }
 
 impl<'c> Live<'c> {
-    /// Hides those whose deadline is `expired_ms` or earlier.
+    /// A view that hides the members whose deadline is `expired_ms` or earlier.
     pub(super) fn without(all: &'c Members, deadlines: &'c SortedSet, expired_ms: u64) -> Self {
         let backlog = (expired_ms > 0).then_some((deadlines, expired_ms as f64));
         Self { all, backlog }
@@ -53,7 +55,7 @@ impl<'c> Live<'c> {
             .is_some_and(|deadline| deadline <= expired))
     }
 
-    /// How many they are.
+    /// The number of live members.
     pub(crate) fn count(self, keys: &Keys<'_, '_>) -> Result<u64, EngineError> {
         let Some((deadlines, expired)) = self.backlog else {
             return Ok(self.all.len());
@@ -85,7 +87,7 @@ impl<'c> Live<'c> {
         Box::new(flattened(self.positions(keys, 0).map(one_by_one)))
     }
 
-    /// As [`Members::positions`]. Some may be without members.
+    /// Like [`Members::positions`], but a position may have no members.
     pub(crate) fn positions(self, keys: &'c Keys<'_, '_>, cursor: u64) -> Result<Positions<'c>, EngineError> {
         if self.backlog.is_none() {
             return Ok(self.all.positions(keys, cursor));
@@ -99,7 +101,8 @@ impl<'c> Live<'c> {
         })))
     }
 
-    /// The same without a look at the backlog, if most fields are in that and all others have deadlines too.
+    /// Like [`Self::positions`], but without scanning the backlog. Possible if most fields are expired and
+    /// all others have deadlines too.
     fn by_deadlines(self, keys: &'c Keys<'_, '_>, cursor: u64) -> Result<Option<Positions<'c>>, EngineError> {
         let Some((order, ranks)) = self
             .to_come(keys)?
@@ -123,7 +126,7 @@ impl<'c> Live<'c> {
         }))))
     }
 
-    /// The ranks of the deadlines behind a backlog, if those are in a tree.
+    /// The ranks of the unexpired deadlines, if there is a backlog and the deadlines are in a tree.
     fn to_come<'t, 'v>(
         self,
         keys: &'c Keys<'t, 'v>,
@@ -137,7 +140,8 @@ impl<'c> Live<'c> {
         Ok(Some((order, order.up_to(expired)?..deadlines.len())))
     }
 
-    /// Whether the fields with these ranks are all that live, and fewer than the others. A small hash keeps its own order.
+    /// Whether the fields with these ranks are all the live ones, and a minority. False for a small hash,
+    /// which keeps insertion order.
     fn are_few_and_all(self, ranks: &Range<u64>) -> bool {
         self.all.rows().is_some() && ranks.end == self.all.len() && ranks.start > ranks.end / 2
     }

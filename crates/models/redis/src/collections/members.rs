@@ -1,7 +1,7 @@
-//! Members with a value each: what hashes, sets and sorted sets have in common.
+//! A map from members to values: the storage that hashes, sets and sorted sets share.
 //!
-//! In a collection that is spread, a member's row is named after a hash of the member, so that HSCAN and its kin can go on
-//! from a number, and a random member can be found by a random number:
+//! In a large collection, a member's row name begins with a hash of the member, its *position*. So the cursor
+//! of HSCAN, SSCAN and ZSCAN can be a plain number, and a random number finds a random member:
 //!
 //! ```text
 //! hash:6  0  member  ->  value
@@ -28,17 +28,18 @@ pub(super) use super::rehash::POSITION_BYTES;
 
 /// The longest member that is part of its row's key.
 pub(super) const IN_KEY_BYTES_MAX: usize = 512;
-/// Fixed for ever: rows are named by it.
+/// Must never change: row names depend on it.
 const HASH_KEY: [u8; 16] = *b"quorate/member/1";
 
-/// A page of a scan ends, even if it is empty, where it would have so many times its members on average. Redis does the same.
+/// A scan page ends, even if it is empty, after a range of positions that should hold this many times the
+/// requested count. Redis does the same.
 const PAGE_REACH: u64 = 10;
 
-/// A random pick looks at a window of positions that has so many members on average,
+/// A random pick reads a window of positions that holds this many members on average.
 const MEMBERS_PER_WINDOW: u64 = 4;
-/// and hardly ever more than so many. Only members of a fuller one have a smaller chance than others.
+/// A window rarely holds more members than this. If it does, each of them is less likely to be picked.
 const PLACES_PER_WINDOW: u64 = 10;
-/// Bounds of the work for one pick.
+/// Limits on the work for one pick.
 const WINDOWS_TRIED: usize = 64;
 const WINDOW_ROWS_MAX: usize = 256;
 
@@ -51,9 +52,9 @@ pub(crate) type Member = (Bytes, Bytes);
 /// The members of a collection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Members {
-    /// In the order in which they came.
+    /// Stored inline in the key's value, in insertion order.
     Small(Vec<Member>),
-    /// In rows of their own.
+    /// Stored as one row per member.
     Large { rows: Rows, count: u64, rehash: Rehash },
 }
 
@@ -63,7 +64,7 @@ impl Default for Members {
     }
 }
 
-/// Positions, each with the members that are there.
+/// An iterator over positions, each with its members.
 pub(super) type Positions<'k> = Box<dyn Iterator<Item = Result<(u64, Vec<Member>), EngineError>> + 'k>;
 
 impl Members {
@@ -74,7 +75,7 @@ impl Members {
             .ok_or_else(|| malformed("count of members"))
     }
 
-    /// Also returns what follows them, if they are spread.
+    /// Like [`Self::decode`], but also returns the bytes that follow the header of a large collection.
     pub(crate) fn decode_front(payload: &Bytes, slot: u16) -> Result<(Self, Bytes), EngineError> {
         let (is_large, rest) = split_encoding(payload)?;
         if !is_large {
@@ -148,7 +149,7 @@ impl Members {
         }
     }
 
-    /// Adds a member, or gives one another value. Returns the value before. `slot` is the key's.
+    /// Adds a member or replaces its value. Returns the old value. `slot` is the key's slot.
     pub(crate) fn insert(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -217,7 +218,7 @@ impl Members {
         Ok(value)
     }
 
-    /// The key's slot, if the collection is due to be built anew.
+    /// Returns the key's slot if the collection has so many tombstones that it should be rebuilt now.
     pub(super) fn take_rebuild_due(&mut self) -> Option<u16> {
         let Self::Large { rows, count, .. } = self else {
             return None;
@@ -225,7 +226,8 @@ impl Members {
         rows.take_rebuild_due(*count).then(|| rows.slot())
     }
 
-    /// The key's slot, if a round of renewal has just ended and found so little that it may fit into the key's value again.
+    /// Returns the key's slot if a rehash has just finished and moved so little that the collection may fit
+    /// inline again.
     fn has_shrunk(&self, before: &Rehash) -> Option<u16> {
         let is_little = self
             .rehash()?
@@ -233,7 +235,7 @@ impl Members {
         is_little.then_some(self.rows()?.slot())
     }
 
-    /// `None` until they have lost enough rows for it to matter.
+    /// `None` until the collection has had enough removals to start rehashing.
     fn rehash(&self) -> Option<Rehash> {
         match self {
             Self::Large { rows, rehash, .. } if rows.is_extended => Some(*rehash),
@@ -241,12 +243,13 @@ impl Members {
         }
     }
 
-    /// Whether they were worn without the new forms, and are not renewed yet.
+    /// Whether the collection accumulated tombstones under the old encoding, and still needs its first
+    /// rehash.
     pub(crate) fn is_old(&self) -> bool {
         matches!(self, Self::Large { rows, rehash, .. } if rehash.is_old(rows))
     }
 
-    /// One bounded step away from [that](Self::is_old).
+    /// Does one bounded step of the conversion from the [old encoding](Self::is_old).
     pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         match self {
             Self::Large { rows, count, rehash } if rehash.is_old(rows) => rehash.convert(rows, *count, keys),
@@ -254,7 +257,7 @@ impl Members {
         }
     }
 
-    /// Removes a member, and leaves the others under their generation.
+    /// Removes a member without ever rebuilding the collection, so its generation stays the same.
     pub(super) fn take(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -299,7 +302,7 @@ impl Members {
         }
     }
 
-    /// All members. Their order is that of a scan, and means nothing.
+    /// All members, in scan order.
     pub(crate) fn iter<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -310,7 +313,8 @@ impl Members {
         }
     }
 
-    /// All members, in an order that comes to the first ones soon even if those at the beginning of a scan were removed.
+    /// All members, in an order that yields the first ones quickly even if the start of the scan order is
+    /// full of tombstones.
     pub(crate) fn samples<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -318,7 +322,7 @@ impl Members {
         Box::new(one_by_one(self.scattered(keys)))
     }
 
-    /// Window after window, each as far from the earlier ones as can be.
+    /// Scans window by window, each as far as possible from the earlier ones.
     fn scattered<'k>(&'k self, keys: &'k Keys<'_, '_>) -> Positions<'k> {
         let windows = self
             .rehash()
@@ -329,7 +333,7 @@ impl Members {
         }))
     }
 
-    /// Positions with their members, from a cursor on. Those of a small collection are all at one position.
+    /// Positions with their members, from a cursor on. All members of a small collection share one position.
     pub(crate) fn positions<'k>(&self, keys: &'k Keys<'_, '_>, cursor: u64) -> Positions<'k> {
         self.scan(keys, cursor..POSITIONS)
     }
@@ -348,8 +352,8 @@ impl Members {
         }
     }
 
-    /// A page of a scan that goes on at `cursor`: about `count` members, and the next cursor, 0 at the end. What was there all
-    /// the time is in one of the pages.
+    /// One page of a scan from `cursor`: the next cursor, which is 0 at the end, and about `count` members. A
+    /// member that exists throughout the scan is in one of the pages.
     pub(crate) fn page(
         &self,
         keys: &Keys<'_, '_>,
@@ -364,7 +368,7 @@ impl Members {
         let mut last = 0;
         for found in self.scan(keys, cursor..end) {
             let (position, members) = found?;
-            // Members at one position are never parted: the cursor could not go on between them.
+            // Members with the same position stay together, because a cursor cannot point between them.
             if page.len() >= count.max(1) && position != last {
                 return Ok((position, page));
             }
@@ -374,7 +378,7 @@ impl Members {
         Ok((if end < POSITIONS { end } else { 0 }, page))
     }
 
-    /// Any member; none if there is none.
+    /// A random member; `None` if the collection is empty.
     pub(crate) fn random(&self, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
         match self {
             Self::Small(members) => {
@@ -412,8 +416,9 @@ impl Members {
     }
 }
 
-/// Picks a window of positions and a place in it, until a member is there. Taking the member behind a random position would
-/// prefer those behind wide gaps, and SPOP would widen these until each pick passes over most of what was removed.
+/// Rejection sampling: picks a window of positions and an index in it, until a member is there. Taking the
+/// first member after a random position would favor those after wide gaps, and SPOP would widen the gaps
+/// until each pick scans most tombstones.
 fn random(all: &Members, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
     let count = all.len();
     let windows = count.div_ceil(MEMBERS_PER_WINDOW).max(1);
@@ -429,7 +434,7 @@ fn random(all: &Members, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, Engi
             return Ok(Some(member));
         }
     }
-    // The members are crowded into few windows, as when those of a scan are removed in its order.
+    // The members are crowded into few windows, as happens when they are removed in scan order.
     let place = keys.random.below(count.min(WINDOW_ROWS_MAX as u64)) as usize;
     let mut member = None;
     for found in all.scattered(keys).take(place + 1) {
@@ -446,12 +451,12 @@ fn is_in_key(member: &[u8]) -> bool {
     member.len() <= IN_KEY_BYTES_MAX
 }
 
-/// Where a member stands in a scan.
+/// A member's position in scan order.
 pub(super) fn position(member: &[u8]) -> u64 {
     1 + SipHasher13::new_with_key(&HASH_KEY).hash(member) % (POSITIONS - 1)
 }
 
-/// The same as a part of a name.
+/// A member's [`position`], encoded for a row name.
 pub(super) fn position_of(member: &[u8]) -> [u8; POSITION_BYTES] {
     let [_, _, bytes @ ..] = position(member).to_be_bytes();
     bytes

@@ -1,12 +1,12 @@
-//! Collections: lists, sets, sorted sets, hashes, streams.
+//! The collection types: lists, sets, sorted sets, hashes and streams.
 //!
-//! A small collection lies whole in its key's value. A larger one is spread: each element has a row of its own, under a
-//! number that no other collection of the shard ever had, its generation; the key's value holds that and what must be
-//! known at once, such as the count. So deleting, renaming or expiring a collection costs one row whatever its size. The rows
-//! that it leaves are removed later, a few at a time, by entries of the log ([`sweep_elements`]).
+//! A *small* collection is stored inline in its key's value. In a *large* one each element has its own row,
+//! under a *generation*: a number that no other collection of the shard has ever had. The key's value then
+//! holds the generation and a header with things like the count. So deleting, renaming or expiring a
+//! collection takes constant time, and garbage collection removes its rows later.
 //!
-//! An engine passes over removed rows until it has merged its tables. Each type keeps its readers away from them in its own way;
-//! docs/adr/0007-collections.md compares these.
+//! In an LSM tree a removed row leaves a tombstone, which scans must skip until a compaction drops it. Each
+//! type has its own way of keeping reads away from tombstones; docs/adr/0007-collections.md compares them.
 
 mod access;
 mod common;

@@ -1,8 +1,10 @@
-//! Moves the members of a worn collection away from its removed rows, a few with each removal, as Redis rehashes a table.
+//! Incremental rehash: moves a collection's members away from its tombstones, a few with each removal, much
+//! as Redis rehashes a dictionary.
 //!
-//! Members lie in the order of their hashes, so removed rows are everywhere among them, and an ordered read passes over these.
-//! Each round of renewal has a prefix of its own for the names of rows. A border goes through the positions: members below it
-//! have the next round's prefix. So a member is still found by one read, and the order of a scan never changes.
+//! Members are sorted by hash, so tombstones are scattered among them and slow down every scan. Each round of
+//! rehashing moves all members to a new prefix of row names. A border advances through the positions, and
+//! members below it already have the next round's prefix. So a member is still found with one read, and the
+//! scan order never changes.
 
 use std::ops::Range;
 
@@ -16,26 +18,28 @@ use crate::layout::value::malformed;
 use crate::txn::Order;
 
 pub(super) const POSITION_BYTES: usize = 6;
-/// Positions are below 2^46, so that a cursor is exact also where numbers are floating-point ones, and above 0, which ends a scan.
+/// Positions are below 2^46, so that a cursor is exact as a floating-point number too. They are above 0,
+/// because cursor 0 ends a scan.
 pub(super) const POSITIONS: u64 = 1 << 46;
 
 /// The first byte of a prefix. Round 0 has none, and positions begin with lower bytes.
 const REHASHED: u8 = 0x41;
 const PREFIX_BYTES: usize = 1 + size_of::<u32>();
 
-/// A round begins when so many rows were removed for each member.
+/// A round begins once there are this many removals per remaining member.
 const TOMBSTONES_PER_MEMBER: u64 = 3;
-/// The members that a removal moves on average if it moves any, and those that a step of the conversion moves.
+/// The average number of members moved by one step: during a removal, and during the conversion.
 const MOVED_IN_PASSING: u64 = 32;
 const MOVED_BY_CONVERSION: u64 = 256;
-/// A step ends early when it has moved so much.
+/// A step ends early once it has moved this much weight.
 const MOVED_WEIGHT_MAX: u64 = 256 << 10;
-/// A row weighs its bytes and so many more.
+/// The weight of a row is its size plus this overhead.
 const ROW_WEIGHT: u64 = 256;
-/// A removal pays for moving so many times its weight. So a small field that comes and goes does not keep large ones moving.
+/// A removal pays for moving this many times its own weight. So a small field that comes and goes does not
+/// keep large ones moving.
 const PACE: u64 = 8;
 
-/// Which prefixes the rows of a collection's members have.
+/// The state of a collection's rehash, which determines the prefix of each member's row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Rehash {
     round: u32,
@@ -43,12 +47,13 @@ pub(crate) struct Rehash {
     border: u64,
     /// The weight that was moved and that removals have not paid for yet.
     debt: u64,
-    /// Whether the collection was worn before it could be renewed. The conversion finishes that round.
+    /// Whether the collection was already full of tombstones when it got this encoding. The background
+    /// conversion finishes that round.
     is_overdue: bool,
 }
 
 impl Rehash {
-    /// Takes what [`Rehash::encode`] writes.
+    /// Reads what [`Rehash::encode`] writes.
     pub(super) fn decode(from: &mut Bytes) -> Result<Self, EngineError> {
         let damaged = |_| malformed("renewal of members");
         Ok(Self {
@@ -66,7 +71,7 @@ impl Rehash {
         out.push(self.is_overdue.into());
     }
 
-    /// The name of a row at a position, with the parts that follow that.
+    /// The name of the row at a position: prefix, position, and `rest`.
     pub(super) fn name(&self, position: u64, rest: [&[u8]; 2]) -> Vec<u8> {
         name_in(
             self.round.wrapping_add((position < self.border).into()),
@@ -75,7 +80,7 @@ impl Rehash {
         )
     }
 
-    /// The rows at some positions: the position, the rest of the name, and the value.
+    /// Scans a range of positions. Yields the position, the rest of the name, and the value.
     pub(super) fn scan<'k>(
         &self,
         rows: &Rows,
@@ -102,7 +107,7 @@ impl Rehash {
         }))
     }
 
-    /// Whether the conversion has work here.
+    /// Whether the conversion to the new encodings has work to do here.
     pub(super) fn is_old(&self, rows: &Rows) -> bool {
         self.is_overdue || !rows.is_extended && rows.removed() >= TOMBSTONES_MIN
     }
@@ -121,7 +126,8 @@ impl Rehash {
         Ok(())
     }
 
-    /// Does a removal's share of the work. The member had so many bytes, and `count` are left.
+    /// Does one removal's share of the rehash. `bytes` is the size of the removed member, and `count` members
+    /// are left.
     pub(super) fn after_removal(
         &mut self,
         rows: &mut Rows,
@@ -142,7 +148,8 @@ impl Rehash {
         Ok(())
     }
 
-    /// Whether one step since then was a whole round, in which `count` members had at most so many bytes.
+    /// Whether a single step since `before` did a whole round, and found at most `bytes` bytes in the `count`
+    /// members.
     pub(super) fn has_moved_all_since(&self, before: &Self, count: u64, bytes: usize) -> bool {
         before.border == 0 && self.round != before.round && self.debt <= count * ROW_WEIGHT + bytes as u64
     }
@@ -153,7 +160,7 @@ impl Rehash {
         }
     }
 
-    /// Moves the border over about so many members. Returns their weight.
+    /// Advances the border past about `members` members. Returns their weight.
     fn advance(
         &mut self,
         rows: &mut Rows,
@@ -175,7 +182,7 @@ impl Rehash {
         }
         let names: usize = found.iter().map(|(_, rest, _)| rest.len()).sum();
         if !keys.affords_upkeep(weight as usize + names) {
-            // As a debt, it puts off the next attempt.
+            // The caller records this as debt, which delays the next attempt.
             return Ok(weight);
         }
         if self.border == 0 {
@@ -196,7 +203,7 @@ impl Rehash {
     }
 }
 
-/// The number of positions that have so many of `count` members on average.
+/// The width of a range of positions that holds `members` of `count` members on average.
 pub(super) fn width_of(members: u64, count: u64) -> u64 {
     POSITIONS
         .div_ceil(count.max(1))

@@ -1,4 +1,4 @@
-//! The rows of one large collection.
+//! Access to the rows of one large collection, by names relative to its generation.
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};
@@ -10,30 +10,33 @@ use crate::txn::Order;
 
 /// Generation, and the counts of changes and of removals.
 const ENCODED_BYTES: usize = 24;
-/// A flag in the count of removals.
+/// The bit in the stored count of removals that holds `is_extended`.
 const EXTENDED: u64 = 1 << 63;
 
-/// Without the new forms, a collection is built anew when it has lost so many rows for each element that it has, and so many in all,
+/// Under the old encodings, a collection is rebuilt once it has had this many removals per remaining element,
+/// and [`TOMBSTONES_MIN`] in total.
 const TOMBSTONES_PER_ELEMENT: u64 = 16;
 pub(super) const TOMBSTONES_MIN: u64 = 256;
-/// if it has at most so many elements, since that happens in one command.
+/// A rebuild happens within one command, so it is done only up to this many elements.
 const REBUILT_MAX: u64 = 2048;
 
-/// Where the elements of a collection lie that is spread.
+/// The handle of a large collection's rows. It is stored in the key's value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Rows {
     slot: u16,
     generation: u64,
-    /// Rises with each change, so that the key's value changes with any element.
+    /// Incremented by every change, so that the key's value, and thus its WATCH fingerprint, changes with any
+    /// element.
     changes: u64,
-    /// Rows that were removed since it was last found worn.
+    /// The rows removed since the last rebuild or rehash: an estimate of the tombstones.
     removed: u64,
-    /// Whether the key's value has a part that came with the new forms: the renewal of members, or the index of a stream.
+    /// Whether the key's value has a part that only the new encodings have: the rehash state, or a stream's
+    /// index.
     pub(crate) is_extended: bool,
 }
 
 impl Rows {
-    /// For a collection that is spread from now on.
+    /// Allocates a generation for a collection that becomes large.
     pub(crate) fn new(keys: &mut Keys<'_, '_>, slot: u16) -> Result<Self, EngineError> {
         Ok(Self {
             slot,
@@ -62,7 +65,7 @@ impl Rows {
         Ok((rows, payload.slice(ENCODED_BYTES..)))
     }
 
-    /// Begins the value of a collection that is spread.
+    /// Begins the payload of a large collection.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.push(LARGE);
         out.extend_from_slice(&self.generation.to_le_bytes());
@@ -87,8 +90,8 @@ impl Rows {
         self.removed = 0;
     }
 
-    /// Whether a collection of `count` elements is due to be built anew. The count of removals begins again then, so that
-    /// one whose elements are too large for it is not tried with each command.
+    /// Whether a collection of `count` elements should be rebuilt now. If so, resets the count of removals,
+    /// so that a collection that turns out too large to copy is not tried again by every command.
     pub(super) fn take_rebuild_due(&mut self, count: u64) -> bool {
         let has_many_tombstones = !self.is_extended
             && (1..=REBUILT_MAX).contains(&count)
@@ -122,7 +125,8 @@ impl Rows {
         self.changes
     }
 
-    /// Sets or removes a page, or a row that only moves. The caller tells the meter what the client has changed.
+    /// Sets or removes a row without charging the transaction's write limit. For tree pages and rows that
+    /// only move; the caller charges what the client has changed.
     pub(super) fn change_unmetered(&mut self, keys: &mut Keys<'_, '_>, name: &[u8], value: Option<Bytes>) {
         self.changes += 1;
         let (key, meter) = (self.key(keys, name), keys.txn.meter.take());
@@ -130,7 +134,7 @@ impl Rows {
         keys.txn.meter = meter;
     }
 
-    /// Names with values from `start` to below `end`, by name; an empty `end` is the end of the collection.
+    /// Names and values in `[start, end)`. An empty `end` is the end of the collection.
     pub(crate) fn range<'k>(
         &self,
         keys: &'k Keys<'_, '_>,

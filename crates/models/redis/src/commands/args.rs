@@ -1,4 +1,4 @@
-//! What a command is given.
+//! A command's arguments, with helpers that parse them and fail with Redis's error texts.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ impl Words for Args<'_> {
         self.0[at].clone()
     }
 
-    /// Sessions store replies, so this must stay as it is.
+    /// Replies are stored in sessions, so this conversion must not change.
     fn quoted(&self, at: usize) -> Vec<u8> {
         String::from_utf8_lossy(&self.0[at]).into_owned().into()
     }
@@ -42,17 +42,17 @@ impl<'a> Args<'a> {
         self.0.len()
     }
 
-    /// One that must be there.
+    /// A required argument. Fails with the arity error if it is missing.
     pub(crate) fn get(self, at: usize) -> Result<&'a Bytes, Failure> {
         self.0.get(at).ok_or_else(|| self.wrong_number())
     }
 
-    /// Those from one on.
+    /// The arguments from this index on.
     pub(crate) fn from(self, at: usize) -> &'a [Bytes] {
         self.0.get(at..).unwrap_or_default()
     }
 
-    /// Those from one on, in pairs.
+    /// The arguments from this index on, in pairs. There must be at least one pair.
     pub(crate) fn pairs_from(self, at: usize) -> Result<&'a [[Bytes; 2]], Failure> {
         match self.from(at).as_chunks() {
             ([], _) => Err(self.wrong_number()),
@@ -61,7 +61,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// Whether an argument is this word, which is in lower case.
+    /// Whether an argument equals `word`, ignoring case.
     pub(crate) fn is(self, at: usize, word: &str) -> bool {
         self.0
             .get(at)
@@ -76,19 +76,19 @@ impl<'a> Args<'a> {
         crate::text::decimal::argument(self.get(at)?).ok_or(Failure::NOT_A_FLOAT)
     }
 
-    /// The second argument names no subcommand, or it has too few or too many arguments.
+    /// The error for a second argument that names no subcommand.
     pub(crate) fn unknown_subcommand(self) -> Result<Failure, Failure> {
         let name = String::from_utf8_lossy(self.get(1)?).into_owned();
         let container = self.name().to_uppercase();
         Ok(format!("ERR unknown subcommand '{name}'. Try {container} HELP.").into())
     }
 
-    /// A number that is not negative.
+    /// Parses a number that is not negative.
     pub(crate) fn positive(self, at: usize) -> Result<u64, Failure> {
         self.at_least(at, 0, "ERR value is out of range, must be positive")
     }
 
-    /// A number that is `least` or more; else an error with this text.
+    /// Parses a number that is at least `least`. `otherwise` is the error text.
     pub(crate) fn at_least(self, at: usize, least: u64, otherwise: &'static str) -> Result<u64, Failure> {
         let number = integer::parse(self.get(at)?);
         number
@@ -97,7 +97,7 @@ impl<'a> Args<'a> {
             .ok_or(Failure::new(otherwise))
     }
 
-    /// A number whose negative is one as well.
+    /// Parses a number that can be negated without overflow.
     pub(crate) fn symmetric(self, at: usize) -> Result<i64, Failure> {
         match self.int(at)? {
             i64::MIN => Err(Failure::new(
@@ -107,7 +107,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// Keys behind their number. Also returns where the next argument stands, which there must be.
+    /// Parses `numkeys key...`. Also returns the index of the next argument, which must exist.
     pub(crate) fn counted_keys(self, at: usize) -> Result<(&'a [Bytes], usize), Failure> {
         let count = self.at_least(at, 1, "ERR numkeys should be greater than 0")?;
         let next = usize::try_from(count)
@@ -133,7 +133,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// The command has too few or too many arguments.
+    /// The error for too few or too many arguments.
     pub(crate) fn wrong_number(self) -> Failure {
         Failure::arity(&self.name())
     }

@@ -1,4 +1,4 @@
-//! Strings as rows of bits. The first one is the highest bit of the first byte.
+//! Bitmap commands. Bit 0 is the highest bit of a string's first byte.
 
 pub(super) mod field;
 pub(super) mod scan;
@@ -38,10 +38,11 @@ commands! {
     }
 }
 
-/// Where Redis's offsets end: behind 512 MiB. Reads behind the longest value here find zeros, as they do in Redis.
+/// Redis's limit for bit offsets: 512 MiB. Our strings are shorter, but reads up to this offset return zeros,
+/// as in Redis.
 const OFFSETS_END: i64 = 1 << 32;
 
-/// An offset, counted in units of so many bits.
+/// Parses an offset that counts in units of `unit` bits.
 fn parse_offset(text: &[u8], unit: i64) -> Result<usize, Failure> {
     integer::parse(text)
         .and_then(|offset| offset.checked_mul(unit))
@@ -50,12 +51,12 @@ fn parse_offset(text: &[u8], unit: i64) -> Result<usize, Failure> {
         .ok_or(Failure::new("ERR bit offset is not an integer or out of range"))
 }
 
-/// The byte that holds a bit, and the bit in it.
+/// The index of the byte that holds a bit, and the bit's mask.
 fn place(offset: usize) -> (usize, u8) {
     (offset / 8, 0x80 >> (offset % 8))
 }
 
-/// A byte of a string, if it has one there.
+/// A byte of a string; `None` past its end.
 fn byte_at(keys: &Keys<'_, '_>, key: &[u8], stored: Option<&Stored>, at: usize) -> Result<Option<u8>, Stop> {
     let bytes = stored
         .map(|stored| keys.part(key, stored, at..at + 1))
@@ -63,7 +64,7 @@ fn byte_at(keys: &Keys<'_, '_>, key: &[u8], stored: Option<&Stored>, at: usize) 
     Ok(bytes.and_then(|bytes| bytes.first().copied()))
 }
 
-/// Begins to change a string, which has at least so many bytes then.
+/// Starts editing a string, padding it to at least `bytes_min` bytes.
 fn edit<'a>(
     keys: &mut Keys<'_, '_>,
     key: &'a [u8],
@@ -87,7 +88,7 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let old = keys.string(key)?;
     let byte = byte_at(keys, key, old.as_ref(), at)?;
     let before = byte.unwrap_or(0) & bit;
-    // A bit that is so already costs no copy of the value.
+    // If the bit already has the wanted value, the string need not be copied.
     if byte.is_none() || before != wanted {
         let (mut edit, row) = (edit(keys, key, old.as_ref(), at + 1)?, keys.at(key));
         edit.write(keys, at, &[byte.unwrap_or(0) & !bit | wanted])?;
@@ -129,7 +130,7 @@ impl Operation {
         found.map(|(_, operation)| operation).ok_or(Failure::SYNTAX)
     }
 
-    /// Combines strings, of which the shorter ones end in zeros.
+    /// Combines strings. Shorter ones are padded with zeros.
     fn apply(self, sources: &[Bytes]) -> Vec<u8> {
         let Some((first, others)) = sources.split_first() else {
             return Vec::new();
@@ -155,7 +156,7 @@ impl Operation {
     }
 }
 
-/// BITOP: puts a combination of strings in place of what the target holds. An empty one removes it.
+/// BITOP: replaces the target by a combination of strings. An empty result deletes it.
 fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let operation = Operation::parse(*args)?;
     if operation == Operation::Not && args.len() != 4 {

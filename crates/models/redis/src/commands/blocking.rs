@@ -1,5 +1,8 @@
-//! Commands that wait for an element, in the form that they have in a transaction: they take one if there is one, and
-//! answer nil otherwise. An entry cannot wait, so the server does, and sends the command again.
+//! The non-blocking part of BLPOP and the other blocking commands: each takes an element if there is one, and
+//! replies nil otherwise, as inside MULTI.
+//!
+//! A log entry cannot wait. So the server blocks the client, and sends the command again when a key has
+//! changed.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
@@ -79,8 +82,8 @@ commands! {
     }
 }
 
-/// How long a blocking command on lists or sorted sets may wait; 0 is for ever. Fractions of a millisecond are rounded up.
-/// `None` for any other command, and for one that is refused whatever its keys hold.
+/// The timeout of a blocking command on lists or sorted sets, rounded up to milliseconds; 0 means forever.
+/// `None` for any other command, and if the arguments are invalid.
 #[must_use]
 pub fn timeout_ms(args: &[Bytes]) -> Option<u64> {
     let args = Args(args);
@@ -91,7 +94,7 @@ pub fn timeout_ms(args: &[Bytes]) -> Option<u64> {
     check(&args).ok()
 }
 
-/// Checks the arguments in Redis's order, in which the timeout is last, wherever it stands. Returns it.
+/// Checks the arguments in Redis's order, which has the timeout last. Returns the timeout.
 fn check(args: &Args<'_>) -> Result<u64, Failure> {
     let mut at = args.len() - 1;
     if args.is(0, "blmove") {
@@ -111,7 +114,8 @@ fn milliseconds(seconds: &[u8]) -> Result<u64, Failure> {
     let seconds =
         decimal::argument(seconds).ok_or(Failure::new("ERR timeout is not a float or out of range"))?;
     let nearest = (seconds * 1000.0).round();
-    // Redis cuts the milliseconds to a signed integer: what is just below 0 is 0, and what is too large is negative.
+    // Redis truncates the milliseconds to a signed integer: a value just below 0 becomes 0, and one that is
+    // too large becomes negative.
     if seconds < -0.001 || nearest >= i64::MAX as f64 {
         return Err(Failure::new("ERR timeout is negative"));
     }
@@ -119,12 +123,13 @@ fn milliseconds(seconds: &[u8]) -> Result<u64, Failure> {
     Ok(nearest as u64 + u64::from(seconds > 0.0 && nearest / 1000.0 < seconds))
 }
 
-/// BLMPOP and BZMPOP as LMPOP and ZMPOP read them: the timeout stands in for the name.
+/// Turns the arguments of BLMPOP or BZMPOP into those of LMPOP or ZMPOP: the timeout takes the place of the
+/// name.
 fn without_timeout<'a>(args: &Args<'a>) -> Args<'a> {
     Args(args.from(1))
 }
 
-/// What stands between the name and the timeout.
+/// The keys between the name and the timeout.
 fn named_keys<'a>(args: &Args<'a>) -> &'a [Bytes] {
     &args.0[1..args.len() - 1]
 }

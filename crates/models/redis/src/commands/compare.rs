@@ -1,4 +1,4 @@
-//! Conditions on a string's value or digest, and the commands that remove a key under one.
+//! Conditions on a string's value or digest (IFEQ and the like), and the commands DELEX, DELIFEQ and DIGEST.
 
 use quorate_proto::ReplyWriter;
 use xxhash_rust::xxh3::xxh3_64;
@@ -64,7 +64,8 @@ impl Comparison {
         })
     }
 
-    /// Whether it holds of a key's string. One byte more than is given tells that a longer string differs.
+    /// Whether the condition holds for a key's string. To compare values, reading one byte more than `given`
+    /// has is enough.
     pub(super) fn holds_of(
         self,
         keys: &Keys<'_, '_>,
@@ -81,7 +82,7 @@ impl Comparison {
         Ok(self.holds(value.as_deref(), given)?)
     }
 
-    /// A key that is not there equals nothing.
+    /// A missing key equals nothing.
     pub(super) fn holds(self, value: Option<&[u8]>, given: &[u8]) -> Result<bool, Failure> {
         let is_equal = match value {
             None => false,

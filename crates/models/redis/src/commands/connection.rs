@@ -1,4 +1,4 @@
-//! Commands without keys that a transaction may have among others.
+//! Commands without keys that can be part of a transaction or a script, such as PING and TIME.
 
 use quorate_proto::{ReplyWriter, Token};
 
@@ -35,7 +35,8 @@ commands! {
     }
 }
 
-/// Replies with a text that the client's node has made. It may differ in a repeat.
+/// An internal command that replies with a text that the client's node has prepared. The text may differ in a
+/// retry.
 pub const NODE_TEXT: &str = "text of the node";
 
 fn node_text(_keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -57,7 +58,7 @@ fn ping(_keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     Ok(())
 }
 
-/// The time stands still while they run.
+/// The time does not advance within a transaction or a script.
 fn time(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let now_ms = keys.transaction_ms();
     reply.array(2);
@@ -66,7 +67,7 @@ fn time(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> D
     Ok(())
 }
 
-/// It has nothing left to do: the watched keys are checked before the first command runs.
+/// Does nothing: the watched keys were checked before the transaction's first command.
 fn unwatch(_keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     reply.ok();
     Ok(())

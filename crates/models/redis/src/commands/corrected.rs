@@ -1,11 +1,12 @@
-//! Commands whose first form gave a wrong result.
+//! Versioning for commands whose behavior had to change.
 //!
-//! Logs hold that form, and it must do what it did, in a replay and beside older replicas. Even a reply is stored, under a
-//! session. So a node asks for the corrected form by a mark behind the command's name, which clients cannot send.
+//! Logs contain the first version of such a command, which must keep doing what it did: in a replay, and next
+//! to replicas of an older release. That includes its reply, which sessions store. So a node requests the
+//! *corrected* version by a mark after the command's name, which clients cannot send.
 //!
-//! OBJECT told an idle time that is not measured, and XINFO and XREADGROUP a lag that counted trimmed entries. Commands on
-//! the order of a sorted set went by a hash where long members begin alike. And the first form of any command refuses
-//! options that came later.
+//! In their first versions, OBJECT reports an idle time that is not measured, XINFO and XREADGROUP count
+//! trimmed entries in the lag, and sorted set commands order long members with a common prefix by hash. The
+//! first version of any command also refuses options that were added later.
 
 use bytes::Bytes;
 

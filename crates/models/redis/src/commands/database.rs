@@ -1,5 +1,5 @@
-//! Commands on whole databases, and from one to another. Database 0 is spread over the cluster, so it takes part only
-//! at the coordinator.
+//! Commands on whole databases, and between databases. Database 0 is sharded, so it can take part only at the
+//! cross-shard coordinator.
 
 use quorate_proto::ReplyWriter;
 
@@ -40,7 +40,7 @@ commands! {
 
     /// Swaps two Redis databases
     "swapdb" "index1:int index2:int" => swap {
-        // It never swaps database 0, and the others lie together.
+        // It never swaps database 0, and the others are in one shard.
         arity: 3, flags: "write fast", route: ToDatabases, databases: Some(|_| 1..3), is_audited: true,
         order: Announces, replaces_databases: true, is_common_to_databases: true, reach: Some(|_| Reach::Database(1)),
         feature: Databases, since: "4.0.0",
@@ -55,8 +55,9 @@ commands! {
     }
 }
 
-/// Empties the databases that lie together, and at the coordinator database 0 too. Its argument has a bit for each of the
-/// others, which the sender empties. It fails if one is missing there.
+/// An internal command that empties the databases in the shard of slot 0, and at the coordinator database 0
+/// too. Its argument has a bit for each database on a dedicated shard, which the sender empties itself. It
+/// fails if the sender has missed one.
 pub const FLUSH_THE_REST: &str = "flush the rest";
 
 const DEDICATED: Failure = Failure::new(crate::layout::databases::REFUSAL);
@@ -70,7 +71,8 @@ const SHARDED: Failure = Failure::new(
      key go from it to another database or back",
 );
 
-/// The number of a database; an error with the text `otherwise` if it is no number.
+/// Parses a database number; `None` if it is out of range. `otherwise` is the error for something that is not
+/// a number.
 fn database(args: &Args<'_>, at: usize, otherwise: Failure) -> Result<Option<u8>, Failure> {
     let number = integer::parse(args.get(at)?).and_then(|number| i32::try_from(number).ok());
     let number = number.ok_or(otherwise)?;
@@ -155,7 +157,7 @@ fn swap(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     let (one, other) = (one.ok_or(OUT_OF_RANGE)?, other.ok_or(OUT_OF_RANGE)?);
     if one != other {
         check_same_shard(keys, one, other)?;
-        // From database 0 the command may have come to a shard without the others.
+        // Sent from database 0, the command may have reached a shard that does not have the other databases.
         if one == 0 || other == 0 || keys.database == 0 && !keys.spans_shards {
             return Err(SHARDED.into());
         }
@@ -177,7 +179,7 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
         return Err(Failure::SAME_OBJECT.into());
     }
     check_same_shard(keys, from, to)?;
-    // The elements of the other databases lie together, and can stay where they are.
+    // Databases 1 to 15 share one range of element rows, so elements need not move between them.
     let (copies, location) = (from == 0 || to == 0, keys.location);
     if copies {
         check_all_in_view(keys)?;
@@ -210,7 +212,7 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     Ok(())
 }
 
-/// The database to which COPY copies.
+/// Parses and checks the target database of COPY.
 pub(super) fn copy_target(keys: &Keys<'_, '_>, args: &Args<'_>, at: usize) -> Result<u8, Stop> {
     let to = database(args, at, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
     check_same_shard(keys, keys.database, to)?;

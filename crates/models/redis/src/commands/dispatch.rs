@@ -16,7 +16,7 @@ use crate::keys::Keys;
 use crate::keys::misses::is_missed_element;
 use crate::meter::Meter;
 
-/// Runs commands with nothing between them. One that is refused does not stop the others.
+/// Runs commands atomically. A refused command does not stop the others.
 ///
 /// # Errors
 ///
@@ -41,11 +41,13 @@ pub fn run_all(keys: &mut Keys<'_, '_>, run: &Run) -> Result<Answer, Stop> {
     Ok(Answer::Reply(reply.finish()))
 }
 
-/// Runs a command and writes its reply. One that is refused only removes the expired keys that it met.
+/// Runs a command and writes its reply. A refused command changes nothing, except that it removes the expired
+/// keys that it encountered.
 ///
 /// # Errors
 ///
-/// [`Stop::Expired`] or [`Stop::Engine`], without a reply. A command that has missed an element at the coordinator is undone.
+/// [`Stop::Expired`] or [`Stop::Engine`], without a reply. A command that has missed an element at the
+/// coordinator is rolled back.
 pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> Done {
     keys.expired.clear();
     let savepoint = keys.txn.savepoint();
@@ -67,7 +69,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         reply.error(limits::WRITTEN_TOO_MUCH.text());
         return Ok(());
     }
-    // In a packed collection, or one that does not exist, arguments cause work but touch no rows.
+    // On a small or missing collection, arguments cause work without touching rows.
     if args.len() > 64 {
         keys.txn.charge(args.len() as u64 / 4)?;
     }
@@ -76,7 +78,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     if keys.is_corrected {
         unmark(args.to_mut());
     }
-    // A relative deadline is worked out before its key is looked up.
+    // A relative deadline is computed before its key is looked up, so the key's clock must be selected first.
     if keys.clock.is_some()
         && let (at @ 1.., ..) = spec.key_range()
         && let Some(key) = args.get(at as usize)
@@ -108,22 +110,22 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
     Ok(())
 }
 
-/// The refusal of a command that needs a later version of the cluster, in whichever form it is.
+/// The error for a command, corrected or not, that needs a later cluster version.
 pub(crate) fn too_new(args: &[Bytes], cluster_version: u16) -> Option<Failure> {
-    // Scripts could list keys and ask for the time before transactions could.
+    // Scripts could list keys and ask for the time before transactions could, so those commands are exempt.
     find(unmarked(args.first()?))
         .filter(|spec| spec.feature != Feature::CrossShard)?
         .too_new(&Args(args), cluster_version)
 }
 
-/// The arguments of a command that stand for databases.
+/// The arguments of a command that are database numbers.
 pub fn databases_of(args: &mut [Bytes]) -> &mut [Bytes] {
     let places = args.first().and_then(|name| find(name)?.databases);
     let places = places.map_or(0..0, |places| places(&Args(args)));
     args.get_mut(places).unwrap_or_default()
 }
 
-/// The newest feature that any of these commands came with.
+/// The newest feature that any of these commands needs.
 #[must_use]
 pub fn feature_of(run: &Run) -> Feature {
     let names = run.commands.iter().filter_map(|args| args.first());
@@ -133,7 +135,7 @@ pub fn feature_of(run: &Run) -> Feature {
         .unwrap_or(Feature::DataTypes)
 }
 
-/// Whether these commands can only make what is stored smaller, so that a full disk need not refuse them.
+/// Whether these commands can only shrink the stored data, so that they are allowed on a full disk.
 #[must_use]
 pub fn frees_space(commands: &[Vec<Bytes>], wall_ms: u64) -> bool {
     commands.iter().all(|args| {
@@ -142,7 +144,8 @@ pub fn frees_space(commands: &[Vec<Bytes>], wall_ms: u64) -> bool {
     })
 }
 
-/// Marks a command that has a corrected form. In an entry that takes [`Corrections`](quorate_proto::Feature::Corrections).
+/// Marks a command to run in its corrected version, if it has one. The log entry then needs
+/// [`Corrections`](quorate_proto::Feature::Corrections).
 pub fn correct(args: &mut [Bytes]) {
     if let Some(spec) = args.first().and_then(|name| find(name))
         && (spec.has_correction

@@ -7,7 +7,7 @@ use super::{Args, short};
 use crate::error::Done;
 use crate::keys::Keys;
 
-/// What a command does.
+/// The function that implements a command.
 pub(crate) type Function = fn(&mut Keys<'_, '_>, &Args<'_>, &mut ReplyWriter) -> Done;
 
 impl Command<Function> {

@@ -1,4 +1,4 @@
-//! Hashes.
+//! Hash commands.
 
 pub(super) mod deadlines;
 mod options;
@@ -265,7 +265,7 @@ fn value_length(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrite
     Ok(())
 }
 
-/// HRANDFIELD: with a count other fields each time, with a negative one any fields.
+/// HRANDFIELD. A positive count returns distinct fields; a negative one allows repeats.
 fn random(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let count = (args.len() > 2).then(|| args.symmetric(2)).transpose()?;
     let with_values = scan::with_values(args, "withvalues", count)?;

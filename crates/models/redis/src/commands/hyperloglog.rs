@@ -1,6 +1,7 @@
-//! Estimates of how many different elements there are.
+//! HyperLogLog commands, which estimate the number of distinct elements.
 //!
-//! An estimate is a string in Redis's own form, so that it can be moved between the two with GET and SET.
+//! A HyperLogLog is a string in Redis's own format, so it can be moved between Redis and Quorate with GET and
+//! SET.
 
 mod dense;
 mod hash;
@@ -49,21 +50,21 @@ fn open(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<(Stored, Sketch)>,
     let Some(stored) = keys.string(key)? else {
         return Ok(None);
     };
-    // No sketch is that long, so the rest of a longer string does not change the error.
+    // No valid sketch is this long, so the rest of a longer string would not change the error.
     let sketch = Sketch::parse(&keys.part(key, &stored, 0..2 * sparse::BYTES_MAX)?)?;
     Ok(Some((stored, sketch)))
 }
 
-/// Writes a changed one back. It keeps its deadline.
+/// Writes a changed sketch back, keeping the key's deadline.
 fn close(keys: &mut Keys<'_, '_>, key: &[u8], old: Option<&Stored>, sketch: Sketch) -> Done {
     let deadline_ms = old.and_then(|old| old.deadline_ms);
     keys.put_string(key, keys.at(key), old, deadline_ms, &sketch.into_changed().into())?;
-    // Also of PFMERGE.
+    // PFMERGE publishes this event too.
     keys.notify(Class::String, "pfadd", key);
     Ok(())
 }
 
-/// The registers of several, each with its largest value, and whether one of them is dense.
+/// The maximum of each register over several keys, and whether any of them is dense.
 fn unite(keys: &mut Keys<'_, '_>, names: &[bytes::Bytes]) -> Result<(Vec<u8>, bool), Stop> {
     let mut united = vec![0; REGISTERS];
     let mut any_dense = false;
@@ -71,7 +72,7 @@ fn unite(keys: &mut Keys<'_, '_>, names: &[bytes::Bytes]) -> Result<(Vec<u8>, bo
         let Some((_, sketch)) = open(keys, key)? else {
             continue;
         };
-        // A short sketch has as many registers as any.
+        // A sparse sketch is short, but has as many registers as any other.
         keys.txn.charge(REGISTERS as u64 / 512)?;
         any_dense |= sketch.is_dense();
         for (register, value) in united.iter_mut().zip(sketch.registers()?) {
@@ -97,7 +98,7 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     Ok(())
 }
 
-/// PFCOUNT. Unlike Redis it does not store the estimate: it is a read.
+/// PFCOUNT. Unlike Redis, it does not cache the estimate in the value, so it is a plain read.
 fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let estimate = if args.len() == 2 {
         match open(keys, args.get(1)?)? {

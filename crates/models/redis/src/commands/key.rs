@@ -1,4 +1,4 @@
-//! Keys, whatever they hold.
+//! Commands on keys of any type: DEL, EXPIRE, RENAME, COPY, OBJECT and the like.
 
 use std::ops::Range;
 
@@ -254,7 +254,7 @@ fn condition(args: &dyn Words) -> Result<ExpireCondition, Failure> {
                 "ERR GT and LT options at the same time are not compatible",
             ));
         }
-        // XX adds nothing to GT: without a deadline none is later.
+        // XX adds nothing to GT, which never holds for a key without a deadline.
         (true, ..) => ExpireCondition::IfLater,
         (_, true, true, _) => ExpireCondition::IfSomeEarlier,
         (_, true, ..) => ExpireCondition::IfEarlier,
@@ -272,7 +272,7 @@ fn ask_deadline(args: &dyn Words, _now_ms: u64) -> Parsed {
     Ok(Request::Read(Query::Deadline { key: args.shared(1) }))
 }
 
-/// Replies with what `of` makes of the deadline; -1 without one, -2 without the key.
+/// Replies with `of(deadline, now)`; -1 without a deadline, -2 without the key.
 fn deadline(
     keys: &mut Keys<'_, '_>,
     args: &Args<'_>,
@@ -309,7 +309,7 @@ fn deadline_milliseconds(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut R
     deadline(keys, args, reply, |deadline, _| deadline)
 }
 
-// ---- other names ----
+// ---- RENAME and COPY ----
 
 fn rename(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (from, to) = (args.get(1)?, args.get(2)?);
@@ -388,7 +388,7 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     Ok(())
 }
 
-/// Copies a value, with the elements of a large collection, whose key had this slot.
+/// Copies a value to the key `to`, with the elements of a large collection. `slot` is the source key's slot.
 fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> Done {
     if crate::layout::value::generations_of(stored).next().is_none() {
         return keys.put_stored(to, stored);
@@ -456,7 +456,7 @@ fn put_collection<T: Collection>(keys: &mut Keys<'_, '_>, to: &[u8], copy: T, of
     Ok(())
 }
 
-// ---- what it is like inside ----
+// ---- OBJECT ----
 
 /// OBJECT: the answers that a Redis with its default settings would give about this value.
 fn object(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -495,7 +495,7 @@ fn object(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 /// The longest member or value of a compact collection.
 const COMPACT_BYTES_MAX: usize = 64;
 
-/// The name under which a node asks for a number that stands for what a key holds; clients cannot.
+/// The internal command by which WATCH gets the fingerprint of a key's value. Clients cannot send it.
 pub const FINGERPRINT: &str = "fingerprint of";
 
 fn encoding(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<&'static str, Stop> {
@@ -519,7 +519,8 @@ fn encoding(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<&'st
         Kind::Stream => "stream",
         Kind::Hash => {
             let hash = Hash::decode(&stored.payload, slot_of(key))?;
-            // Unlike in Redis also a large one. Nothing else tells an export at once that it must ask for deadlines.
+            // Unlike in Redis, also for a large hash. It is the only quick way for an export to learn that it
+            // must ask for deadlines.
             if hash.has_deadlines() {
                 "listpackex"
             } else if is_compact(hash.stored(), 512)? {

@@ -1,4 +1,4 @@
-//! LCS: the longest row of bytes that two strings have in common, in order but not always side by side.
+//! LCS: the longest common subsequence of two strings.
 
 mod table;
 
@@ -25,7 +25,7 @@ commands! {
 /// 512 MiB.
 const CELLS_MAX: u64 = (512 << 20) / 4;
 
-/// So many pairs take as long as reading a row.
+/// Computing this many cells takes about as long as reading a row.
 const CELLS_PER_ROW: u64 = 4096;
 
 /// The longest string. Redis has no such limit, but each byte of a long one takes a step even if the other one is short.
@@ -35,7 +35,7 @@ struct Options {
     length: bool,
     matches: bool,
     match_lengths: bool,
-    /// The shortest match to tell.
+    /// The shortest match to report.
     length_min: u64,
 }
 
@@ -71,7 +71,7 @@ impl Options {
         Ok(options)
     }
 
-    /// The reply with the places of the matches, of which the last one comes first.
+    /// Replies with the positions of the matches, last match first.
     fn reply(&self, matches: &[Match], reply: &mut ReplyWriter) {
         reply.map(2);
         reply.bulk(b"matches");

@@ -1,4 +1,4 @@
-//! Bounds of what a few bytes from a client can make every replica do.
+//! Limits on how much work and memory a small request can cause on every replica.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +10,14 @@ use crate::keys::Keys;
 use crate::layout::VALUE_BYTES_MAX;
 use crate::meter::Meter;
 
-/// The longest value with what may stand around it. It must fit into one message between nodes.
+/// The longest value plus its framing. A reply must fit into one message between nodes.
 pub(super) const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + (32 << 10);
 
 pub(super) const REPLY_TOO_LONG: Failure =
     Failure::new("ERR the reply would be longer than 64 MiB; ask for less at a time");
 
-/// Refuses a reply of so many bytes if they are too many. Every command is checked when it ends. One that can repeat a value,
-/// or stop early, also asks as it goes.
+/// Fails if a reply of this size is too long. Every command is checked when it ends. Commands that can repeat
+/// a value, or stop early, also check as they go.
 pub(super) fn check_reply(bytes: usize) -> Result<(), Failure> {
     if bytes > REPLY_BYTES_MAX {
         return Err(REPLY_TOO_LONG);
@@ -25,21 +25,22 @@ pub(super) fn check_reply(bytes: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The changes of an entry are in memory together.
+/// The limit on a log entry's changes, which are all in memory at once.
 pub(super) const WRITTEN_BYTES_MAX: usize = 256 << 20;
-/// The new forms of large keys have longer heads, chunks have names, and renewed members are up to a quarter longer.
+/// The same limit with the new encodings of large keys: they have longer headers, chunks have keys, and the
+/// rows of rehashed members are up to a quarter longer.
 const WRITTEN_IN_NEW_ENCODINGS_BYTES_MAX: usize = 384 << 20;
 pub(super) const WRITTEN_TOO_MUCH: Failure =
     Failure::new("ERR the transaction has written more than 256 MiB; this command was not run");
 
-/// Whether a transaction may write no more.
+/// Whether the transaction has reached its write limit.
 pub(super) fn has_written_too_much(keys: &mut Keys<'_, '_>) -> Result<bool, EngineError> {
     let bytes = keys.txn.meter.as_ref().map_or(0, Meter::bytes);
     Ok(bytes > WRITTEN_BYTES_MAX
         && (bytes > WRITTEN_IN_NEW_ENCODINGS_BYTES_MAX || !keys.has_new_encodings()?))
 }
 
-/// BITOP and SORT BY hold a string as often as it is named.
+/// BITOP and SORT BY keep a string in memory once for each time that it is named.
 pub(super) fn check_sources(bytes: usize) -> Result<(), Failure> {
     if bytes > 1 << 30 {
         return Err(Failure::new(
@@ -56,7 +57,7 @@ pub(super) const MATCH_TOO_LONG: Failure =
 pub(super) const RESTORED_MAX: usize = 1 << 22;
 pub(super) const RESTORED_TOO_MANY: Failure = Failure::new("ERR the payload has more than 4194304 strings");
 
-/// A collection is in memory as often as a command names it.
+/// A collection is in memory once for each time that a command names it.
 pub(super) fn check_repeats(keys: &[Bytes]) -> Result<(), Failure> {
     const REPEATS_MAX: usize = 10_000;
     if keys.len() > REPEATS_MAX && keys.len() - BTreeSet::from_iter(keys).len() > REPEATS_MAX {

@@ -1,4 +1,4 @@
-//! Lists.
+//! List commands.
 
 use std::ops::Range;
 
@@ -233,7 +233,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     Ok(())
 }
 
-/// Removes up to so many elements and replies with them.
+/// Pops up to `count` elements and replies with them.
 fn pop_many(
     keys: &mut Keys<'_, '_>,
     list: &mut List,
@@ -250,7 +250,7 @@ fn pop_many(
     Ok(())
 }
 
-/// The lists, the end and the count of LMPOP.
+/// Parses the keys, the end and the count of LMPOP.
 pub(super) fn parse_multi_pop<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], End, u64), Failure> {
     let (lists, at) = args.counted_keys(1)?;
     Ok((lists, end_at(args, at)?, args.count_option(at + 1)?))
@@ -348,7 +348,7 @@ fn insert(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     Ok(())
 }
 
-/// The first index in a range at which an element stands.
+/// The first index in a range whose element equals `wanted`.
 fn find(keys: &Keys<'_, '_>, list: &List, wanted: &Bytes, range: Range<u64>) -> Result<Option<u64>, Stop> {
     for (index, element) in (range.start..).zip(list.range(keys, range, Order::Ascending)) {
         if element? == *wanted {
@@ -483,7 +483,7 @@ fn position(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     Ok(())
 }
 
-/// The index that a number stands for: a negative one counts from the end.
+/// Resolves an index argument; a negative one counts from the end. `None` if it is out of range.
 fn place(index: i64, length: u64) -> Option<u64> {
     let index = if index < 0 {
         length.checked_sub(index.unsigned_abs())?

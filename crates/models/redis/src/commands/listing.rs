@@ -1,4 +1,5 @@
-//! Commands on all keys of a database, in a transaction or a script. Outside of those a node asks for them page by page.
+//! KEYS, SCAN, DBSIZE and RANDOMKEY inside a transaction or a script. Otherwise a node serves them by asking
+//! the shards page by page.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ReplyWriter, ScanIn, ScanPosition};
@@ -34,12 +35,12 @@ commands! {
     }
 }
 
-/// The most keys that one request looks at if all are wanted.
+/// The most keys that one request for a page examines.
 pub const PAGE_KEYS: u32 = 4096;
 /// The number of keys that SCAN looks at by default, as in Redis.
 pub const SCAN_COUNT: u32 = 10;
 
-/// The most keys that KEYS looks at here, and DBSIZE where it has no counts. Nothing can cut them off.
+/// The most keys that KEYS examines here, and DBSIZE if there are no key counts. They cannot be interrupted.
 const WALKED_MAX: u32 = 1 << 20;
 
 const TOO_MANY: Failure =
@@ -59,7 +60,7 @@ fn everything() -> ScanIn {
     }
 }
 
-/// Where to go on, the keys, and their number.
+/// Scans one page. Returns the next position, the keys, and their number.
 fn page(keys: &Keys<'_, '_>, asked: &ScanIn) -> Result<(Option<ScanPosition>, Vec<Bytes>, u64), Stop> {
     if keys.database == 0 && !keys.spans_shards {
         return Err(SHARDED.into());
@@ -114,7 +115,7 @@ fn all_keys(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     Ok(())
 }
 
-/// One of the keys behind a random place in the order of the scan, or else behind its start.
+/// Picks one of the keys after a random scan position, or from the start if there are none.
 fn random_key(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let slots = if keys.database == 0 { SLOTS } else { 1 };
     for start in [keys.random.below(u64::from(slots) << 32), 0] {
@@ -145,11 +146,11 @@ fn scan(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     Ok(())
 }
 
-/// What `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]` asks of database 0.
+/// Parses `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]` into a request for database 0.
 ///
 /// # Errors
 ///
-/// The text of the reply.
+/// Returns the text of the error reply.
 pub fn scan_options(args: &dyn Words) -> Result<ScanIn, &'static str> {
     const SYNTAX: &str = "ERR syntax error";
     let from = position(parse_cursor(args.word(1)).ok_or("ERR invalid cursor")?);
@@ -199,7 +200,7 @@ pub fn cursor(position: ScanPosition) -> u64 {
     u64::from(position.slot) << 32 | u64::from(position.hash)
 }
 
-/// The position of a cursor. Behind the last slot there are no keys.
+/// The position of a cursor. A cursor beyond the last slot maps to the end.
 #[must_use]
 pub fn position(cursor: u64) -> ScanPosition {
     ScanPosition {

@@ -26,7 +26,7 @@ commands! {
 }
 
 const SAMPLES_DEFAULT: usize = 5;
-/// Also with `SAMPLES 0`, because all shards of the worker wait meanwhile.
+/// This limit applies to `SAMPLES 0` too, because all shards of the worker wait meanwhile.
 const SAMPLES_MAX: usize = 10_000;
 const SAMPLED_BYTES_MAX: u64 = 4 << 20;
 
@@ -65,7 +65,7 @@ fn usage(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     Ok(())
 }
 
-/// Estimates the rows of a collection that is spread, from its first elements.
+/// Estimates the size of a large collection's rows from a sample of its elements.
 fn element_bytes(keys: &mut Keys<'_, '_>, key: &[u8], kind: Kind, samples: usize) -> Result<u64, Stop> {
     // A row's name has a position or a hash.
     let name_bytes = (keys.location.element_prefix_len() + size_of::<u64>()) as u64;

@@ -1,7 +1,9 @@
 //! Redis's commands, as functions of the keys and the arguments.
 //!
-//! The same function runs for a write in the log, for a read on the leader, and in a transaction. Its arguments are those
-//! that the client sent. Each file begins with the [declarations](spec) of its commands.
+//! The same function runs for a write in the log, for a read on the leader, and in a transaction or a script.
+//! Its arguments are those that the client sent. Each file of commands begins with their
+//! [declarations](spec). `table` collects all declarations, and `dispatch` looks a command up there and runs
+//! it.
 
 mod args;
 mod bits;

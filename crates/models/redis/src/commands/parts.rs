@@ -1,4 +1,5 @@
-//! Commands whose replies may be long, and are read in parts then: HGETALL, HKEYS, HVALS, SMEMBERS and LRANGE.
+//! Reads a long reply in parts, so that it need not be in memory at once: HGETALL, HKEYS, HVALS, SMEMBERS and
+//! LRANGE.
 
 use quorate_proto::{Query, Reply, ReplyWriter, Run};
 use quorate_storage::engine::{EngineError, View};
@@ -13,7 +14,7 @@ use crate::layout::generations::Generations;
 use crate::layout::times::ReadTime;
 use crate::txn::Txn;
 
-/// Bytes after which a part ends.
+/// A part ends once it has this many bytes.
 const PART_BYTES: usize = 1 << 20;
 
 /// A part of a reply.
@@ -21,18 +22,18 @@ const PART_BYTES: usize = 1 << 20;
 pub struct Part {
     /// The next tokens of the reply.
     pub tokens: Reply,
-    /// Where the next part begins; `None` behind the last one.
+    /// Where the next part begins; `None` after the last part.
     pub next: Option<u64>,
-    /// Whether the key was found.
+    /// The hit or miss of the key.
     pub counts: KeyCounts,
 }
 
-/// The part of a reply that begins at `from`, or its beginning. All parts have to be read from one snapshot. `None` if the
-/// reply is not one that is read in parts; then [`query`](crate::query()) has it.
+/// Reads the part of a reply that begins at `from`, or the first part. All parts must be read from one
+/// snapshot. `None` if this query is not read in parts; use [`query`](crate::query()) then.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn part(
     view: &dyn View,
     spaces: Spaces,
@@ -59,7 +60,7 @@ pub fn part(
     let next = match write(&mut keys, &args, from, PART_BYTES, &mut reply) {
         Ok(next) => next,
         Err(Stop::Engine(error)) => return Err(error),
-        // The command itself says why it is refused.
+        // Running the command normally will produce the error reply.
         Err(_) => return Ok(None),
     };
     let tokens = reply.finish();

@@ -1,5 +1,5 @@
-//! PUBLISH and SPUBLISH. They change nothing, and go through the log so that a message is out only if its entry is
-//! committed.
+//! PUBLISH and SPUBLISH. They change no key, but go through the log, so that a message is delivered only if
+//! its entry is committed.
 
 use bytes::Bytes;
 use quorate_proto::{Publication, ReplyWriter};
@@ -27,20 +27,20 @@ commands! {
     }
 }
 
-/// The longest name of a channel. Every node tries each pattern on it.
+/// The longest channel name. Every node matches each subscribed pattern against it.
 pub const CHANNEL_BYTES_MAX: usize = 64 << 10;
 
-/// How many clients would get a message on a channel, which may be a sharded one.
+/// Counts the clients that would get a message on a channel. The flag says whether the channel is sharded.
 pub type Receivers<'a> = &'a dyn Fn(&[u8], bool) -> u64;
 
-/// If this command publishes, adds the number of its receivers, which it will reply. Only the leader knows it, and all
-/// replicas must keep the same reply for a session.
+/// If this command publishes, appends the number of its receivers, which becomes its reply. Only the leader
+/// knows that number, and all replicas must store the same reply for a session.
 pub fn count_receivers(args: &mut Vec<Bytes>, receivers: Receivers<'_>) {
     let [name, channel, _, ..] = &args[..] else { return };
     let is_sharded = name.eq_ignore_ascii_case(b"spublish");
     if (is_sharded || name.eq_ignore_ascii_case(b"publish")) && channel.len() <= CHANNEL_BYTES_MAX {
         let count = receivers(channel, is_sharded);
-        // It may have been proposed before.
+        // The command may have a count from an earlier proposal.
         args.truncate(3);
         args.push(count.to_string().into());
     }
@@ -51,7 +51,7 @@ fn publish(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     if args.get(1)?.len() > CHANNEL_BYTES_MAX {
         return Err(Failure::new("ERR a channel has at most 65536 bytes").into());
     }
-    // Copies, because a slice would keep all that was read with the entry in memory.
+    // Copied, because a slice would pin the whole buffer that the log entry was read into.
     keys.publications.push(Publication::Message {
         channel: Bytes::copy_from_slice(args.get(1)?),
         is_sharded: args.is(0, "spublish"),

@@ -14,9 +14,9 @@ use crate::error::{Done, Stop};
 use crate::keys::Keys;
 use crate::txn::Order;
 
-/// What is replied.
+/// The data that a command replies with.
 enum Source {
-    /// Members with their values, or one of the two. A set passes for a hash.
+    /// Members, their values, or both. A set is treated as a hash.
     Members(Hash, Column),
     /// Elements of a list.
     Elements(List, Range<u64>),
@@ -29,7 +29,7 @@ enum Column {
     Both,
 }
 
-/// Runs any of these commands, with its whole reply.
+/// Runs any of these commands, and writes its whole reply at once.
 pub(super) fn whole(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     match write(keys, args, None, REPLY_BYTES_MAX, reply)? {
         None => Ok(()),
@@ -37,7 +37,8 @@ pub(super) fn whole(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
     }
 }
 
-/// Writes the reply from a position on, until it has `limit` bytes. Returns where it goes on.
+/// Writes the reply from a position on, until it has `limit` bytes. Returns the position at which to
+/// continue.
 pub(super) fn write(
     keys: &mut Keys<'_, '_>,
     args: &Args<'_>,
@@ -67,7 +68,7 @@ pub(super) fn write(
     })
 }
 
-/// What the command reads.
+/// Opens the collection that the command reads.
 fn source(keys: &mut Keys<'_, '_>, args: &Args<'_>) -> Result<Source, Stop> {
     let key = args.get(1)?;
     if args.is(0, "lrange") {
@@ -101,7 +102,7 @@ fn put_members(
     let mut last = from;
     for found in hash.live().positions(keys, from)? {
         let (position, members) = found?;
-        // Members at one position are never parted, because the next part begins at a position.
+        // Members with the same position stay together, because the next part begins at a position.
         if reply.len() >= limit && position != last {
             return Ok(Some(position));
         }

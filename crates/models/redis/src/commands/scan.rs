@@ -1,4 +1,5 @@
-//! What hashes, sets and sorted sets have in common: pages of a scan, members picked at random.
+//! What the commands on hashes, sets and sorted sets share: the pages of HSCAN, SSCAN and ZSCAN, and random
+//! picks.
 
 use std::collections::BTreeSet;
 
@@ -13,15 +14,16 @@ use crate::error::{Failure, Stop};
 use crate::keys::Keys;
 use crate::text::glob::{glob_match_within, match_rows};
 
-/// Elements that a page has if the client does not say.
+/// The default COUNT.
 const COUNT: usize = 10;
 
-/// The most picks that may repeat members: nothing that is stored bounds their number.
+/// The most picks if repeats are allowed. The size of the collection does not limit them.
 const REPEATED_MAX: u64 = 1 << 20;
-/// Picking one member of a large collection costs as much as reading about so many in a row.
+/// One random pick in a large collection costs about as much as scanning this many rows.
 const ROWS_PER_PICK: u64 = 32;
 
-/// Replies with a page of a collection. `put` writes what follows a member, and says how many replies that is.
+/// Replies with a page of a collection. `put` writes what follows a member, and returns how many reply
+/// elements that is.
 pub(super) fn page<T: Collection>(
     keys: &mut Keys<'_, '_>,
     args: &Args<'_>,
@@ -32,7 +34,7 @@ pub(super) fn page<T: Collection>(
     let cursor = cursor(args, 2)?;
     let opened = keys.open::<T>(args.get(1)?)?;
     if !opened.was_there() {
-        // Before the options are looked at, as in Redis.
+        // As in Redis, the options are not checked if the key is missing.
         reply.array(2);
         reply.bulk(b"0");
         reply.array(0);
@@ -86,7 +88,7 @@ pub(super) fn cursor(args: &Args<'_>, at: usize) -> Result<u64, Failure> {
         .ok_or(Failure::new("ERR invalid cursor"))
 }
 
-/// Whether members picked at random come with their values: the last argument, which `word` names, says so.
+/// Parses the optional last argument `word` (WITHVALUES or WITHSCORES) of a random pick.
 pub(super) fn with_values(args: &Args<'_>, word: &str, wanted: Option<i64>) -> Result<bool, Failure> {
     match args.len() {
         2 | 3 => Ok(false),
@@ -100,7 +102,7 @@ pub(super) fn with_values(args: &Args<'_>, word: &str, wanted: Option<i64>) -> R
     }
 }
 
-/// Members picked at random: with a negative count any, one perhaps several times; otherwise so many different ones.
+/// Picks `count` distinct members at random. A negative count allows repeats.
 pub(super) fn pick(
     keys: &mut Keys<'_, '_>,
     members: Live<'_>,
@@ -117,7 +119,7 @@ pub(super) fn pick(
     let mut picked = Vec::new();
     if is_few {
         let mut seen = BTreeSet::new();
-        // Bounded, since members whose hashes lie close together are hardly ever hit.
+        // Bounded, since members whose hashes are close together are rarely hit.
         for _ in 0..4 * wanted {
             picked.extend(
                 members
@@ -130,7 +132,7 @@ pub(super) fn pick(
         }
         picked.clear();
     }
-    // One pass, in which each member that is left has the same chance for each place that is left.
+    // Selection sampling: one pass, which takes each member with probability (still wanted) / (still left).
     let mut random = Rng::new(keys.random.next_u64());
     for (left, member) in (1..=length).rev().zip(members.iter(keys)) {
         let member = member?;
@@ -141,7 +143,7 @@ pub(super) fn pick(
     Ok(picked)
 }
 
-/// So many members, each picked from all. Unless they are few, the collection is read once for all picks.
+/// Picks `wanted` members, with repeats. Unless they are few, the collection is scanned once for all picks.
 fn pick_any(
     keys: &mut Keys<'_, '_>,
     members: Live<'_>,

@@ -1,8 +1,8 @@
-//! The texts of scripts. They are three hashes, from digest to text, in a database that clients cannot select. It lies with
-//! the databases from 1 on.
+//! The script cache. It consists of three hashes from digest to source, in a hidden database that is stored
+//! with databases 1 to 15.
 //!
-//! What SCRIPT LOAD has brought stays until SCRIPT FLUSH. Clients also count on what EVAL has brought, but some make a new
-//! script for each call. So of these only the most recently used are kept.
+//! A script from SCRIPT LOAD stays until SCRIPT FLUSH. Clients also rely on scripts that they have sent with
+//! EVAL, but some generate a new script for each call. So of those only the most recently used are kept.
 
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Token};
@@ -41,13 +41,13 @@ commands! {
     }
 }
 
-/// The command that a [`ScriptCall`](crate::scripts::ScriptCall) travels as. Clients cannot send this one or those below.
+/// The internal command that carries a [`ScriptCall`](crate::scripts::ScriptCall). Clients cannot send it.
 pub const RUN_SCRIPT: &str = "run script";
-/// Replies with the text that has a digest, or with nil.
+/// An internal command that replies with the source for a digest, or with nil.
 pub const FIND_SCRIPT: &str = "find script";
-/// SCRIPT EXISTS
+/// The internal name of SCRIPT EXISTS.
 pub const SCRIPTS_EXIST: &str = "scripts exist";
-/// SCRIPT FLUSH
+/// The internal name of SCRIPT FLUSH.
 pub const FORGET_SCRIPTS: &str = "forget scripts";
 /// Replies with its argument as an error. It takes the place of a malformed EVAL in a transaction, whose other commands run.
 pub const FAIL: &str = "fail with";
@@ -56,7 +56,7 @@ const LOADED: &[u8] = b"loaded";
 const SEEN: &[u8] = b"seen";
 const SEEN_BEFORE: &[u8] = b"seen before";
 
-/// When so many scripts were seen, those seen before them are forgotten.
+/// When `SEEN` has this many scripts, it replaces `SEEN_BEFORE`.
 const SEEN_MAX: i64 = 1000;
 
 /// The first token of [`reply_to`].
@@ -64,7 +64,7 @@ pub(super) fn call(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> Resu
     Ok(reply_to(keys, name, words)?.tokens().next())
 }
 
-/// Runs a command in the database of scripts.
+/// Runs a hash command or a key command in the hidden database of scripts.
 pub(super) fn reply_to(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> Result<Reply, Stop> {
     let mut known = hash::COMMANDS.iter().chain(key::COMMANDS);
     let spec = known
@@ -96,7 +96,7 @@ pub(super) fn text_in(
     Ok(None)
 }
 
-/// The text of a script that is about to run.
+/// Looks up the source of a script that is about to run, and marks it as recently used.
 pub(crate) fn use_script(keys: &mut Keys<'_, '_>, digest: &[u8]) -> Result<Option<Bytes>, Stop> {
     if let source @ Some(_) = text_in(keys, &[LOADED, SEEN], digest)? {
         return Ok(source);
@@ -119,7 +119,7 @@ pub(crate) fn keep_script(keys: &mut Keys<'_, '_>, digest: &[u8], source: &[u8],
     call(keys, "hset", &[hashes[0], digest, source]).map(drop)
 }
 
-/// Replicas apply what a script has done, and never its text.
+/// The handler of commands that only the leader runs. Replicas apply a script's effects, never the script.
 pub(super) fn refuse(_: &mut Keys<'_, '_>, _: &Args<'_>, _: &mut ReplyWriter) -> Done {
     Err(Failure::new("ERR only a shard's leader runs scripts").into())
 }

@@ -1,4 +1,4 @@
-//! Sets.
+//! Set commands.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
@@ -182,7 +182,7 @@ fn move_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
     if is_there && from != to {
         source.value.0.remove(keys, member)?;
         keys.close_with(from, source, Class::Set, "srem");
-        // Otherwise WATCH would see a change.
+        // Write only if the member is new, or WATCH would see a change.
         if target.value.0.get(keys, member)?.is_none() {
             target
                 .value
@@ -277,14 +277,14 @@ fn scan_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrite
 
 // ---- several sets ----
 
-/// Makes one list of members of several sets.
+/// Combines several sets into one list of members.
 type Combine = fn(&Keys<'_, '_>, &[Set]) -> Result<Vec<Bytes>, Stop>;
 
 fn intersect(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
     intersect_up_to(keys, sets, u64::MAX)
 }
 
-/// At most so many members that are in all sets.
+/// At most `limit` members that are in all sets.
 fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<Bytes>, Stop> {
     let mut found = Vec::new();
     // Smaller sets are asked first, since they are more likely to lack a member.
@@ -323,7 +323,7 @@ fn members_of<'s>(keys: &Keys<'_, '_>, sets: impl IntoIterator<Item = &'s Set>) 
     Ok(all.into_iter().collect())
 }
 
-/// What is in the first set alone.
+/// The members that are only in the first set.
 fn subtract(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
     let mut found = Vec::new();
     let Some((first, others)) = sets.split_first() else {

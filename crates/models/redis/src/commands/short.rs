@@ -1,7 +1,8 @@
-//! The short forms of the most common commands: an operation or a query, which is smaller in the log than the command's
-//! words and needs no parsing there.
+//! Runs the *short form* of a command: a compact [`Op`](quorate_proto::Op) or [`Query`], which is smaller in
+//! the log than the command's arguments and needs no parsing there.
 //!
-//! One parser makes it: in database 0 on the client's node, and otherwise where the command runs.
+//! Only the most common commands have one. In database 0 the client's node creates it. Otherwise the same
+//! parser runs where the command runs.
 
 use quorate_proto::{Answer, Query, ReplyWriter};
 

@@ -1,6 +1,7 @@
-//! Strings.
+//! String commands.
 //!
-//! What they do is written once, for the operations of the log ([`Op`]); here are the forms in which clients ask for it.
+//! Their effects are implemented once, in `ops`. This file parses the commands into the corresponding [`Op`]
+//! or [`Query`].
 
 use quorate_proto::{Answer, Op, Query, ReplyWriter, SetCondition, SetExpiry};
 
@@ -186,7 +187,8 @@ enum Time {
 }
 
 impl Time {
-    /// Reads one at `at`. An option may stand there twice, the last one counting, but not two different ones.
+    /// Parses the option at `at`. Repeating an option is allowed, and the last one counts. Two different ones
+    /// are not.
     fn parse(args: &dyn Words, at: usize, before: Option<Self>) -> Option<Self> {
         let unit = |unit| (at + 1 < args.count()).then_some(Self::Unit(unit, at + 1));
         let option = match args.word(at).to_ascii_lowercase().as_slice() {
@@ -206,7 +208,7 @@ impl Time {
         same.then_some(option)
     }
 
-    /// Reads all arguments from `at` on, none of which may be `refused`.
+    /// Parses all arguments from `at` on. The option `refused` is a syntax error.
     fn parse_rest(args: &dyn Words, mut at: usize, refused: Self) -> Result<Option<Self>, Failure> {
         let mut time = None;
         while at < args.count() {
@@ -221,7 +223,7 @@ impl Time {
 /// The options of SET.
 struct SetOptions {
     condition: SetCondition,
-    /// With the position of what the value is compared with.
+    /// The comparison, and the index of the argument that it compares with.
     comparison: Option<(Comparison, usize)>,
     get: bool,
     time: Option<Time>,
@@ -344,7 +346,7 @@ fn set_expiry(args: &dyn Words, time: Option<Time>, now_ms: u64) -> Result<SetEx
     })
 }
 
-/// A SET of the key at this position and the value behind it, without a deadline.
+/// A SET without a deadline, of the key at `at` and the value after it.
 fn plain_set(args: &dyn Words, at: usize, condition: SetCondition, get: bool) -> Op {
     Op::Set {
         key: args.shared(at),
@@ -458,7 +460,7 @@ fn parse_increment_float(args: &dyn Words, _now_ms: u64) -> Parsed {
 }
 
 fn increment_float(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    // What is stored is looked at first.
+    // An error about the stored value takes precedence over one about the argument.
     if let Some(stored) = keys.string(args.get(1)?)? {
         decimal::argument(&stored.payload)
             .filter(|_| !stored.is_chunked)
@@ -491,7 +493,7 @@ fn get(args: &dyn Words, _now_ms: u64) -> Parsed {
     Ok(Request::Read(Query::Get { key: args.shared(1) }))
 }
 
-/// What is no string counts as absent.
+/// MGET. A key of another type counts as absent.
 fn get_many(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     reply.array(args.len() - 1);
     for key in args.from(1) {

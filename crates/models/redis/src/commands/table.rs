@@ -1,4 +1,4 @@
-//! All commands that shards run.
+//! The table of all commands that shards run, built from the declarations in each file.
 
 use std::sync::LazyLock;
 
@@ -54,7 +54,7 @@ static COMMANDS: LazyLock<Vec<Command<Function>>> = LazyLock::new(|| {
     commands
 });
 
-/// The corrected forms.
+/// The declarations of the corrected versions.
 static CORRECTED: LazyLock<Vec<Command<Function>>> = LazyLock::new(|| {
     let mut commands = COMMANDS.clone();
     commands.retain(|command| command.has_correction || command.later_options.is_some());

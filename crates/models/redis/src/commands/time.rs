@@ -1,4 +1,4 @@
-//! Deadlines in arguments.
+//! Parses times to live and deadlines in arguments.
 
 use quorate_proto::Expiry;
 
@@ -10,7 +10,7 @@ use crate::error::Failure;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Unit {
     is_seconds: bool,
-    /// Since the Unix epoch, not from now.
+    /// Whether the time counts from the Unix epoch, and not from now.
     is_absolute: bool,
 }
 
@@ -27,7 +27,7 @@ impl Unit {
         }
     }
 
-    /// The deadline that an argument means. It must fit 64 bits as a time since the epoch.
+    /// Parses a deadline. It must fit into 64 bits as a time since the epoch.
     pub(super) fn expiry(self, args: &dyn Words, at: usize, now_ms: u64) -> Result<Expiry, Failure> {
         let number = args.int(at)?;
         let ms = if self.is_seconds {
@@ -42,7 +42,7 @@ impl Unit {
         }
     }
 
-    /// The same for commands that refuse times that are not positive.
+    /// Like [`Self::expiry`], but refuses times that are not positive.
     pub(super) fn positive(self, args: &dyn Words, at: usize, now_ms: u64) -> Result<Expiry, Failure> {
         if args.int(at)? <= 0 {
             return Err(invalid(args));
@@ -50,7 +50,7 @@ impl Unit {
         self.expiry(args, at, now_ms)
     }
 
-    /// The deadline of a hash's field that an argument means, in milliseconds since the epoch.
+    /// Parses the deadline of a hash field, in milliseconds since the epoch.
     pub(super) fn of_field(self, args: &dyn Words, at: usize, now_ms: u64) -> Result<u64, Failure> {
         if args.int(at)? < 0 {
             return Err(Failure::new("ERR invalid expire time, must be >= 0"));
@@ -61,7 +61,7 @@ impl Unit {
         }
     }
 
-    /// A deadline in this unit.
+    /// Converts a deadline to this unit, rounding up.
     pub(super) fn rounded_up(self, at_ms: u64, now_ms: u64) -> u64 {
         let ms = at_ms.saturating_sub(if self.is_absolute { 0 } else { now_ms });
         if self.is_seconds { ms.div_ceil(1000) } else { ms }

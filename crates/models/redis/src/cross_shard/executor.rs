@@ -1,4 +1,8 @@
-//! The passes over a batch, and what it will write.
+//! Executes a batch of cross-shard transactions in passes, and collects the writes for the prepare phase.
+//!
+//! A pass runs the transactions in order on the rows fetched so far. A transaction that reads only fetched
+//! rows is final. From the first one that misses a row, the pass continues only to discover further misses,
+//! so that one round trip can fetch them all.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,40 +31,43 @@ use crate::scripts::effects::{fit_an_entry, pack};
 use crate::scripts::{Runner, Setting};
 use crate::txn::Txn;
 
-/// A batch ends behind the transaction with which it has written and replied so much,
+/// A batch ends after the transaction that takes its writes and replies beyond this size.
 const FULL_BYTES: usize = 1 << 20;
-/// and before one that has so much alone, because together they might not fit into an entry.
+/// A transaction that would take a batch beyond this size waits for the next batch, because together they
+/// might not fit into a log entry.
 const LARGE_BYTES: usize = 32 << 20;
 
-/// A transaction that has missed in so many passes gets elements with their neighbors, and other guesses for keys in every second pass.
+/// After this many passes with misses, a transaction also gets the neighbors of missed elements fetched, and
+/// every second pass speculates on missing keys.
 const STALLS_MAX: u32 = 3;
 
-/// For a transaction that has missed in more passes, the batch's time advances only once it misses nothing. It may name its
-/// keys after the time, and would then miss other ones in each pass.
+/// After this many passes with misses, the batch's time advances only once the transaction misses nothing. It
+/// may derive key names from the time, and would then miss different keys in each pass.
 const STALLS_WITH_NEW_TIME_MAX: u32 = 2;
 
-/// No more neighbors are fetched once the batch has so much.
+/// No more neighbors are fetched once the batch holds this many bytes.
 const AROUND_BYTES_MAX: usize = 128 << 20;
 
-/// What a pass and the store tell each other while it runs.
+/// Flags that a running pass shares with the store.
 #[derive(Clone, Debug, Default)]
 pub struct Signals {
-    /// The script that runs is to be cut off, and no other is to begin.
+    /// The running script must be aborted, and no other may start.
     pub is_killed: Arc<AtomicBool>,
-    /// Nothing that runs from now on counts.
+    /// The pass has missed a row, so whatever runs from now on will be discarded.
     pub has_missed: Arc<AtomicBool>,
 }
 
-/// The transactions of a batch that have run without a miss, in order.
+/// The state of a batch between passes: the fetched rows, and the results of the transactions that have run
+/// without a miss.
 #[derive(Debug, Default)]
 pub struct Draft {
-    /// What they run on.
+    /// The rows that the transactions run on.
     pub fetched: Fetched,
-    /// The error with which the next one is to end without running.
+    /// If set, the next transaction fails with this error instead of running.
     pub refusal: Option<&'static str>,
-    /// Whether it takes no further one.
+    /// Whether the batch accepts no further transaction.
     pub is_full: bool,
-    /// The panics that its passes have [contained](panics::contain). The caller takes them out and reports them.
+    /// The panics that passes have [contained](panics::contain). The caller takes and reports them.
     pub panics: Vec<EngineError>,
     written: Written,
     stalls: u32,
@@ -74,9 +81,9 @@ struct Written {
     ran: Vec<Ran>,
     /// By slot, and row without its space.
     changes: BTreeMap<(u16, Bytes), Option<Bytes>>,
-    /// Whether database 0 is emptied before them.
+    /// Whether database 0 is flushed before `changes` are applied.
     flushes: bool,
-    /// The last one that was given out, or 0.
+    /// The last generation that was given out, or 0.
     generation: u64,
     bytes: usize,
     counts: KeyCounts,
@@ -87,7 +94,7 @@ struct Ran {
     effects: Effects,
     /// For each publication, the slot whose shard sends it.
     publishers: Vec<u16>,
-    /// The slots that it writes.
+    /// The slots that the transaction writes.
     slots: BTreeSet<u16>,
     frees_space: bool,
 }
@@ -96,14 +103,15 @@ struct Ran {
 struct Attempt {
     ran: Ran,
     changes: Vec<(Bytes, Option<Bytes>)>,
-    /// What it has written, published and replied, with whole pages.
+    /// The size of its writes, with whole pages, and of its messages and reply.
     bytes: usize,
     counts: KeyCounts,
 }
 
 impl Draft {
-    /// Gives the batch its time in each shard, which must precede a pass. Returns a slot of each shard that must first answer another
-    /// LockSlots, because its last answer was too slow to tell what its clock shows. Then this is to be called again.
+    /// Chooses the batch's time in each shard. Must be called before a pass. Returns one slot of each shard
+    /// whose last answer was too slow to tell what its clock shows. Send those another LockSlots, and call
+    /// this again.
     pub fn choose_times(&mut self, now: LocalTime) -> Vec<u16> {
         let may_advance = self.stalls <= STALLS_WITH_NEW_TIME_MAX || self.awaits_new_time;
         let clocks = &mut self.fetched.clocks;
@@ -115,9 +123,11 @@ impl Draft {
         unconfirmed
     }
 
-    /// Runs the next transactions. Those behind the first one that misses run only to find their own misses.
+    /// Runs the next transactions. Those after the first one that misses a row run only to find their own
+    /// misses.
     ///
-    /// Returns the needs of each from that one on. It may not come to all of them.
+    /// Returns the needs of each transaction from that one on. The pass may end before it has run all of
+    /// them.
     pub fn pass(
         &mut self,
         transactions: &[Arc<Transaction>],
@@ -148,7 +158,8 @@ impl Draft {
             let mut run = |refusal| Attempt::run(transaction, refusal, (&txn, &view), setting, runner);
             let attempt = panics::contain(|| Ok(run(refusal))).unwrap_or_else(|panic| {
                 self.panics.push(panic);
-                // O4: only a run that would have counted fails its transaction. Any other comes again, on true rows.
+                // O4: only a run that would have been final fails its transaction. Any other run is repeated
+                // on real rows.
                 if !missed.is_empty() || view.has_needs() {
                     return None;
                 }
@@ -165,7 +176,8 @@ impl Draft {
                 return vec![needs];
             }
             if missed.is_empty() && self.awaits_new_time {
-                // The new time has led it to other keys. That ends for certain only if their shards take no further write.
+                // The new time has led the transaction to other keys. Only locking their whole shards
+                // guarantees that this ends.
                 let slots = BTreeSet::from_iter(needs.iter().map(Need::slot));
                 needs.extend(slots.into_iter().map(|slot| Need::Shards(slot..slot + 1)));
             }
@@ -176,7 +188,7 @@ impl Draft {
             let mut is_last = false;
             if let Some(attempt) = attempt {
                 bytes += attempt.bytes;
-                // The watches of later ones could not be judged behind a flush or a swap.
+                // The watches of later transactions could not be checked after a flush or a swap.
                 is_last = bytes > FULL_BYTES || attempt.writes(FLUSHED) || attempt.writes(unsharded::TABLE);
                 self.is_full = is_last && counts;
                 for (row, value) in attempt.changes.iter().filter(|_| !is_last) {
@@ -207,23 +219,23 @@ impl Draft {
         self.written.ran.len()
     }
 
-    /// What they have written, published and replied.
+    /// The size of the batch's writes, messages and replies.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.written.bytes
     }
 
-    /// Their outcomes.
+    /// The outcomes of the transactions that have run, in order.
     pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         self.written.ran.iter().map(|ran| &ran.effects.outcome)
     }
 
-    /// What they have published, in order.
+    /// The messages that the batch has published, in order.
     pub fn publications(&self) -> impl Iterator<Item = &Publication> {
         self.written.ran.iter().flat_map(|ran| &ran.effects.publications)
     }
 
-    /// What they have found.
+    /// The batch's hits, misses and expired keys.
     #[must_use]
     pub fn key_counts(&self) -> KeyCounts {
         self.written.counts
@@ -234,13 +246,13 @@ impl Draft {
         self.reads.values().map(|range| (slot_of(&range.start), range))
     }
 
-    /// For each transaction, whether a full store with these slots refuses it (H1).
+    /// For each transaction, whether a store with these slots must refuse it if its disk is full (H1).
     pub fn needs_space(&self, slots: &Range<u16>) -> impl Iterator<Item = bool> {
         let all = self.written.ran.iter();
         all.map(|ran| !ran.frees_space && ran.slots.range(slots.clone()).next().is_some())
     }
 
-    /// What is written in the shard that has these slots, if anything.
+    /// The prepare request for the shard that has these slots; `None` if the batch writes nothing there.
     #[must_use]
     pub fn prepare(&self, slots: &Range<u16>, batch: BatchId, lock_token: LockToken) -> Option<Prepare> {
         let Written { ran, changes, .. } = &self.written;
@@ -280,7 +292,7 @@ impl Written {
         let space = flushed_to(flush.and_then(|(_, value)| value.as_ref()));
         self.flushes = flush.is_some();
         if self.flushes {
-            // A key that came and went breaks a watch, so its shard must hear of it as a removal.
+            // A key that was created and then flushed must abort a WATCH, so its shard gets it as a removal.
             self.changes.retain(|(_, row), value| {
                 value.take_if(|_| row[0] == layout::DATA);
                 row[0] == layout::DATA || unsharded::KINDS.contains(&row[0])
@@ -304,7 +316,7 @@ impl Written {
 }
 
 impl Attempt {
-    /// `None` if a miss has cut it off. The view has its needs afterwards.
+    /// Runs a transaction once. `None` if a miss has aborted it. Its needs are in `view` afterwards.
     fn run(
         transaction: &Transaction,
         refusal: Option<&'static str>,
@@ -334,7 +346,7 @@ impl Attempt {
             Ok(Ok(effects)) => (effects, txn.into_batch().changes),
             Ok(Err(error)) => (transaction.refuse(view, error).ok()?, Vec::new()),
             Err(_) if view.has_missed() => return None,
-            // The damage is another store's, so it does not stop this one.
+            // The corrupt data came from another store, so this store keeps running.
             Err(damage) => {
                 let error = format!("ERR {damage}; the transaction has changed nothing");
                 (transaction.refuse(view, &error).ok()?, Vec::new())
@@ -344,7 +356,8 @@ impl Attempt {
             .iter()
             .map(|(row, value)| row.len() + value.as_ref().map_or(0, Bytes::len));
         let bytes = rows.sum::<usize>() + effects.bytes();
-        // Only the one writer of a batch gets patches: shards apply them to the fetched pages, and nothing can run on top.
+        // Only a batch's sole writer can use patches: shards apply them to the fetched pages, and no later
+        // transaction can run on top of them.
         let is_alone = earlier.is_empty() && bytes > FULL_BYTES;
         if is_alone && !view.has_needs() && matches!(transaction.work(), Work::Run { .. }) {
             let Ok(()) =
@@ -377,7 +390,7 @@ impl Attempt {
             bytes,
             counts: counts.take(),
         };
-        // C4: what is written without being read must be held too.
+        // C4: slots that are written without being read must be locked too.
         let flushed = attempt.writes(FLUSHED).then_some(Need::Shards(0..SLOTS));
         for mut need in attempt.ran.slots.iter().copied().map(Need::Slot).chain(flushed) {
             if view.fetched.lacks(&mut need) {

@@ -1,4 +1,4 @@
-//! What a batch has got from its shards, and what it still needs.
+//! The rows that a cross-shard batch has fetched from its shards, and the needs that are still open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
@@ -11,28 +11,28 @@ use crate::collections::Tree;
 use crate::keys::clocks::{ClockReading, Clocks};
 use crate::layout::{self, DATABASES_SLOT};
 
-/// What a row takes in memory besides its bytes, about.
+/// The approximate memory overhead of a row.
 const ROW_BYTES: usize = 96;
 
-/// What a transaction needs of a shard. Each holds the slot that it concerns.
+/// Something that a transaction needs from a shard. Asking for it also locks its slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Need {
-    /// Nothing but that.
+    /// Only the lock on a slot.
     Slot(u16),
-    /// All slots of the shards that have these.
+    /// Locks on all slots of the shards that overlap this range.
     Shards(Range<u16>),
     /// A row.
     Row(Bytes),
     /// The first rows of a range.
     Range(RowRange),
-    /// Whether a write whose answer belongs to this slot has run.
+    /// Whether a write of a session, whose answer is stored under this slot, has already run.
     Session(u16, SessionWrite),
-    /// Whether a key has changed.
+    /// Whether a watched key has changed.
     Watch(WatchedKey),
 }
 
 impl Need {
-    /// A key's row without its string.
+    /// Asks for a key's row without the payload of a string.
     pub(super) fn outline(row: Bytes) -> Self {
         Self::Range(RowRange {
             end: [&row[..], &[0]].concat().into(),
@@ -54,7 +54,7 @@ impl Need {
         }
     }
 
-    /// Adds it to a request. Returns about how many bytes that has grown by.
+    /// Adds this need to a request. Returns roughly how many bytes that adds.
     pub fn add_to(&self, request: &mut LockSlots) -> usize {
         let bytes = match self {
             Self::Shards(_) => {
@@ -84,30 +84,30 @@ impl Need {
     }
 }
 
-/// What was read under a batch's holds. None of it changes while they last.
+/// Everything that a batch has read under its locks. None of it can change while they are held.
 #[derive(Debug, Default)]
 pub struct Fetched {
     slots: BTreeSet<u16>,
     locked_shards: Vec<Range<u16>>,
     /// The rows that were asked for one by one.
     pub(super) rows: BTreeMap<Bytes, Option<Bytes>>,
-    /// All rows of `ranges`. Keys are here without their strings.
+    /// All rows within `ranges`. String keys are here without their payload.
     pub(super) listed: BTreeMap<Bytes, Bytes>,
-    /// The ends by the starts. No two touch.
+    /// The ranges whose rows are all known, as a map from start to end. No two are adjacent.
     ranges: BTreeMap<Bytes, Bytes>,
     sessions: BTreeMap<(u128, u64, u32), Option<Outcome>>,
     pub(super) verdicts: BTreeMap<WatchedKey, u128>,
-    /// No collection of a held slot has a higher one.
+    /// No collection in a locked slot has a higher generation.
     pub(super) generation: u64,
     pub(super) clocks: Clocks,
-    /// What the shards have answered that were asked for a view.
+    /// The answers of the shards that were asked to open a view for a backup.
     pub(super) views: Vec<Answer>,
     bytes: usize,
     page_bytes: usize,
 }
 
 impl Fetched {
-    /// Takes the answer to a request for these slots, or for all.
+    /// Records a shard's answer to a request for these slots, or for all its slots if `None`.
     pub fn add(&mut self, slots: Option<&[u16]>, locked: LockedSlots, clock: ClockReading) {
         let span = locked.span.slots();
         let is_new = |slot: &u16| span.contains(slot) && !self.slots.contains(slot);
@@ -174,12 +174,12 @@ impl Fetched {
         self.sessions.get(&name_of(&write.session))
     }
 
-    /// The slots of the shard that has this one, if all are held.
+    /// The slots of the shard that has this slot, if all of them are locked.
     pub(super) fn locked_shard(&self, slot: u16) -> Option<&Range<u16>> {
         self.locked_shards.iter().find(|span| span.contains(&slot))
     }
 
-    /// Whether something of a need is left. It is then reduced to that.
+    /// Whether any part of a need is still unmet. If so, reduces the need to that part.
     pub fn lacks(&self, need: &mut Need) -> bool {
         match need {
             Need::Slot(slot) => !self.slots.contains(slot) && self.locked_shard(*slot).is_none(),
@@ -197,7 +197,7 @@ impl Fetched {
             // Elements may be long, so one answer is enough for another pass.
             Need::Range(range) if range.is_descending => *self.known_before(&range.end) == range.end,
             Need::Range(range) if !range.omits_strings => *self.known_from(&range.start) == range.start,
-            // A list of keys goes on in the next shard.
+            // A listing of keys continues in the next shard.
             Need::Range(range) => {
                 let reached = self.known_from(&range.start).clone();
                 let known = (Bound::Included(&range.start), Bound::Excluded(&reached));
@@ -209,7 +209,7 @@ impl Fetched {
         }
     }
 
-    /// An element that is known to be there.
+    /// The value of an element that has been fetched.
     pub(super) fn element(&self, row: &[u8]) -> Option<Bytes> {
         self.rows
             .get(row)
@@ -217,7 +217,7 @@ impl Fetched {
             .cloned()
     }
 
-    /// The part of [`Self::bytes`] that the rows of trees take.
+    /// The part of [`Self::bytes`] that tree pages take.
     #[must_use]
     pub fn page_bytes(&self) -> usize {
         self.page_bytes

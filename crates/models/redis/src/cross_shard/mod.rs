@@ -1,17 +1,20 @@
-//! Runs transactions over shards at their coordinator (rules C).
+//! Executes cross-shard transactions at their coordinator (rules C). Locking and the two-phase commit are in
+//! the store; this module runs the commands.
 //!
-//! Commands run unchanged, on the rows that were [`Fetched`] from held slots. What they miss becomes a [`Need`], and they run
-//! again once it is there. Only a run without misses counts.
+//! Commands run unchanged, on a local copy of the rows that were [`Fetched`] from locked slots. Reading any
+//! other row is a *miss*, which becomes a [`Need`]. The coordinator locks and fetches what is needed, and
+//! runs the commands again. Only a run without misses counts.
 //!
-//! | file | what it has |
+//! | file | contents |
 //! | --- | --- |
 //! | `transaction` | one request: what it is known to need, and how it runs |
-//! | `draft` | the passes over a batch, and what it will write |
-//! | `clocks` | the time that a batch has in each shard |
+//! | `executor` | the passes over a batch, and its writes |
 //! | `fetched`, `rows` | what the shards have answered, and how their rows are named |
 //! | `view`, `speculation` | the fetched rows as commands read them, and the guesses for other keys |
-//! | `misses` | how a command ends at an element that is not fetched, and how the pass goes on |
-//! | `whole` | what commands can do only here: flush database 0, and move a collection to another slot |
+//! | `participant` | the shard's side of a fetch |
+//!
+//! Two parts are in `keys/`, because commands call them: `clocks` chooses the batch's time in each shard, and
+//! `misses` handles elements that are not fetched.
 
 mod executor;
 mod fetched;
@@ -31,7 +34,8 @@ pub use executor::{Draft, Signals};
 pub use fetched::{Fetched, Need};
 pub use transaction::{Transaction, home_slot, question_about, selected_by};
 
-/// Whether commands that begin in a database need the coordinator. Scripts may still find out that they do.
+/// Whether commands that start in this database need the coordinator. A script may still find out later that
+/// it does.
 #[must_use]
 pub fn is_needed(database: u8, run: &Run) -> bool {
     let watched = run.watched.iter().map(|(key, _)| key);

@@ -1,4 +1,7 @@
-//! A shard's rows as a batch of transactions over shards names them: by slot, and without their space (rules C).
+//! The shard's side of fetching rows for a cross-shard transaction (rules C).
+//!
+//! Spaces differ between stores, so the coordinator names rows without their space. This module maps such
+//! names to slots and engine keys, and reads the rows.
 
 use std::ops::Range;
 
@@ -14,7 +17,7 @@ use crate::layout::{
     range_of, slot_of, unsharded,
 };
 
-/// What a row counts besides its bytes, so that a budget bounds the number of short ones too.
+/// The overhead charged per row, so that a byte budget also limits the number of small rows.
 const ROW_BYTES: usize = 64;
 
 /// The slot that a row belongs to; `None` if it belongs to the whole shard.
@@ -28,7 +31,7 @@ pub fn slot_of_row(row: &[u8]) -> Option<u16> {
     }
 }
 
-/// The slots that rows of a range may belong to; `None` if its kind is not in the order of slots.
+/// The slots that rows in a range may belong to; `None` if rows of this kind are not sorted by slot.
 #[must_use]
 pub fn slots_of_range(range: &RowRange) -> Option<Range<u16>> {
     let kind = *range.start.first()?;
@@ -56,19 +59,19 @@ pub fn slot_of_key_row(encoded: &[u8]) -> Option<u16> {
     }
 }
 
-/// The row that has what a batch has prepared. `space` is that of the shard's sessions.
+/// The key of the row that holds a cross-shard batch's prepared writes. `space` is the shard's session space.
 #[must_use]
 pub fn prepared_key(space: Space) -> Vec<u8> {
     prefix_of(PREPARED, space)
 }
 
-/// `[start, end)` of that row.
+/// `[start, end)` around [`prepared_key`].
 #[must_use]
 pub fn prepared_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(PREPARED, space)
 }
 
-/// Reads rows of one shard for one answer.
+/// Reads rows of one shard for one answer to the coordinator, within a byte budget.
 pub struct Fetcher<'a> {
     view: &'a dyn View,
     spaces: Spaces,
@@ -78,7 +81,7 @@ pub struct Fetcher<'a> {
 }
 
 impl<'a> Fetcher<'a> {
-    /// It reads `bytes_max` in all, or one row.
+    /// Creates a fetcher that reads at most `bytes_max` bytes in total, but at least one row.
     #[must_use]
     pub fn new(view: &'a dyn View, spaces: Spaces, slots: Range<u16>, bytes_max: usize) -> Self {
         Self {
@@ -90,11 +93,11 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Those of these rows that are the shard's, as far as they fit.
+    /// Reads the given rows that belong to this shard, until the budget is used up.
     ///
     /// # Errors
     ///
-    /// The engine's.
+    /// Fails if the storage engine fails.
     pub fn rows(&mut self, rows: &[Bytes]) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
         let mut found = Vec::with_capacity(rows.len());
         for row in rows {
@@ -112,11 +115,11 @@ impl<'a> Fetcher<'a> {
         Ok(found)
     }
 
-    /// The shard's part of a range, as far as it fits; `None` if there is no such part.
+    /// Reads this shard's part of a range, until the budget is used up. `None` if there is no such part.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn range(&mut self, asked: &RowRange) -> Result<Option<FetchedRange>, EngineError> {
         let Some((mut start, mut end)) = self.own_part(asked).filter(|_| self.bytes <= self.bytes_max) else {
             return Ok(None);
@@ -124,7 +127,7 @@ impl<'a> Fetcher<'a> {
         let (view, kind) = (self.view, start[0]);
         let (from, to) = (self.engine_key(kind, &start), self.engine_key(kind, &end));
         let pairs: Pairs<'_> = if to.strip_suffix(&[0]) == Some(&from[..]) {
-            // A lookup costs the engine far less than a scan.
+            // A point lookup is much cheaper than a scan.
             Box::new(view.get(&from)?.map(|value| Ok((from.into(), value))).into_iter())
         } else if asked.is_descending {
             view.scan_reverse(&from, &to)
@@ -137,7 +140,7 @@ impl<'a> Fetcher<'a> {
             let row = Bytes::from([&[kind][..], &key[HEADER_BYTES..]].concat());
             if rows.len() >= asked.limit.max(1) as usize || !self.takes(row.len() + value.len()) {
                 if asked.is_descending {
-                    // The least key behind this one.
+                    // The smallest key after this one.
                     start = [&row[..], &[0]].concat().into();
                 } else {
                     end = row;
@@ -181,7 +184,7 @@ impl<'a> Fetcher<'a> {
         (start < end).then_some((start, end))
     }
 
-    /// A bound of another kind is the end of this one.
+    /// Adds the space to a range bound. A bound of another row kind stands for the end of `kind`.
     fn engine_key(&self, kind: u8, bound: &[u8]) -> Vec<u8> {
         let space = if unsharded::KINDS.contains(&kind) {
             self.spaces.sessions
@@ -194,7 +197,7 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Counts a row, or something else that goes into the answer. Returns whether it fits.
+    /// Charges a row, or anything else in the answer, to the budget. Returns whether it fits.
     pub fn takes(&mut self, bytes: usize) -> bool {
         let is_first = self.bytes == 0;
         self.bytes += ROW_BYTES + bytes;

@@ -1,4 +1,4 @@
-//! The coordinator's names for rows. Between stores they travel without their space.
+//! The coordinator's names for rows. Rows travel between stores without their space.
 
 use bytes::Bytes;
 
@@ -17,13 +17,13 @@ pub(super) fn slot_of(row: &[u8]) -> u16 {
     crate::cross_shard::participant::slot_of_row(row).unwrap_or(DATABASES_SLOT)
 }
 
-/// The name of the key of database 0 that has this row without its space.
+/// The user key in a row of database 0, given without its space.
 pub(super) fn key_of(row: &[u8]) -> Option<&[u8]> {
     row.strip_prefix(&[layout::DATA])?
         .get(size_of::<u16>() + size_of::<u32>()..)
 }
 
-/// Of an element without its space: what all rows of its collection begin with, and the generation.
+/// For an element's row without its space: the prefix of all rows of its collection, and the generation.
 pub(super) fn collection_of(row: &[u8]) -> Option<(&[u8], u64)> {
     let prefix = match *row.first()? {
         layout::ELEMENT => row.get(..1 + size_of::<u16>() + size_of::<u64>())?,

@@ -1,6 +1,7 @@
-//! Guesses that a missing key holds what a key with a similar name does.
+//! Guesses that a key that is not fetched yet has the same value as a fetched key with a similar name.
 //!
-//! A script that adds up keys fails at the first one that is guessed absent, so each pass would find only one miss.
+//! Normally such a key is guessed to be absent. But a script that sums up keys fails at the first absent one,
+//! so each pass would find only one miss.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,21 +12,21 @@ use crate::layout::value::{Stored, generations_of};
 
 const EXAMPLES_MAX: usize = 8;
 
-/// A loop may never end on such guesses, so each key that was found pays for only so many.
+/// A loop may never end on guessed values, so each fetched key allows only this many guesses.
 const GUESSES_PER_EXAMPLE: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Speculation {
     /// The rows that were found last.
     examples: VecDeque<(Bytes, Bytes)>,
-    /// A command may look a key up twice.
+    /// Earlier guesses, because a command may look a key up twice.
     guessed: BTreeMap<Bytes, Bytes>,
     guesses_left: usize,
 }
 
 impl Speculation {
     pub(super) fn found(&mut self, row: &Bytes, value: &Bytes) {
-        // Another key could not share its elements.
+        // A value with element rows is no usable guess: another key cannot share them.
         let is_whole = |stored: Stored| generations_of(&stored).next().is_none();
         if self.guessed.is_empty() && key_of(row).is_some() && Stored::decode(value).is_ok_and(is_whole) {
             self.examples.truncate(EXAMPLES_MAX - 1);
@@ -50,7 +51,8 @@ impl Speculation {
     }
 }
 
-/// In `user:12:name` the end says more about the type than the number does.
+/// The length of the common prefix plus that of the common suffix, without digits. In `user:12:name` the end
+/// says more about the type than the number does.
 fn similarity(one: &[u8], other: &[u8]) -> usize {
     let start = one.iter().zip(other).take_while(|(a, b)| a == b);
     let end = one

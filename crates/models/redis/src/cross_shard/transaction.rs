@@ -1,4 +1,4 @@
-//! One request to the coordinator.
+//! One cross-shard transaction: what it needs, how it runs, and how a retry of it is recognized.
 
 use bytes::Bytes;
 use quorate_proto::{
@@ -23,11 +23,11 @@ use crate::txn::Txn;
 
 pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
 
-/// A request, ready to be run as often as it takes.
+/// A request to the coordinator, which can be run as often as necessary.
 #[derive(Debug)]
 pub struct Transaction {
     work: Work,
-    /// Its writes in the client's session, each with the slot that has its answer (C10). None for a read.
+    /// Its writes in the client's session, each with the slot that stores its answer (C10). Empty for a read.
     writes: Vec<(u16, SessionWrite)>,
     pub(super) omits_strings: bool,
 }
@@ -41,7 +41,7 @@ pub(super) struct Effects {
 }
 
 impl Effects {
-    /// What it publishes and replies.
+    /// The size of the published messages and the reply.
     pub(super) fn bytes(&self) -> usize {
         let replied = if let Outcome::Done(answer) = &self.outcome {
             answer.bytes()
@@ -63,7 +63,7 @@ impl From<Outcome> for Effects {
 }
 
 impl Transaction {
-    /// One that runs at most once if it has a session.
+    /// Creates a transaction. With a session, it takes effect at most once.
     #[must_use]
     pub fn new(work: Work, session: Option<Session>) -> Self {
         let writes = session.into_iter().flat_map(|first| {
@@ -90,13 +90,13 @@ impl Transaction {
         }
     }
 
-    /// What was asked.
+    /// The client's request.
     #[must_use]
     pub fn work(&self) -> &Work {
         &self.work
     }
 
-    /// Its session, and its number in that.
+    /// The client id and sequence number of its session.
     #[must_use]
     pub fn identity(&self) -> Option<(u128, u64)> {
         self.writes
@@ -104,13 +104,13 @@ impl Transaction {
             .map(|(_, write)| (write.session.client, write.session.seq))
     }
 
-    /// Whether SCRIPT KILL concerns it.
+    /// Whether the transaction runs a script, so that SCRIPT KILL applies to it.
     #[must_use]
     pub fn has_script(&self) -> bool {
         matches!(&self.work, Work::Run { run, .. } if run.commands.iter().any(|args| ScriptCall::of(args).is_some()))
     }
 
-    /// Whether a full store takes it (H1).
+    /// Whether a store with a full disk accepts the transaction (H1).
     pub(super) fn frees_space(&self, wall_ms: u64) -> bool {
         match &self.work {
             Work::Run { run, .. } => self.writes.is_empty() || commands::frees_space(&run.commands, wall_ms),
@@ -119,7 +119,8 @@ impl Transaction {
         }
     }
 
-    /// The slot whose shard publishes something. What concerns a key must stay in order with that key's later changes.
+    /// The slot whose shard publishes a message. A message about a key must stay in order with that key's
+    /// later changes.
     pub(super) fn publisher_of(&self, publication: &Publication) -> u16 {
         match (publication, &self.work) {
             (Publication::KeyEvent { database: 0, key, .. }, _)
@@ -129,7 +130,7 @@ impl Transaction {
         }
     }
 
-    /// What it is known to need before it has run.
+    /// What the transaction is known to need before it has run.
     #[must_use]
     pub fn needs(&self) -> Vec<Need> {
         let mut needs = Vec::from_iter(
@@ -166,7 +167,8 @@ impl Transaction {
         needs
     }
 
-    /// Runs it on `txn`, which is empty and lies on `earlier`, the changes of the batch so far.
+    /// Runs the transaction on `txn`, which must be empty and layered on `earlier`, the batch's changes so
+    /// far.
     pub(super) fn run(
         &self,
         (txn, earlier, view): (&mut Txn<'_>, &Txn<'_>, &PartialView<'_>),
@@ -194,7 +196,7 @@ impl Transaction {
                 },
                 None,
             ) => {
-                // Behind a SELECT that has failed, the other commands would run in the wrong database.
+                // If a SELECT failed, the commands after it would run in the wrong database.
                 let selected = run.commands.iter().filter_map(|args| selected_by(args));
                 for database in [*database, *watched_in].into_iter().chain(selected) {
                     if database > 0 && !Databases::load(txn, setting.spaces.sessions)?.has(database) {
@@ -216,7 +218,8 @@ impl Transaction {
         }))
     }
 
-    /// The effects with which it changes nothing and replies with an error, unless it has run before.
+    /// The effects of failing with `error` and changing nothing. A transaction that has run before gets its
+    /// earlier outcome instead.
     pub(super) fn refuse(&self, view: &PartialView<'_>, error: &str) -> Result<Effects, EngineError> {
         if let Some(outcome) = self.settled(view, 0)? {
             return Ok(outcome.into());
@@ -228,7 +231,7 @@ impl Transaction {
         })
     }
 
-    /// The outcome that one of its writes has had before.
+    /// The outcome of the `nth` write, if an earlier attempt has run it.
     fn settled(&self, view: &PartialView<'_>, nth: usize) -> Result<Option<Outcome>, EngineError> {
         let Some((slot, write)) = self.writes.get(nth) else {
             return Ok(None);
@@ -242,7 +245,7 @@ impl Transaction {
         Some(PreparedAnswer { slot, write, answer })
     }
 
-    /// Some of the keys may have been written one by one, by an earlier attempt.
+    /// Runs an MSET or a DEL. An earlier attempt may have written some of the keys one by one.
     fn write_each(
         &self,
         txn: &mut Txn<'_>,
@@ -313,7 +316,8 @@ fn watches(database: u8, run: &Run) -> impl Iterator<Item = WatchedKey> {
     watched.map(move |(key, mark)| WatchedKey { database, key, mark })
 }
 
-/// The verdicts of the shards, which know nothing of the batch's earlier transactions (V2).
+/// The verdicts on the watched keys. The shards do not know the batch's earlier transactions, so those are
+/// checked here (V2).
 fn watch_verdicts(
     earlier: &Txn<'_>,
     view: &PartialView<'_>,
@@ -344,7 +348,8 @@ fn op_of((key, value): &(Bytes, Option<Bytes>)) -> Op {
     }
 }
 
-/// Slot and fingerprint of each of its writes: those that they have without the coordinator, so a repeat may go either way.
+/// The slot and fingerprint of each write. They are the same as without the coordinator, so a retry may take
+/// either route.
 fn identities(work: &Work) -> Vec<(u16, u64)> {
     match work {
         Work::Run { database, run, .. } => {
@@ -364,7 +369,7 @@ fn identities(work: &Work) -> Vec<(u16, u64)> {
     }
 }
 
-/// The slot that has its answer.
+/// The slot whose shard stores the transaction's answer for its session.
 #[must_use]
 pub fn home_slot(work: &Work) -> u16 {
     match work {
@@ -374,7 +379,8 @@ pub fn home_slot(work: &Work) -> u16 {
     }
 }
 
-/// The question whether commands have run.
+/// The request that asks whether this transaction has run, and keeps it from ever running if not. `None`
+/// unless it is a single write.
 #[must_use]
 pub fn question_about(request: &CrossShard) -> Option<Op> {
     let [(slot, fingerprint)] = identities(&request.work)[..] else {

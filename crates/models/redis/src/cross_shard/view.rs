@@ -1,8 +1,8 @@
-//! The fetched rows as commands read them. What is missing is noted.
+//! The fetched rows as a [`View`] for commands. Each read of a row that is not fetched is recorded as a need.
 //!
-//! A missing key is guessed, so that one pass finds many misses: whatever a key holds, the database is one that commands could
-//! have left. That is not true of the elements of a collection, so their reads [fail](super::misses), as does a range where it is
-//! not known.
+//! A missing key is guessed, so that one pass finds many misses: whatever value a key has, the database is in
+//! a valid state. That is not true of the elements of a collection, so reading one
+//! [fails](crate::keys::misses), and so does a scan where it leaves the fetched range.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,21 +25,24 @@ use crate::keys::misses::{missed, missed_element};
 use crate::layout::times::EntryTime;
 use crate::layout::{self, FETCHED, FLUSHED, unsharded, without_space};
 
-/// A range that is missed is asked for with so many rows, and so many more for each that the pass has read there.
+/// Read-ahead: a missed range is fetched with this many rows, plus `AHEAD_FACTOR` for each row that the pass
+/// has read there.
 const AHEAD_ROWS: u32 = 32;
 const AHEAD_FACTOR: u32 = 4;
 const AHEAD_ROWS_MAX: u32 = 1 << 16;
 
-/// The way down a tree takes a pass for each page, and these are no small steps.
+/// Descending a tree takes one pass per level. This many passes are allowed for that before neighbors are
+/// fetched.
 const DESCENT_PASSES: u32 = 6;
 
-/// A pass goes on behind no further miss once the rows that it has missed have such long names together.
+/// Once the names of the missed rows add up to this size, a further miss aborts the run.
 const MISSED_BYTES_MAX: usize = 4 << 20;
 
-/// A collection with the first byte of a name, which tells its parts apart, and whether it is read backwards.
+/// A collection's prefix with the first byte of the row name, which tells its parts apart, and whether it is
+/// read backwards.
 pub(super) type Region = (Bytes, bool);
 
-/// The last range that was read in a region, and the rows of all that were.
+/// The last range that was read in a region, and the number of rows read there in total.
 type Reads = (RowRange, Rc<Cell<u32>>);
 
 pub(super) struct PartialView<'a> {
@@ -48,17 +51,18 @@ pub(super) struct PartialView<'a> {
     /// The last generation that was given out.
     generation: u64,
     has_missed: &'a AtomicBool,
-    /// Whether the transaction that runs looks at no string.
+    /// Whether the running transaction ignores the payload of strings.
     pub(super) omits_strings: Cell<bool>,
-    /// If it is set, keys are guessed by it and not to be absent.
+    /// If set, this guesses the missing keys. Otherwise they are guessed to be absent.
     pub(super) speculation: RefCell<Option<Speculation>>,
-    /// Whether all stores know a [`CountRequest`].
+    /// Whether all stores understand a [`CountRequest`].
     pub(super) may_ask_counts: bool,
     needs: RefCell<Vec<Need>>,
     missed_bytes: Cell<usize>,
     /// The elements among `needs`. Each change of a tree misses the same upper pages.
     missed_elements: RefCell<BTreeSet<Bytes>>,
-    /// The regions of the ranges of elements among `needs`. Further ranges there would mostly fetch the same rows again.
+    /// The regions that already have a range in `needs`. Further ranges there would mostly fetch the same
+    /// rows again.
     missed_regions: RefCell<BTreeSet<Region>>,
     reads: RefCell<BTreeMap<Region, Reads>>,
 }
@@ -92,7 +96,7 @@ impl<'a> PartialView<'a> {
         missed()
     }
 
-    /// Counts a missed row, and returns whether the pass may go on behind it.
+    /// Counts a missed row, and returns whether the run may continue.
     fn affords_miss(&self, row: &[u8]) -> bool {
         self.missed_bytes.set(self.missed_bytes.get() + row.len());
         self.missed_bytes.get() <= MISSED_BYTES_MAX
@@ -186,12 +190,12 @@ impl<'a> PartialView<'a> {
             .filter(|(_, range)| !range.omits_strings)
     }
 
-    /// Whether it is an element of a collection that this batch has spread, so that no shard has it.
+    /// Whether the row is an element of a collection that this batch has made large, so that no shard has it.
     fn is_new(&self, row: &[u8]) -> bool {
         collection_of(row).is_some_and(|(_, generation)| generation > self.fetched.generation)
     }
 
-    /// For a row that is no element.
+    /// Records the miss of a row that is not an element, and guesses its value.
     fn guess(&self, row: Bytes) -> Result<Option<Bytes>, EngineError> {
         let guess = match self.speculation.borrow_mut().as_mut() {
             Some(speculation) => speculation.guess(&row).map(Some),
@@ -207,7 +211,7 @@ impl<'a> PartialView<'a> {
         guess.ok_or_else(missed)
     }
 
-    /// Puts a [`CountRequest`] to the shards of its database, and adds their answers up.
+    /// Sends a [`CountRequest`] to the shards of its database, and sums up their answers.
     fn count(&self, row: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if !self.may_ask_counts {
             return Ok(None);
@@ -270,7 +274,7 @@ impl<'a> PartialView<'a> {
         })))
     }
 
-    /// Returns the count of the region's rows.
+    /// Records a scan, and returns the counter of the rows read in its region.
     fn note_read(&self, region: Region, range: &RowRange) -> Rc<Cell<u32>> {
         let mut reads = self.reads.borrow_mut();
         let count = reads

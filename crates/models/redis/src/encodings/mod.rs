@@ -1,8 +1,9 @@
-//! The forms of large keys that came with [`LargeKeys`](quorate_proto::Feature::LargeKeys): when a shard may create them, and
-//! how it converts the keys that it has (docs/adr/0026).
+//! Online conversion of large keys to the encodings of [`LargeKeys`](quorate_proto::Feature::LargeKeys):
+//! chunked strings, trees for sorted sets, incremental rehash, and stream indexes (docs/adr/0026).
 //!
-//! A shard creates new forms from its first [`Op::Walked`](quorate_proto::Op::Walked) on. Its leaders then [`search`] its keys
-//! once. Commands handle both forms at any time, because a transaction over shards can bring either.
+//! A shard creates the new encodings from its first [`Op::Walked`](quorate_proto::Op::Walked) on. Its leader
+//! then walks over all keys with [`search`], and proposes a conversion step for each old one. Commands handle
+//! both encodings at any time, because a cross-shard transaction can write either.
 
 mod scan;
 mod sorted_sets;
@@ -40,7 +41,7 @@ pub(crate) fn is_new(stored: &Stored) -> bool {
     }
 }
 
-/// Takes one bounded step towards the new form. No command can tell the difference.
+/// Does one bounded step of converting a key. No command can tell the difference.
 fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), EngineError> {
     match stored.kind {
         Kind::String => {
@@ -54,7 +55,8 @@ fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<(), E
 }
 
 impl Keys<'_, '_> {
-    /// Applies [`Op::Convert`](quorate_proto::Op::Convert). It lets nothing expire, since the entry's clock may be wrong (T3).
+    /// Applies [`Op::Convert`](quorate_proto::Op::Convert). It expires nothing, since the entry's clock may
+    /// be wrong (T3).
     pub(crate) fn convert_key(&mut self, database: u8, key: &[u8]) -> Result<(), EngineError> {
         if database > 0 {
             self.enter(database)?;
@@ -65,7 +67,8 @@ impl Keys<'_, '_> {
         }
     }
 
-    /// Returns what a key is to hold that gets a value from elsewhere. The walk may have passed that key.
+    /// Encodes a value that moves to `key` from elsewhere. The walk may have passed `key` already, so an old
+    /// string is converted now, and an old collection requests another pass.
     pub(crate) fn adopt(&mut self, key: &[u8], stored: &Stored) -> Result<Bytes, EngineError> {
         if is_old(stored) && self.has_new_encodings()? {
             if stored.kind == Kind::String {
@@ -79,11 +82,12 @@ impl Keys<'_, '_> {
     }
 }
 
-/// Has the keys walked again if a batch over shards has written one in an old form. Returns whether it has written a new form.
+/// Requests another pass if a cross-shard batch has written a key in an old encoding. Returns whether it has
+/// written a new encoding.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn note_batch(
     txn: &mut Txn<'_>,
     generations: &mut Generations,
@@ -104,11 +108,11 @@ pub fn note_batch(
     Ok(has_new)
 }
 
-/// The feature that a cluster must have switched to if it holds this pair.
+/// The feature that a cluster must have enabled if it holds this row.
 #[must_use]
 pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     let kind = *key.first()?;
-    // The other row of this kind is one number.
+    // This is the progress of the conversion. The other row of this kind is a single number.
     if kind == GENERATIONS && value.len() > size_of::<u64>() {
         return Some(Feature::LargeKeys);
     }

@@ -1,4 +1,5 @@
-//! Finds the next keys to convert. A leader keeps nothing between two searches, so any other can go on.
+//! Finds the next keys to convert. The progress is replicated, so a new leader continues where the old one
+//! stopped.
 
 use bytes::Bytes;
 use quorate_proto::Op;
@@ -12,19 +13,19 @@ use crate::layout::walk::Walk;
 use crate::layout::{DATA, HEADER_BYTES, Spaces, own_keys, range_of, unsharded, without_space};
 use crate::txn::Txn;
 
-/// A search ends after so many keys, bytes, or keys to convert.
+/// A search stops after this many keys, bytes, or keys to convert.
 const KEYS_MAX: usize = 2000;
 const BYTES_MAX: usize = 2 << 20;
 const FOUND_MAX: usize = 16;
-/// Steps for a collection at which the search before has stopped too.
+/// How many steps are proposed at once for a collection that the previous search did not finish.
 const STEPS_OF_LARGE: usize = 4;
 
-/// The entries that take a shard's conversion further; none if it has ended. The walk moves past a key only when a later
-/// search sees it converted, so any of them may be lost or repeated.
+/// The log entries that advance a shard's conversion; none if it is complete. The walk moves past a key only
+/// when a later search sees it converted, so any entry may be lost or duplicated.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn search(view: &dyn View, spaces: Spaces) -> Result<Vec<Op>, EngineError> {
     let Some(Walk { pass, next, .. }) = Walk::load(view, spaces.sessions)? else {
         return Ok(vec![Op::Walked { pass: 0, next: None }]);
@@ -62,7 +63,7 @@ pub fn search(view: &dyn View, spaces: Spaces) -> Result<Vec<Op>, EngineError> {
     Ok(ops)
 }
 
-/// What is left of a range of one kind. After a split, `from` may lie in the other shard.
+/// The part of a range from the row `from` on. After a split, `from` may belong to the other shard.
 fn rest_of((start, end): (Vec<u8>, Vec<u8>), from: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let start = match from.split_first() {
         Some((kind, body)) => [&[*kind][..], &start[1..HEADER_BYTES], body].concat().max(start),
@@ -71,7 +72,7 @@ fn rest_of((start, end): (Vec<u8>, Vec<u8>), from: &[u8]) -> Option<(Vec<u8>, Ve
     (start < end).then_some((start, end))
 }
 
-/// `None` for a key of a database that was flushed.
+/// The entry that converts the key in this row; `None` for a key of a flushed database.
 fn conversion_of(row: &Bytes, spaces: Spaces, databases: &Databases) -> Result<Option<Op>, EngineError> {
     let too_short = || malformed("data key is too short");
     let (database, location) = if row[0] == DATA {

@@ -1,4 +1,4 @@
-//! The forms of a sorted set's order, and of the deadlines of a hash's fields.
+//! Converts the legacy score index to a tree, in sorted sets and in the field deadlines of hashes.
 
 use quorate_storage::engine::EngineError;
 
@@ -29,7 +29,8 @@ pub(super) fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> R
     Ok(())
 }
 
-/// The sorted set in a value, if it is spread. It lacks its slot, so no row can be read with it.
+/// The header of the large sorted set in a value, if any. It has a dummy slot, so it must not be used to read
+/// rows.
 fn head_of(stored: &Stored) -> Option<SortedSet> {
     let payload = match stored.kind {
         Kind::SortedSet => stored.payload.clone(),

@@ -1,4 +1,5 @@
-//! The forms that keep readers away from removed rows: the renewal of members, and the index of a stream.
+//! Converts collections to the encodings that keep reads away from tombstones: the incremental rehash of
+//! members, and the index of a stream.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -45,7 +46,7 @@ fn change<T: Collection>(
     Ok(())
 }
 
-/// The payload from each part on that is spread.
+/// For each large part of a value, the payload from that part's header on.
 fn heads_of(stored: &Stored) -> impl Iterator<Item = Bytes> {
     generation_places(stored).map(|(at, _)| stored.payload.slice(at - 1..))
 }

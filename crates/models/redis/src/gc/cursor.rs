@@ -1,4 +1,8 @@
-//! Finds the first rows of a range from whose front rows are removed all the time.
+//! A cursor for the garbage collector's searches.
+//!
+//! Garbage is removed from the front of its range, which leaves tombstones there until the engine compacts
+//! its tables. A search that started at the front each time would get slower with every removed row. The
+//! cursor remembers how far the range was read, and which rows before that point still exist.
 
 use std::collections::BTreeSet;
 
@@ -9,25 +13,25 @@ use crate::layout::{self, unsharded};
 
 /// The most keys that are remembered.
 const KNOWN_MAX: usize = 256;
-/// The marks that are swept at a time, and how often that doubles while there are more.
+/// How many garbage markers are swept at a time, and how often that number doubles while more are waiting.
 const MARKS_SWEPT: usize = 8;
 const DOUBLINGS_MAX: u32 = 3;
 
-/// How far a range was read. An engine passes over removed rows until it has merged its tables, so a search that began at the
-/// start each time would become slower with each row that is swept. This is a leader's knowledge, not replicated state.
+/// How far a range has been read. It exists only in the leader's memory, and is not replicated.
 #[derive(Debug, Default)]
 pub struct Frontier {
     range: (Vec<u8>, Vec<u8>),
-    /// Where the part begins that was not read.
+    /// The start of the part that has not been read.
     unread: Vec<u8>,
-    /// The keys of all rows before it.
+    /// The keys of all rows before `unread`.
     known: BTreeSet<Bytes>,
-    /// Of the number of marks that the next search returns.
+    /// How often the number of markers per search has been doubled.
     doublings: u32,
 }
 
 impl Frontier {
-    /// Whether a change puts a row of a kind that is searched this way.
+    /// Whether a change inserts a row of a kind that is searched with a cursor, and so must be passed to
+    /// [`Self::note`].
     #[must_use]
     pub fn must_hear_of((key, value): &(Bytes, Option<Bytes>)) -> bool {
         value.is_some()
@@ -37,7 +41,7 @@ impl Frontier {
             )
     }
 
-    /// Takes note of a batch. It must be told of every row that is put into its range.
+    /// Updates the cursor for an applied batch. It must see every row that is inserted into its range.
     #[inline]
     pub fn note(&mut self, changes: &[(Bytes, Option<Bytes>)]) {
         let Some(kind) = self.range.0.first() else { return };
@@ -56,7 +60,8 @@ impl Frontier {
         }
     }
 
-    /// Gives what it knows to a job. Until [`Self::take_back`] it notes the rows that the job's view lacks.
+    /// Hands the cursor's state to a background job. Until [`Self::take_back`], `self` records the rows that
+    /// the job's view lacks.
     #[must_use]
     pub fn lend(&mut self) -> Self {
         Self {
@@ -67,12 +72,12 @@ impl Frontier {
         }
     }
 
-    /// Adds what the job has found out.
+    /// Merges the state that the job returns.
     pub fn take_back(&mut self, lent: Self) {
         if self.range == lent.range {
             self.unread = std::mem::take(&mut self.unread).min(lent.unread);
         } else {
-            // Nothing was noted for that range.
+            // The job switched to another range, for which no changes were recorded.
             self.unread.clone_from(&lent.range.0);
             self.range = lent.range;
             self.known.clear();
@@ -87,7 +92,7 @@ impl Frontier {
         }
     }
 
-    /// Whether the range that it was last asked for is known to have no rows.
+    /// Whether the range of the last search is known to be empty.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.known.is_empty() && self.unread >= self.range.1
@@ -97,8 +102,8 @@ impl Frontier {
         self.known.first()
     }
 
-    /// The first `count` rows of `[start, end)`, whose keys are of one kind. With another range than before it begins anew.
-    /// A postponement loses nothing.
+    /// The first `count` rows of `[start, end)`, all of one kind. A different range than last time resets the
+    /// cursor. If the view fails or postpones the read, the cursor stays valid.
     pub(crate) fn first(
         &mut self,
         view: &dyn View,
@@ -117,7 +122,7 @@ impl Frontier {
             }
             match view.get(key)? {
                 Some(value) => found.push((key.clone(), value)),
-                // A space that is dropped loses its rows without a batch.
+                // Dropping a space removes its rows without a batch.
                 None => gone.push(key.clone()),
             }
         }
@@ -133,13 +138,13 @@ impl Frontier {
                 None => self.range.1.clone(),
             };
         }
-        // Copies, because a key that was read may hold a whole block of the engine in memory.
+        // Copied, because a key that was read may pin a whole engine block in memory.
         self.known
             .extend(found.iter().map(|(key, _)| Bytes::copy_from_slice(key)));
         Ok(found)
     }
 
-    /// The first marks of what is gone, as many as are to be swept now.
+    /// The first garbage markers: as many as should be swept now.
     pub(crate) fn first_marks(
         &mut self,
         view: &dyn View,

@@ -16,12 +16,12 @@ use crate::layout::value::{Stored, generations_of, malformed};
 use crate::layout::{HEADER_BYTES, Space, range_of, unsharded};
 use crate::txn::Order;
 
-/// The entry that removes the next of what has expired by `until_ms` or is gone, if there is anything. `space` is that of the
-/// shard's sessions.
+/// The log entry that removes the next keys that have expired by `until_ms`, and the next garbage rows.
+/// `None` if there is nothing to remove. `space` is the shard's session space.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn database_sweep(
     view: &dyn View,
     space: Space,
@@ -48,8 +48,8 @@ pub fn database_sweep(
     }))
 }
 
-/// The earliest deadline in the databases from 1 on, as [`database_sweep`] has found it, or `u64::MAX`. `None` if it has to
-/// search again.
+/// The earliest deadline in databases 1 to 15 that [`database_sweep`] has found, or `u64::MAX` if there is
+/// none. `None` if another search is needed.
 #[must_use]
 pub fn first_database_deadline(deadlines: &Frontier) -> Option<u64> {
     match deadlines.first_known() {
@@ -58,8 +58,8 @@ pub fn first_database_deadline(deadlines: &Frontier) -> Option<u64> {
     }
 }
 
-/// Removes keys whose deadline has passed by `until_ms` and by the entry's time, from an entry of the expiry index on. A
-/// bounded number of them; returns how many.
+/// Removes a bounded number of keys that have expired both by `until_ms` and by the log entry's time,
+/// starting at `from` in the expiry index. Returns how many index entries it processed.
 pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> Result<usize, EngineError> {
     let space = keys.generations.space();
     let now_ms = keys.now_ms();
@@ -86,7 +86,8 @@ pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> 
     Ok(due.len())
 }
 
-/// Removes rows of those of these generations that are marked as gone. A bounded number of them; returns how many.
+/// Removes a bounded number of rows of the given generations, if these are marked as garbage. Returns how
+/// many.
 pub(crate) fn sweep_garbage(keys: &mut Keys<'_, '_>, buried: &[u64]) -> Result<usize, EngineError> {
     let (space, txn) = (keys.generations.space(), &mut *keys.txn);
     let mut removed = 0;
@@ -95,7 +96,7 @@ pub(crate) fn sweep_garbage(keys: &mut Keys<'_, '_>, buried: &[u64]) -> Result<u
             break;
         }
         let location = Location::Unsharded(space, generation);
-        // It was a database's or a collection's.
+        // The generation belonged either to a database or to a collection.
         let ranges =
             [unsharded::KEY, unsharded::ELEMENT].map(|kind| unsharded::under(kind, space, generation));
         let rows = remove_marked(

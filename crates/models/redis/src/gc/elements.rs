@@ -1,7 +1,8 @@
-//! Removes the rows of what is gone, a bounded number with each entry.
+//! Garbage collection of the elements of deleted collections.
 //!
-//! The value of a mark is the name of the row at which the next batch begins. From the start it would pass over all that the
-//! batches before it have removed.
+//! Deleting a large collection only writes a garbage marker for its generation. Sweeps then remove a bounded
+//! number of its rows per log entry. The marker's value is the name of the row at which the next sweep
+//! starts, so that it need not scan the tombstones of earlier sweeps.
 
 use bytes::Bytes;
 use quorate_proto::Op;
@@ -13,14 +14,14 @@ use crate::layout::value::malformed;
 use crate::layout::{GARBAGE, Space, Spaces, element_key, garbage_key, own_range, split_garbage_key};
 use crate::txn::{Order, Txn};
 
-/// and the bytes after which it ends early, since it reads them.
+/// A sweep reads the rows that it removes, so it also stops after this many bytes.
 const BYTES_SWEPT: usize = 4 << 20;
 
-/// The entries that remove the next elements of a shard's deleted collections.
+/// The log entries that remove the next elements of a shard's deleted collections.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn element_sweeps(view: &dyn View, spaces: Spaces, marks: &mut Frontier) -> Result<Vec<Op>, EngineError> {
     let sweep_of = |(mark, _): Pair| {
         let (slot, generation) = split_garbage_key(&mark).ok_or_else(|| malformed("buried collection"))?;
@@ -30,7 +31,7 @@ pub fn element_sweeps(view: &dyn View, spaces: Spaces, marks: &mut Frontier) -> 
     marks.into_iter().map(sweep_of).collect()
 }
 
-/// Removes the next elements of a collection of database 0 that is buried. Returns how many there were.
+/// Removes the next elements of a deleted collection of database 0. Returns how many.
 pub(crate) fn sweep_elements(
     txn: &mut Txn<'_>,
     space: Space,
@@ -41,8 +42,8 @@ pub(crate) fn sweep_elements(
     Ok(remove_marked(txn, mark, &[(start, end)], ROWS_SWEPT)?.len())
 }
 
-/// Removes and returns at most `limit` rows that a mark stands for, and the mark with the last ones. They lie in one of
-/// `ranges`, and its start is the prefix of their keys.
+/// Removes and returns at most `limit` of the rows under a garbage marker, and removes the marker with the
+/// last of them. The rows are in one of `ranges`, whose start is the common prefix of their keys.
 pub(crate) fn remove_marked(
     txn: &mut Txn<'_>,
     mark: Vec<u8>,

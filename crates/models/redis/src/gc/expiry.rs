@@ -1,4 +1,5 @@
-//! Finds the keys whose deadline has passed.
+//! Active expiry in database 0: finds the keys whose deadline has passed, and applies the sweep that removes
+//! them (T3).
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Op, Run, RunIn};
@@ -18,12 +19,12 @@ use crate::layout::{
 pub struct Due {
     /// Deadline and key, earliest first.
     pub entries: Vec<(u64, Bytes)>,
-    /// The engine key behind which there may be more; `None` at the end.
+    /// The engine key after which the search should resume; `None` if it reached the end.
     pub more: Option<Bytes>,
 }
 
 impl Due {
-    /// Whether a hash among them has expired fields whose rows are left (T4).
+    /// Whether one of the keys is a hash whose expired fields still have rows to remove (T4).
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         self.entries
@@ -31,8 +32,8 @@ impl Due {
             .is_some_and(|(due_ms, _)| *due_ms == ALWAYS_DUE)
     }
 
-    /// Lets the sweep of these entries take all fields that are due by `until_ms`. It goes by its latest entry, so this
-    /// adds a stale one.
+    /// Makes the sweep of these entries expire all hash fields that are due by `until_ms`. A sweep takes its
+    /// time from its latest entry, so this appends a dummy entry.
     pub fn reach(&mut self, until_ms: u64) {
         if let Some((_, key)) = self.entries.last() {
             self.entries.push((until_ms, key.clone()));
@@ -40,13 +41,13 @@ impl Due {
     }
 }
 
-/// Entries of the expiry index with deadlines up to and including `until_ms`, earliest first. The leader puts them into
-/// a sweep (T3). Looks at most at `limit` entries behind the engine key `after`, which includes those of other shards
-/// in the same space. Entries may be stale, so the sweep checks the keys themselves.
+/// Finds entries of the expiry index with deadlines up to and including `until_ms`, earliest first, for the
+/// leader to put into a sweep (T3). Examines at most `limit` entries after the engine key `after`, counting
+/// those of other shards in the same space. Entries may be stale, so the sweep checks each key again.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn due<V: View + ?Sized>(
     view: &V,
     spaces: impl Into<Spaces>,
@@ -56,9 +57,9 @@ pub fn due<V: View + ?Sized>(
 ) -> Result<Due, EngineError> {
     let spaces = spaces.into();
     let (mut start, end_of_index) = expiry_range(spaces.data);
-    // One of another space is from before a flush.
+    // A position in another space dates from before a flush.
     if let Some(after) = after.filter(|after| after.starts_with(&start)) {
-        // The least key behind it.
+        // The smallest key after it.
         start = [after, &[0]].concat();
     }
     let end = match until_ms.checked_add(1) {
@@ -90,7 +91,7 @@ pub fn due<V: View + ?Sized>(
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn first_deadline(view: &dyn View, space: Space, from_ms: u64) -> Result<Option<u64>, EngineError> {
     let (start, end) = (expiry_key(space, from_ms, b""), expiry_range(space).1);
     let first = view.scan(&start, &end).next();
@@ -103,7 +104,7 @@ pub fn first_deadline(view: &dyn View, space: Space, from_ms: u64) -> Result<Opt
         .transpose()
 }
 
-/// The earliest deadline that changes give to a key of database 0.
+/// The earliest deadline that these changes give to a key of database 0.
 #[must_use]
 pub fn earliest_deadline(changes: &[(Bytes, Option<Bytes>)]) -> Option<u64> {
     let entries = changes.iter().filter(|change| needs_sweep(change));
@@ -123,10 +124,11 @@ pub fn needs_sweep((key, value): &(Bytes, Option<Bytes>)) -> bool {
     value.is_some() && key.first() == Some(&EXPIRY)
 }
 
-/// Stands in a sweep for a key that a read has found expired. This deadline has always passed, and no key has it.
+/// The placeholder deadline in a sweep for a key that a read found expired. It is always in the past, and no
+/// key has it.
 const FOUND_BY_READ: u64 = 0;
 
-/// The write that removes a key of a database if it has expired by then.
+/// A write that removes a key if it has expired by the time the write is applied.
 #[must_use]
 pub fn removal_of(database: u8, key: Bytes) -> Op {
     if database == 0 {
@@ -134,7 +136,7 @@ pub fn removal_of(database: u8, key: Bytes) -> Op {
             due: vec![(FOUND_BY_READ, key)],
         };
     }
-    // Any write removes an expired key that it meets, even one that changes nothing else.
+    // Every write removes the expired keys that it encounters, even a TOUCH.
     let run = Run {
         keys: vec![key.clone()],
         commands: vec![vec![Bytes::from_static(b"touch"), key]],
@@ -149,7 +151,8 @@ impl Keys<'_, '_> {
     /// Removes the keys of `due` that have expired, and their entries in the expiry index, which may be stale (T3).
     pub(crate) fn sweep(&mut self, due: &[(u64, Bytes)]) -> Result<Answer, EngineError> {
         let (mut removed, mut expired) = (0, Vec::new());
-        // The leader names only times that its steady clock has reached. The entry's clock may have jumped ahead.
+        // The leader proposes only deadlines that its steady clock has reached. The entry's wall clock may
+        // have jumped ahead.
         let steady_ms = due.iter().map(|(deadline_ms, _)| *deadline_ms).max();
         let until_ms = steady_ms.filter(|ms| *ms != FOUND_BY_READ).unwrap_or(u64::MAX);
         let mut budget = FIELDS_SWEPT;
@@ -165,10 +168,11 @@ impl Keys<'_, '_> {
         Ok(Answer::Int(removed))
     }
 
-    /// Removes an entry of the expiry index, and its key if that has expired; returns the key's own deadline then. An
-    /// entry whose time has not come stays, because without it nothing would remove its key.
+    /// Removes an entry of the expiry index, and its key if that has expired. Returns the key's deadline if
+    /// it was removed. An entry that is not due yet stays, because without it nothing would remove its key.
     ///
-    /// A hash that stays loses the fields that are due by `until_ms`. `budget` bounds those whose rows are removed.
+    /// A hash that has not expired loses the fields that are due by `until_ms`. `budget` limits how many of
+    /// their rows are removed.
     pub(crate) fn sweep_key(
         &mut self,
         deadline_ms: u64,
@@ -205,8 +209,8 @@ impl Keys<'_, '_> {
         }))
     }
 
-    /// Publishes the keys that a sweep has removed, given with their deadlines and databases. They are sorted, since a
-    /// stale entry of the index finds a key before its turn.
+    /// Publishes `expired` for the keys that a sweep has removed, in the order of their deadlines. They need
+    /// sorting because a stale index entry can find a key early.
     pub(crate) fn notify_swept(&mut self, mut expired: Vec<(u64, u8, Bytes)>) {
         expired.sort_by_key(|(deadline_ms, ..)| *deadline_ms);
         let selected = self.database;

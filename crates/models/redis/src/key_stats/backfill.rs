@@ -1,4 +1,5 @@
-//! The first count of a shard's keys. It goes through the log in steps, between which any writes run.
+//! Backfill: the initial count of the keys that a shard had before it kept statistics. It goes through the
+//! log in steps, between which other writes run.
 
 use std::ops::Range;
 
@@ -11,16 +12,17 @@ use crate::layout::location::Location;
 use crate::layout::{HEADER_BYTES, Spaces, own_keys, unsharded, without_space};
 use crate::txn::Txn;
 
-/// The keys that one entry counts. All replicas must agree on it, so it is part of the format,
+/// The most keys that one log entry counts. All replicas must agree on this number, so it is part of the
+/// format.
 pub const STEP_ROWS: usize = 4096;
-/// as are the bytes behind which a step ends.
+/// A step also ends after this many bytes. This is part of the format too.
 const STEP_BYTES: usize = 4 << 20;
 
-/// Whether all keys of a shard are counted. It then stays so.
+/// Whether all keys of a shard are counted. Once true, this stays true.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn is_complete(view: &dyn View, spaces: Spaces) -> Result<bool, EngineError> {
     Ok(matches!(
         Progress::load(view, spaces.sessions)?,
@@ -32,12 +34,13 @@ pub fn is_complete(view: &dyn View, spaces: Spaces) -> Result<bool, EngineError>
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn step(txn: &mut Txn<'_>, spaces: Spaces, slots: Range<u16>, rows: usize) -> Result<bool, EngineError> {
     let Progress::Before(from) = Progress::load(txn, spaces.sessions)? else {
         return Ok(true);
     };
-    // The end goes by the state at this entry, which all replicas share. What lies beneath the transaction differs.
+    // The step's end is computed from the state at this entry, which all replicas share. The state beneath
+    // the transaction depends on how a replica batches entries.
     let (mut progress, mut bytes) = (Progress::Complete(slots), 0);
     for (passed, pair) in keys_from(txn, spaces, &from).enumerate() {
         let (row, value) = pair?;

@@ -1,7 +1,8 @@
-//! Which buckets have keys. A bucket is a slot in database 0, and a range of hashes in the others.
+//! A bitmap of the buckets that have keys. A bucket is a slot in database 0, and a range of hashes in the
+//! other databases.
 //!
-//! An empty bucket may be full of removed rows, and its count is one too. So there is a bit for each, in pages that are
-//! found without a scan.
+//! An empty bucket may be full of tombstones, and the row of its count is a tombstone too. The bitmap lets a
+//! scan skip such buckets. It is stored in pages that are found by point lookups.
 
 use std::ops::Range;
 
@@ -37,7 +38,7 @@ pub(super) fn place_of(row: &[u8]) -> (Location, u16) {
     (location, (hash >> HASH_BITS) as u16)
 }
 
-/// Those that a scan from a position up to a slot goes through.
+/// The buckets that a scan from a position up to a slot covers.
 pub(super) fn between(location: Location, from: ScanPosition, end_slot: u16) -> Range<u16> {
     match location {
         Location::Sharded(_) => from.slot..end_slot,
@@ -55,7 +56,7 @@ pub(super) fn start_of(location: Location, bucket: u16) -> ScanPosition {
     ScanPosition { slot, hash }
 }
 
-/// A page of bits. Where a border goes through it, each shard has a row with its part.
+/// A page of the bitmap. If a shard boundary falls within a page, each shard has a row with its part.
 pub(super) struct Page {
     row: Bytes,
     bits: [u8; PAGE_BYTES],
@@ -63,7 +64,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// The one with a bucket's bit, of the shard whose buckets begin at `first`.
+    /// Loads the page that has a bucket's bit, in the shard whose buckets begin at `first`.
     pub(super) fn load(
         view: &dyn View,
         location: Location,
@@ -97,7 +98,7 @@ impl Page {
     }
 }
 
-/// Cuts buckets where pages end.
+/// Splits a range of buckets at page boundaries.
 pub(super) fn by_page(Range { start, end }: Range<u16>) -> impl Iterator<Item = Range<u16>> {
     let firsts = (start - start % PAGE_BUCKETS..end).step_by(PAGE_BUCKETS.into());
     firsts.map(move |first| first.max(start)..end.min(first + PAGE_BUCKETS))

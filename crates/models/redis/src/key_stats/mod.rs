@@ -1,18 +1,19 @@
-//! How many keys a shard has: in each database, and in each of its buckets (docs/adr/0027).
+//! Key statistics: how many keys a shard has in each database and in each bucket, so that DBSIZE needs no
+//! scan (docs/adr/0027).
 //!
-//! No command keeps the counts. They follow from the rows that a batch changes, whatever has changed those. So in a
-//! transaction the rows of counts describe the keys *beneath* it, until [`settle`] adds the differences. The result
-//! depends only on the keys, and not on where a replica's batches end.
+//! Commands do not maintain the counts. They are derived from the rows that a batch changes, whatever changed
+//! them. So within a transaction the counts describe the state *beneath* it, until [`settle`] adds the
+//! differences. The result depends only on the keys, and not on how a replica groups entries into batches.
 //!
-//! | file | what it has |
+//! | file | contents |
 //! | --- | --- |
 //! | `rows` | how counts are stored |
-//! | `buckets` | which parts of a database have keys |
-//! | `swept` | where the entries of an expiry index begin |
-//! | `keep` | what batches and splits do to them |
-//! | `first` | the first count, of the keys that a shard had before it kept any |
-//! | `ask` | answers, which leave out expired keys |
-//! | `question` | how the coordinator asks a shard |
+//! | `buckets` | a bitmap of the parts of a database that have keys |
+//! | `watermark` | where the live entries of an expiry index begin |
+//! | `update` | how batches and splits change the counts |
+//! | `backfill` | the initial count of existing keys |
+//! | `query` | answers, which leave out expired keys |
+//! | `remote` | how the cross-shard coordinator asks a shard for a count |
 
 mod backfill;
 mod buckets;

@@ -1,4 +1,5 @@
-//! Answers from the counts. Where there is none, the caller scans the keys, with the same result.
+//! Answers DBSIZE and speeds up SCAN from the stored counts. Where that is not possible, the caller scans the
+//! keys, with the same result.
 
 use std::iter;
 use std::ops::Range;
@@ -18,12 +19,14 @@ use crate::layout::times::ReadTime;
 use crate::layout::value::{Stored, is_listed, malformed};
 use crate::layout::{Space, Spaces, slot_of, split_expiry_key, unsharded};
 
-/// The most entries of the expiry index that one request looks up. If sweeps are further behind, pages count the keys.
+/// The most entries of the expiry index that one request looks up. If sweeps lag further behind, the keys are
+/// counted by a paged scan.
 const DUE_MAX: usize = 1 << 16;
-/// A database is sparse if it has so many buckets for each key.
+/// A database is sparse if it has at least this many buckets per key.
 const SPARSE_BUCKETS: usize = 8;
 
-/// The keys that have not expired. `slots` matter only in database 0, and `sessions` is the space of the shard's sessions.
+/// Counts the keys that have not expired. `slots` matters only in database 0, and `sessions` is the shard's
+/// session space.
 pub(crate) fn live(
     view: &dyn View,
     sessions: Space,
@@ -43,7 +46,7 @@ pub(crate) fn live(
     )
 }
 
-/// The same for the selected database, with what was written and is not settled yet.
+/// Counts the live keys of the selected database, including the transaction's own changes.
 pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineError> {
     let (location, time) = (keys.location, keys.read_time());
     let mut settled: &dyn View = &*keys.txn;
@@ -54,7 +57,7 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
     let count = if keys.spans_shards {
         CountRequest::ask(settled, location, time)?
     } else if let Some(stored) = stored(&*keys.txn, sessions, location, &(0..SLOTS))? {
-        // Without a bound, which one replica might reach and another not.
+        // No limit here: one replica might reach it and another not.
         without_expired(stored, settled, (sessions, location, 0..SLOTS), time, usize::MAX)?
             .map(|live| live.keys)
     } else {
@@ -76,12 +79,12 @@ pub(crate) fn in_transaction(keys: &Keys<'_, '_>) -> Result<Option<u64>, EngineE
             version: [time.shard_ms, time.wall_ms],
         })?;
     }
-    // It is below zero only where the coordinator has guessed rows, and then it is not used.
+    // The count is negative only if the coordinator has guessed rows, and then the result is discarded.
     Ok(Some(count.max(0) as u64))
 }
 
 impl CountRequest {
-    /// The value of its row in the shard that has these slots. There is none if the keys have to be scanned.
+    /// Computes the answer in the shard that has these slots. `None` if the keys have to be scanned.
     pub(crate) fn answer(
         &self,
         view: &dyn View,
@@ -97,7 +100,8 @@ impl CountRequest {
     }
 }
 
-/// The rows of the keys from a position up to a slot, if there are so few that a scan should skip the buckets without any.
+/// Scans the keys from a position up to a slot, skipping empty buckets. `None` if the database is not sparse,
+/// or not counted yet.
 pub(crate) fn sparse_rows(
     view: &dyn View,
     sessions: Space,
@@ -152,7 +156,7 @@ fn counted_buckets(
     })
 }
 
-/// The keys that have rows.
+/// Counts the keys that have rows, expired or not.
 fn stored(
     view: &dyn View,
     sessions: Space,
@@ -168,7 +172,8 @@ fn stored(
     }
 }
 
-/// Takes off the keys that wait for a sweep; `None` if more than `due_max` entries of the expiry index are due.
+/// Subtracts the expired keys that are not swept yet; `None` if more than `due_max` entries of the expiry
+/// index are due.
 fn without_expired(
     mut count: Count,
     view: &dyn View,
@@ -196,7 +201,7 @@ fn without_expired(
         let (due_ms, is_asked_for, key) = parts.ok_or_else(|| malformed("expiry key is too short"))?;
         if is_asked_for && let Some(value) = view.get(&location.data_key(&key))? {
             let stored = Stored::decode(&value)?;
-            // A key may have stale entries beside its own.
+            // A key may have stale index entries besides its current one.
             if stored.due_ms() == Some(due_ms) && !is_listed(&stored, time) {
                 count = count - Count::of(&stored);
             }

@@ -1,5 +1,5 @@
-//! The coordinator learns of shards only by fetching rows. So it asks for a count by the name of a row that no shard
-//! stores, and which the shard's leader computes.
+//! How the cross-shard coordinator gets a key count. It can only fetch rows, so it asks for a virtual row:
+//! one that is not stored, and whose value the shard's leader computes.
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
@@ -8,16 +8,16 @@ use crate::layout::location::Location;
 use crate::layout::times::ReadTime;
 use crate::layout::{COUNT, prefix_of, unsharded};
 
-/// How many keys of a database live at a time.
+/// A request for the number of live keys in a database at a given time.
 #[derive(Debug)]
 pub(crate) struct CountRequest {
-    /// That of a database from 1 on.
+    /// The generation of an unsharded database; `None` for database 0.
     pub(super) generation: Option<u64>,
     pub(super) time: ReadTime,
 }
 
 impl CountRequest {
-    /// Asks the coordinator's view.
+    /// Reads the virtual row from the coordinator's view.
     pub(super) fn ask(
         view: &dyn View,
         location: Location,
@@ -36,7 +36,7 @@ impl CountRequest {
         Ok(view.get(&row)?.as_ref().and_then(Self::number_in))
     }
 
-    /// The one that a row without its space stands for.
+    /// Decodes a row name without its space; `None` if it is not a count request.
     pub(crate) fn of(row: &[u8]) -> Option<Self> {
         let [kind @ (COUNT | unsharded::COUNT), _, _, numbers @ ..] = row else {
             return None;
@@ -49,7 +49,7 @@ impl CountRequest {
         })
     }
 
-    /// The same row, for the shard that has this slot, and with that shard's time if it is known.
+    /// Rewrites the row name for the shard that has this slot, with that shard's time if it is known.
     pub(crate) fn for_slot(row: &[u8], slot: u16, time: Option<ReadTime>) -> Bytes {
         let mut row = [&row[..1], &slot.to_be_bytes(), &row[1 + size_of::<u16>()..]].concat();
         if let (Some(time), Some(end)) = (time, row.last_chunk_mut::<16>()) {

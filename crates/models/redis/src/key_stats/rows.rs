@@ -1,4 +1,5 @@
-//! How counts are stored. A count of nothing has no row, so a flush, which switches to an empty space, resets them.
+//! How counts are stored. A count of zero has no row, so a flush, which switches to an empty space, resets
+//! all counts.
 
 use std::ops::{AddAssign, Range, Sub};
 
@@ -24,13 +25,13 @@ pub(super) fn write(txn: &mut Txn<'_>, changes: impl IntoIterator<Item = Change>
     }
 }
 
-/// Sums over keys, or the difference of two such.
+/// Totals over a set of keys, or the difference between two such totals.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Count {
     pub(crate) keys: i64,
-    /// Those in the expiry index: they or their fields have deadlines.
+    /// The keys in the expiry index: they or their fields have deadlines.
     pub(super) indexed: i64,
-    /// Those with a deadline of their own, and the sum of these.
+    /// The keys with a deadline of their own. `deadlines_ms` is the sum of those deadlines.
     expiring: i64,
     deadlines_ms: i128,
 }
@@ -57,7 +58,7 @@ impl Count {
         }
     }
 
-    /// Of the key whose row holds this.
+    /// The count for a single key's row; zero if there is no row.
     #[inline]
     pub(super) fn of_row(value: Option<&Bytes>) -> Result<Self, EngineError> {
         match value {
@@ -144,9 +145,9 @@ impl Sub for Count {
 /// Which of a shard's keys are counted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Progress {
-    /// Those before this row, which is named without its space. Empty before the first step.
+    /// The keys before this row, which is named without its space. Empty before the first step.
     Before(Bytes),
-    /// All. The shard has these slots, and a row with their total.
+    /// All keys. The shard has these slots, and a row with their total.
     Complete(Range<u16>),
 }
 
@@ -154,7 +155,7 @@ impl Progress {
     const BEFORE: u8 = 0;
     const COMPLETE: u8 = 1;
 
-    /// That of the shard whose sessions lie in `space`.
+    /// Reads the progress of the shard whose session space is `space`.
     pub(super) fn load(view: &dyn View, space: Space) -> Result<Self, EngineError> {
         let Some(value) = view.get(&prefix_of(unsharded::COUNT, space))? else {
             return Ok(Self::Before(Bytes::new()));
@@ -182,7 +183,7 @@ impl Progress {
         txn.put(prefix_of(unsharded::COUNT, space), value);
     }
 
-    /// The shard's buckets of a database, if they have a total and pages.
+    /// The shard's buckets of a database, if a total and a bitmap are maintained for them.
     pub(super) fn buckets(&self, location: Location) -> Option<Range<u16>> {
         match (location, self) {
             (Location::Unsharded(..), _) => Some(0..SLOTS),
@@ -199,7 +200,7 @@ impl Progress {
     }
 }
 
-/// Without a suffix, the row that counts the keys of a bucket.
+/// The key of a statistics row. Without a suffix, it is the row that counts the keys of a bucket.
 pub(super) fn row_of(location: Location, bucket: u16, suffix: &[u8]) -> Bytes {
     let (kind, space, generation): (_, _, &[u8]) = match location {
         Location::Sharded(space) => (COUNT, space, &[]),
@@ -221,7 +222,7 @@ pub(super) fn total_row(location: Location, buckets: &Range<u16>) -> Bytes {
     row_of(location, buckets.start, &[0])
 }
 
-/// Those of these slots that have keys, with their counts.
+/// The non-empty slots in a range, with their counts.
 pub(super) fn by_slot(
     view: &dyn View,
     space: Space,

@@ -1,4 +1,4 @@
-//! What batches and splits do to the counts.
+//! Updates the counts after a batch of writes, and in a split.
 
 use quorate_storage::engine::{Changes, EngineError, View};
 
@@ -10,14 +10,15 @@ use crate::layout::value::is_lasting_string;
 use crate::layout::{COUNT, DATA, EXPIRY, HEADER_BYTES, Space, Spaces, unsharded};
 use crate::txn::Txn;
 
-/// Fewer rows are quicker one by one.
+/// For fewer changes than this, single lookups are faster than a batched peek.
 const PEEKED_MIN: usize = 4;
 
-/// Adds to a shard's counts what its entries have changed. It is called once, behind the last one in the transaction.
+/// Updates a shard's counts for the changes in `txn`. Call it once, after the last log entry of the
+/// transaction.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it. The transaction is unchanged then.
+/// Fails if the storage engine fails or holds corrupt data. The transaction is then unchanged.
 pub fn settle(txn: &mut Txn<'_>, spaces: Spaces) -> Result<(), EngineError> {
     let rows = new_counts(txn, spaces)?;
     write(txn, rows);
@@ -26,7 +27,7 @@ pub fn settle(txn: &mut Txn<'_>, spaces: Spaces) -> Result<(), EngineError> {
 
 fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError> {
     let (beneath, changes) = txn.as_layer();
-    // A read through the transaction makes it index its changes, which plain SETs are spared.
+    // Reading through the transaction would make it index its changes, which plain SETs should not pay for.
     let mut counts = beneath;
     let (mut differences, mut may_move_marks) = (Vec::new(), false);
     let known = lasting_strings(beneath, changes);
@@ -68,7 +69,7 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError>
     Ok(rows)
 }
 
-/// Marks changes that replace a string without a deadline, as far as that is quick to tell.
+/// Flags the changes that replace a string without a deadline, as far as the engine can tell cheaply.
 fn lasting_strings(view: &dyn View, changes: &Changes) -> Vec<bool> {
     if changes.len() < PEEKED_MIN {
         return Vec::new();
@@ -78,7 +79,8 @@ fn lasting_strings(view: &dyn View, changes: &Changes) -> Vec<bool> {
     known
 }
 
-/// Appends to `rows` what the differences of these keys, whose rows ascend, make of counts, pages and totals.
+/// Appends to `rows` the new bucket counts, bitmap pages and totals that result from these per-key
+/// differences. The keys' rows must ascend.
 pub(super) fn add(
     view: &dyn View,
     progress: &Progress,
@@ -94,7 +96,7 @@ pub(super) fn add(
             for keys in keys.chunk_by(|one, next| place(one) == place(next)) {
                 let (_, bucket) = place(&keys[0]);
                 let row = row_of(location, bucket, &[]);
-                // The search for a row that is not there goes through all tables.
+                // Avoid looking up a missing row, which searches all tables of the engine.
                 let old = match &page {
                     Some(page) if !page.has(bucket) => Count::ZERO,
                     _ => Count::load(view, &row)?,
@@ -128,11 +130,12 @@ fn plus<Row>(mut count: Count, keys: &[(Row, Count)]) -> Count {
     count
 }
 
-/// Gives the slots from `border` on to a new shard, whose sessions lie in `child`. Their counts stay where they are.
+/// Hands the slots from `border` on to a new shard, whose session space is `child`. The per-slot counts stay
+/// in place.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn split(txn: &mut Txn<'_>, parent: Spaces, child: Space, border: u16) -> Result<(), EngineError> {
     let progress = Progress::load(txn, parent.sessions)?;
     let Progress::Complete(slots) = progress else {
@@ -142,7 +145,7 @@ pub fn split(txn: &mut Txn<'_>, parent: Spaces, child: Space, border: u16) -> Re
     let location = Location::Sharded(parent.data);
     let given = sum(txn, parent.data, border..slots.end)?;
     let kept = Count::load(txn, &total_row(location, &slots))? - given;
-    // The mark may be at an entry of the child. The next sweep sets it anew.
+    // The watermark may point at an entry of the child. The next sweep sets it again.
     txn.delete(Index::of(location).mark_row(&slots));
     let mut lower = Page::load(txn, location, slots.start, border)?;
     let mut upper = Page::load(txn, location, border, border)?;

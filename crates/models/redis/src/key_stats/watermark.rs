@@ -1,7 +1,9 @@
-//! How far an expiry index is swept. Before that mark it has only removed rows, which a count need not pass.
+//! The watermark of an expiry index: before it there are only tombstones, which counting the expired keys can
+//! skip.
 //!
-//! The mark is the shard's first entry, or the moment after its last sweep if that is earlier. So it does not depend on where
-//! batches end. Without the time, each short-lived key would take it back and forth over the same removed rows.
+//! The watermark is the shard's first index entry, or the moment after its last sweep if that is earlier. So
+//! it does not depend on how entries are batched. Without the time, each short-lived key would move it back
+//! and forth over the same tombstones.
 
 use std::ops::Range;
 
@@ -15,15 +17,15 @@ use crate::layout::value::malformed;
 use crate::layout::{EXPIRY, Space, prefix_of, slot_of, split_expiry_key, unsharded};
 use crate::txn::Txn;
 
-/// The least mark. A hash with a backlog is entered before it, and would take it back to the start each time.
+/// The lowest watermark. Hashes with a backlog are indexed below it, and would otherwise reset it each time.
 const LEAST: &[u8] = &(ALWAYS_DUE + 1).to_be_bytes();
 
 /// An expiry index.
 #[derive(Clone, Copy)]
 pub(crate) enum Index {
-    /// That of database 0.
+    /// The index of database 0.
     Sharded(Space),
-    /// That of all others.
+    /// The index that databases 1 to 15 share.
     Unsharded(Space),
 }
 
@@ -35,7 +37,7 @@ impl Index {
         }
     }
 
-    /// Notes the time of a sweep. The mark follows when the batch is settled.
+    /// Records the time of a sweep. The watermark moves when the batch is settled.
     pub(crate) fn note_sweep(
         self,
         txn: &mut Txn<'_>,
@@ -54,7 +56,7 @@ impl Index {
         Ok(())
     }
 
-    /// What a batch does to the mark of the shard that has these slots.
+    /// The change that a batch makes to the watermark of the shard that has these slots.
     pub(super) fn settle(self, txn: &Txn<'_>, slots: &Range<u16>) -> Result<Option<Change>, EngineError> {
         let (beneath, changes) = txn.as_layer();
         let (row, prefix) = (self.mark_row(slots), self.prefix());
@@ -75,7 +77,7 @@ impl Index {
         }
         for pair in self.entries(txn, [first.unwrap_or(mark), time]) {
             let (entry, _) = pair?;
-            // Those of other shards in the same space differ between replicas.
+            // Skip the entries of other shards in the same space, which differ between replicas.
             if matches!(self, Self::Unsharded(_))
                 || split_expiry_key(&entry).is_some_and(|(_, key)| slots.contains(&slot_of(&key)))
             {
@@ -117,7 +119,7 @@ impl Index {
         }
     }
 
-    /// The bounds are without the prefix, as a mark is.
+    /// Scans the index between two bounds. Like a watermark, they lack the index's prefix.
     fn entries<'a>(
         self,
         view: &'a dyn View,

@@ -1,15 +1,17 @@
-//! The time of a batch in each of its shards (T5 to T7).
+//! Chooses the time of a cross-shard batch in each of its shards (T5 to T7).
 //!
-//! A key goes by the clock of its shard's leader, which every answer to a LockSlots reports. The answers are of different moments,
-//! but time stands still within a transaction. So the batch picks one moment, and asks what each clock showed then. The
-//! coordinator knows when it sent a LockSlots and when the answer came, which gives a range for each clock:
+//! A key expires by the clock of its shard's leader, which each answer to a LockSlots request reports. The
+//! answers come at different moments, but time must not advance within a transaction. So the batch picks one
+//! moment, and estimates what each clock showed then. The coordinator knows when it sent the request and when
+//! the answer came, which gives a range for each clock:
 //!
 //! ```text
 //! reported + (moment - answered)  <=  the leader's clock at the moment  <=  reported + (moment - asked)
 //! ```
 //!
-//! A shard gets the latest time within its range that the coordinator or another shard has. So clocks that agree give the whole
-//! batch one time, exactly as in Redis, and a clock outside of a shard's range has no effect on that shard.
+//! A shard gets the latest time within its range that the coordinator or another shard has. So clocks that
+//! agree give the whole batch one time, exactly as in Redis, and a clock outside a shard's range has no
+//! effect on that shard.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -18,8 +20,8 @@ use quorate_proto::LockedSlots;
 
 use crate::layout::times::EntryTime;
 
-/// A shard may get a time that is so much later than what its leader's clock is known to have reached. Beyond that the leader
-/// is asked again, which costs a round trip whenever an answer has taken longer than this on its way back.
+/// How far a shard's time may be ahead of what its leader's clock is known to have reached. Beyond that the
+/// leader is asked again, which costs a round trip whenever an answer took longer than this on its way back.
 const UNCONFIRMED_MS_MAX: u64 = 10;
 
 /// What the coordinator's own clocks show at one moment.
@@ -34,7 +36,7 @@ pub struct LocalTime {
 /// What a leader's wall clock showed at some moment between a LockSlots and its answer.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockReading {
-    /// What it showed.
+    /// The reported time.
     pub wall_ms: u64,
     /// When the LockSlots was sent, by the coordinator's monotonic clock.
     pub asked_us: u64,
@@ -43,12 +45,13 @@ pub struct ClockReading {
 }
 
 impl ClockReading {
-    /// The clock shows at least this at a moment.
+    /// A lower bound for the leader's clock at the coordinator's time `at_us`.
     fn earliest_ms(self, at_us: u64) -> u64 {
         self.shifted_ms(self.answered_us, at_us)
     }
 
-    /// The clock shows at most this at a moment. The reading may have been rounded down by a millisecond.
+    /// An upper bound for the leader's clock at `at_us`. The reading may have been rounded down by a
+    /// millisecond.
     fn latest_ms(self, at_us: u64) -> u64 {
         self.shifted_ms(self.asked_us, at_us) + 1
     }
@@ -61,13 +64,13 @@ impl ClockReading {
 
 #[derive(Debug)]
 pub(super) struct ShardClock {
-    /// The first slot behind the shard.
+    /// The end of the shard's slots, exclusive.
     pub(super) end: u16,
-    /// The last one that has come.
+    /// The most recent reading.
     reading: ClockReading,
-    /// The shard's time, by which deadlines of cluster version 1 are judged.
+    /// The shard's time, which decides the deadlines set by cluster version 1.
     shard_ms: u64,
-    /// No write of a held slot has a later time.
+    /// No write to a locked slot has a later time.
     written_ms: u64,
     /// The batch's time in this shard, or a lower bound until it is chosen. It never goes back.
     time_ms: u64,
@@ -83,17 +86,17 @@ impl ShardClock {
     }
 }
 
-/// The clocks of the shards that a batch holds.
+/// The clocks of the shards in which a batch holds locks.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     /// By first slot.
     pub(super) shards: BTreeMap<u16, ShardClock>,
-    /// The moment whose time the batch has.
+    /// The moment that the batch has picked.
     pub(crate) moment: Option<LocalTime>,
 }
 
 impl Clocks {
-    /// Takes the answer to a LockSlots. Slots that were held before have not been written since.
+    /// Records the answer to a LockSlots. Slots that were locked before have not been written since.
     pub(crate) fn read(&mut self, locked: &LockedSlots, reading: ClockReading, has_new_slots: bool) {
         let slots = locked.span.slots();
         let shard = self.shards.entry(slots.start).or_insert(ShardClock {
@@ -107,12 +110,14 @@ impl Clocks {
         shard.reading = reading;
         if has_new_slots {
             shard.shard_ms = locked.shard_ms;
-            // The shard's time stays ahead after a leader's clock has been, and would then never be reached.
+            // After a leader's clock has run ahead, the shard's time stays ahead, and the batch's time might
+            // never reach it.
             shard.written_ms = locked.shard_ms.min(reading.wall_ms);
         }
     }
 
-    /// Gives a time to the shards that have none. Returns a slot of each whose leader must be asked again first.
+    /// Chooses a time for the shards that have none. Returns one slot of each shard whose leader must be
+    /// asked again first.
     pub(crate) fn choose(&mut self, now: LocalTime) -> Vec<u16> {
         let moment = *self.moment.get_or_insert(now);
         for shard in self.shards.values_mut().filter(|shard| !shard.is_chosen) {
@@ -128,7 +133,7 @@ impl Clocks {
             let time_ms = possible
                 .last()
                 .map_or(shard.time_ms, |last_ms| shard.time_ms.max(*last_ms));
-            // A clock that was read after the moment has shown all of its range.
+            // A clock that was read after the moment has already passed its whole range.
             let is_confirmed = shard.reading.asked_us >= moment.mono_us;
             if is_confirmed || time_ms <= shard.time_ms + UNCONFIRMED_MS_MAX {
                 (shard.time_ms, shard.is_chosen) = (time_ms, true);
@@ -139,7 +144,7 @@ impl Clocks {
         unconfirmed
     }
 
-    /// Whether a slot that was held after the moment may have a write that is later than the batch's time.
+    /// Whether a slot that was locked after the moment may have a write that is later than the batch's time.
     pub(crate) fn is_outdated(&self) -> bool {
         self.shards.values().any(|shard| shard.written_ms > shard.time_ms)
     }
@@ -160,7 +165,7 @@ impl Clocks {
 #[derive(Debug)]
 pub(crate) struct TransactionClock<'a> {
     pub(super) clocks: &'a Clocks,
-    /// The latest time among the shards that it has used.
+    /// The latest time among the shards that the transaction has used.
     latest_ms: Cell<Option<u64>>,
     /// What TIME has replied in this run.
     replied_ms: Cell<Option<u64>>,
@@ -175,13 +180,14 @@ impl<'a> TransactionClock<'a> {
         }
     }
 
-    /// Another transaction begins.
+    /// Resets the clock for the next transaction.
     pub(crate) fn reset(&self) {
         self.latest_ms.set(None);
         self.replied_ms.set(None);
     }
 
-    /// The time of a slot's shard. `None` if that is not held yet, in which case the run will not count.
+    /// The time of a slot's shard. `None` if the slot is not locked yet, in which case the run will be
+    /// repeated.
     pub(crate) fn of(&self, slot: u16) -> Option<EntryTime> {
         let shard = self.clocks.of(slot)?;
         self.latest_ms.set(self.latest_ms.get().max(Some(shard.time_ms)));
@@ -196,8 +202,8 @@ impl<'a> TransactionClock<'a> {
         replied_ms
     }
 
-    /// Ends a run. Returns whether it must be repeated, because TIME was called before the transaction came to the shard
-    /// that decides it. The next run gets that shard's time.
+    /// Ends a run. Returns whether it must be repeated, because TIME was called before the transaction
+    /// reached the shard with the latest time. The next run gets that time.
     pub(crate) fn has_replied_wrong_time(&self) -> bool {
         let times = self.replied_ms.take().zip(self.latest_ms.get());
         times.is_some_and(|(replied_ms, latest_ms)| replied_ms != latest_ms)

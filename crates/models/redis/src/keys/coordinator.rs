@@ -13,7 +13,7 @@ use crate::layout::times::{EntryTime, ReadTime};
 use crate::layout::{DATABASES_SLOT, FETCHED, FLUSHED, Space, prefix_of, slot_of};
 
 impl Keys<'_, '_> {
-    /// At the coordinator, goes by the clock of this key's shard from now on.
+    /// At the coordinator, switches to the time of this key's shard.
     #[inline]
     pub(crate) fn use_clock_of(&mut self, key: &[u8]) {
         if let Some(time) = self.clock.and_then(|clock| clock.of(slot_in(self.location, key))) {
@@ -27,7 +27,8 @@ impl Keys<'_, '_> {
         time.map_or(self.read_time(), EntryTime::read)
     }
 
-    /// The slots of the selected database, divided where their time changes. All its shards must be held.
+    /// The slots of the selected database, split into ranges with the same time. All its shards must be
+    /// locked.
     pub(crate) fn read_times(&self) -> Vec<(Range<u16>, ReadTime)> {
         let mut parts: Vec<(Range<u16>, ReadTime)> = Vec::new();
         if let (Some(clock), Location::Sharded(_)) = (self.clock, self.location) {
@@ -51,13 +52,13 @@ impl Keys<'_, '_> {
             .map_or(self.now_ms(), |clock| clock.time_reply(self.now_ms()))
     }
 
-    /// The space of database 0.
+    /// The current space of database 0 at the coordinator.
     pub(crate) fn sharded_space(&self) -> Result<Space, EngineError> {
         assert!(self.spans_shards, "a shard has only a part of database 0");
         Ok(flushed_to(self.txn.get(&prefix_of(FLUSHED, FETCHED))?.as_ref()))
     }
 
-    /// Empties database 0. That is one row, so it is undone like any other write.
+    /// Empties database 0 at the coordinator. This writes one row, so it is rolled back like any other write.
     pub(crate) fn flush_sharded(&mut self) -> Result<(), EngineError> {
         let next = self.sharded_space()?.0 + 1;
         self.txn

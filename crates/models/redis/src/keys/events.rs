@@ -1,4 +1,4 @@
-//! Which events of keys are published: Redis's `notify-keyspace-events`.
+//! Keyspace notifications: Redis's `notify-keyspace-events`.
 
 use bytes::Bytes;
 use quorate_proto::{KeyEvents, Publication};
@@ -6,7 +6,7 @@ use quorate_storage::engine::EngineError;
 
 use super::Keys;
 
-/// A class of events. Its number is that of its bit in [`KeyEvents`].
+/// A class of events. Its value is the number of its bit in [`KeyEvents`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Class {
     Generic,
@@ -31,8 +31,8 @@ impl Class {
 }
 
 impl Keys<'_, '_> {
-    /// Publishes an event of a key of the selected database, if its class is switched on. That is taken back if the
-    /// command is refused.
+    /// Publishes an event for a key of the selected database, if its class is enabled. The event is rolled
+    /// back if the command fails.
     #[inline]
     pub(crate) fn notify(&mut self, class: Class, event: &'static str, key: &[u8]) {
         if class.is_in(self.key_events) {
@@ -44,7 +44,7 @@ impl Keys<'_, '_> {
         }
     }
 
-    /// Publishes that a key comes into being, before the event of the command that makes it.
+    /// Publishes `new`. It precedes the event of the command that creates the key.
     #[inline]
     pub(crate) fn notify_new(&mut self, key: &[u8]) {
         self.notify(Class::New, "new", key);
@@ -55,8 +55,8 @@ impl Keys<'_, '_> {
         self.notify(Class::Expired, "expired", key);
     }
 
-    /// Publishes what a write that reads nothing would have found. It only looks: replicas learn of the setting at
-    /// different times, and must store the same.
+    /// Publishes the events for the old value of a key that a blind write replaces. This must not change any
+    /// row: replicas learn of the setting at different times, and must still store the same bytes.
     #[inline]
     pub(crate) fn notify_unread(&mut self, key: &[u8]) -> Result<(), EngineError> {
         if self.key_events.0
@@ -80,7 +80,7 @@ impl Keys<'_, '_> {
         Ok(())
     }
 
-    /// The events of a result that has replaced a key. An empty one has none of its own.
+    /// Publishes the events for a result that has replaced a key. `event` is `None` if the result was empty.
     pub(crate) fn notify_stored(
         &mut self,
         key: &[u8],

@@ -1,12 +1,13 @@
-//! What a command does when it reads an element that is not fetched yet (C13).
+//! What happens when a command at the cross-shard coordinator reads an element that is not fetched yet (C13).
 //!
-//! The elements of a collection must agree with each other and with the counts in its key, and commands rely on that. So an element
-//! is never guessed: the read fails, and the command is undone. That alone would take a pass for each element. Three things let
-//! one pass find many misses, and none of them shows a command a state that commands could not have left:
+//! The elements of a collection must be consistent with each other and with the counts in its key, and
+//! commands rely on that. So an element is never guessed: the read fails, and the command is rolled back.
+//! That alone would take one pass per element. Three things let one pass find many misses, without ever
+//! showing a command an inconsistent state:
 //!
 //! - A command that names many elements reads them all before it changes any: [`Keys::look_ahead`].
-//! - A lookup whose caller is right with any answer may take a miss for absence: [`absent_if_missed`].
-//! - The transaction or script goes on behind the command that was undone: [`MissedCommands`].
+//! - A lookup whose caller can handle any answer may treat a miss as absence: [`absent_if_missed`].
+//! - The transaction or script continues after the failed command: see `scripts/misses.rs`.
 
 use quorate_storage::engine::EngineError;
 
@@ -14,7 +15,7 @@ use super::Keys;
 
 const READ_OF_AN_ELEMENT: &str = "read of an element";
 
-/// The error of a read behind which the transaction cannot go on.
+/// The error of a miss that aborts the whole transaction's run.
 pub(crate) fn missed() -> EngineError {
     EngineError {
         action: "read",
@@ -22,7 +23,7 @@ pub(crate) fn missed() -> EngineError {
     }
 }
 
-/// The error of a read that ends only its command.
+/// The error of a miss that aborts only the current command.
 pub(crate) fn missed_element() -> EngineError {
     EngineError {
         action: READ_OF_AN_ELEMENT,
@@ -30,7 +31,7 @@ pub(crate) fn missed_element() -> EngineError {
     }
 }
 
-/// Whether a command has ended at an element that the coordinator has yet to fetch.
+/// Whether a command has failed on an element that the coordinator has yet to fetch.
 pub(crate) fn is_missed_element(error: &EngineError) -> bool {
     error.action == READ_OF_AN_ELEMENT
 }
@@ -46,8 +47,8 @@ pub(crate) fn absent_if_missed<T>(found: Result<Option<T>, EngineError>) -> Resu
 }
 
 impl Keys<'_, '_> {
-    /// At the coordinator, tries `read` on all items, so that what they miss is fetched in one round trip. Fails if any has missed.
-    /// On a shard it does nothing.
+    /// Prefetching: at the coordinator, tries `read` on all items, so that their misses are fetched in one
+    /// round trip. Fails if any has missed. On a shard it does nothing.
     #[inline]
     pub(crate) fn look_ahead<T, R>(
         &self,

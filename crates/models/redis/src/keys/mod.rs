@@ -1,4 +1,9 @@
-//! The keys of a shard, as they are at the time of a command.
+//! [`Keys`], the context in which every command runs: a transaction on the shard's rows, the selected
+//! database, and the time.
+//!
+//! Its methods look keys up, replace and delete them. They take care of lazy expiry, keep the expiry index up
+//! to date, and mark the elements of replaced values as garbage. Higher layers add methods for collections
+//! and for single operations.
 
 pub(crate) mod clocks;
 pub(crate) mod coordinator;
@@ -25,50 +30,51 @@ use crate::layout::value::{self, Kind, Stored, generations_of};
 use crate::layout::{Space, slot_of};
 use crate::txn::Txn;
 
-/// The times of a command.
+/// The time at which a command runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Time {
-    /// A write: the times of its entry. It removes the expired keys that it meets (T2).
+    /// A write, at the time of its log entry. It removes the expired keys that it encounters (T2).
     Entry(EntryTime),
     /// A read, which changes nothing.
     Read(ReadTime),
 }
 
-/// The keys of a shard, at the time of one entry or read.
+/// The keys of a shard, as one log entry or one read sees them.
 pub struct Keys<'t, 'v> {
     pub(crate) txn: &'t mut Txn<'v>,
-    /// The selected database, and where its keys lie.
+    /// The selected database. `location` is where its keys are stored.
     pub(crate) database: u8,
     pub(crate) location: Location,
-    /// At the coordinator, that of the shard whose key was named last.
+    /// At the cross-shard coordinator, this is the time of the shard whose key was accessed last.
     pub(crate) time: Time,
     pub(crate) generations: &'t mut Generations,
-    /// Random numbers for commands that need some. They are the same on every replica.
+    /// Random numbers for commands such as SPOP. They are the same on every replica.
     pub(crate) random: Rng,
-    /// Whether the current command runs in its [corrected](crate::commands::correct) form.
+    /// Whether the current command runs in its [corrected](crate::commands::correct) version.
     pub(crate) is_corrected: bool,
     /// The expired keys that the current command has removed, with their databases.
     pub(crate) expired: Vec<(u8, Location, Bytes)>,
-    /// The events of keys that are to be published.
+    /// Which keyspace notifications are enabled.
     pub key_events: KeyEvents,
-    /// What the commands have published, in order.
+    /// The messages and notifications that the commands have published, in order.
     pub publications: Vec<Publication>,
-    /// What the commands have found.
+    /// Statistics: hits, misses and expired keys.
     pub counts: KeyCounts,
-    /// Whether the current command's lookups are hits and misses.
+    /// Whether the current command's lookups count as hits and misses.
     pub(crate) counts_lookups: bool,
-    /// Whether the rows of all shards are in view, as at the coordinator.
+    /// Whether the rows of all shards are accessible. True only at the cross-shard coordinator.
     pub(crate) spans_shards: bool,
-    /// At the coordinator, the times of the shards.
+    /// At the coordinator, the time of each shard.
     pub(crate) clock: Option<&'t TransactionClock<'t>>,
-    /// Strings under this generation and later ones were made by the current entry or script.
+    /// Chunked strings with this generation or a later one were created by the current log entry or script.
     pub(crate) own_strings_from: u64,
-    /// The bytes that are left for [`Keys::affords_upkeep`].
+    /// The remaining byte budget of [`Keys::affords_upkeep`].
     pub(crate) upkeep_left: usize,
 }
 
 impl<'t, 'v> Keys<'t, 'v> {
-    /// For a write. `seed` decides what a command picks at random; it must be the same on every replica.
+    /// Creates the context for a write. `seed` drives the random choices of commands, and must be the same on
+    /// every replica.
     pub fn for_write(
         txn: &'t mut Txn<'v>,
         space: Space,
@@ -96,7 +102,7 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// For a read.
+    /// Creates the context for a read.
     pub fn for_read(
         txn: &'t mut Txn<'v>,
         space: Space,
@@ -110,11 +116,12 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// Goes to a database from 1 on, in the shard that has them. The coordinator can go to any.
+    /// Selects a database. A shard can select only one of the databases 1 to 15 that it holds; the
+    /// coordinator can select any.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn enter(&mut self, database: u8) -> Result<(), EngineError> {
         self.location = match database {
             0 => Location::Sharded(self.sharded_space()?),
@@ -124,15 +131,16 @@ impl<'t, 'v> Keys<'t, 'v> {
         Ok(())
     }
 
-    /// Where the databases from 1 on lie.
+    /// Loads the table of the databases 1 to 15.
     pub(crate) fn databases(&self) -> Result<Databases, EngineError> {
         Databases::load(self.txn, self.generations.space())
     }
 
     // ---- any key ----
 
-    /// The value of a key, if it exists. A write removes an expired key, so that a key that was reported as gone never
-    /// comes back (T2). A read stops at one. The same holds for a hash's fields.
+    /// The value of a key, if it exists. A write removes an expired key, so that a key once reported as gone
+    /// never comes back (T2). A read cannot do that, and fails with [`Stop::Expired`]. The same applies to
+    /// the fields of a hash.
     pub(crate) fn find(&mut self, key: &[u8]) -> Result<Option<Stored>, Stop> {
         let found = self.find_uncounted(key)?;
         if self.counts_lookups {
@@ -141,7 +149,7 @@ impl<'t, 'v> Keys<'t, 'v> {
         Ok(found)
     }
 
-    /// The same for a command that looks the key up again.
+    /// Like [`Self::find`], but counts no hit or miss. For a command that will look the key up again.
     #[inline]
     pub(crate) fn find_uncounted(&mut self, key: &[u8]) -> Result<Option<Stored>, Stop> {
         match self.time {
@@ -151,8 +159,8 @@ impl<'t, 'v> Keys<'t, 'v> {
                     return Ok(None);
                 };
                 let stored = Stored::decode(&bytes)?;
-                // The shard's time never goes back, so a key that has expired by it can never return, even if it is not
-                // removed.
+                // The shard's time never goes back, so a key that has expired by it stays expired even if its
+                // row is not removed.
                 if stored.clock == Clock::Shard && stored.is_expired(time.shard_ms) {
                     return Ok(None);
                 }
@@ -164,7 +172,7 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// A hash of a key's value and deadline; 0 if the key does not exist.
+    /// A hash of a key's value and deadline, for WATCH; 0 if the key does not exist.
     pub(crate) fn fingerprint(&mut self, key: &[u8]) -> Result<u128, Stop> {
         let found = self.find(key)?;
         Ok(found.map_or(0, |stored| SipHasher13::new().hash(&stored.encode()).into()))
@@ -180,7 +188,7 @@ impl<'t, 'v> Keys<'t, 'v> {
         Ok(true)
     }
 
-    /// Removes a key, and leaves the rows of its elements as they are.
+    /// Removes a key but not its elements, which are gone already or now belong to another key.
     pub(crate) fn release(&mut self, key: &[u8], stored: &Stored) {
         if let Some(deadline_ms) = stored.due_ms() {
             self.txn.delete(self.location.expiry_key(deadline_ms, key));
@@ -190,7 +198,7 @@ impl<'t, 'v> Keys<'t, 'v> {
 
     // ---- strings ----
 
-    /// A string; an error if the key holds something else.
+    /// Looks up a string. Fails with WRONGTYPE if the key holds something else.
     pub(crate) fn string(&mut self, key: &[u8]) -> Result<Option<Stored>, Stop> {
         match self.find(key)? {
             Some(stored) if stored.kind != Kind::String => Err(Failure::WRONG_TYPE.into()),
@@ -198,16 +206,16 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// Marks a deleted collection, so that its elements are removed later, a few at a time.
+    /// Marks a generation as garbage, so that later sweeps remove its rows.
     pub(crate) fn mark_garbage(&mut self, slot: u16, generation: u64) {
         self.txn
             .put(self.location.garbage_key(slot, generation), Bytes::new());
     }
 
-    // ---- what writes share ----
+    // ---- helpers for writes ----
 
-    /// The value, if the key exists at the entry's time. Removes it if it has expired, so that the write cannot leave a
-    /// stale entry in the expiry index either.
+    /// The value, if the key exists at the log entry's time. `at` is its engine key. An expired key is
+    /// removed, together with its entry in the expiry index.
     pub(crate) fn load(&mut self, key: &[u8], at: &Bytes) -> Result<Option<Stored>, EngineError> {
         self.use_clock_of(key);
         let Some(stored) = self.load_even_expired(at)? else {
@@ -227,7 +235,8 @@ impl<'t, 'v> Keys<'t, 'v> {
         Ok(Some(stored))
     }
 
-    /// After a command was rolled back: its error may have told that a key is gone, so the key must not return (T2).
+    /// Repeats the removal of expired keys after a command was rolled back. The command's error may have
+    /// revealed that a key is gone, so the key must not come back (T2).
     pub(crate) fn remove_expired_again(&mut self) -> Result<(), EngineError> {
         let selected = (self.database, self.location);
         for (database, location, key) in std::mem::take(&mut self.expired) {
@@ -242,7 +251,8 @@ impl<'t, 'v> Keys<'t, 'v> {
         self.txn.get(at)?.map(|bytes| Stored::decode(&bytes)).transpose()
     }
 
-    /// Replaces a value that was read, keeping the expiry index exact. `encoded` holds `deadline_ms`.
+    /// Replaces the value `old`, discards its elements, and updates the expiry index. `encoded` must contain
+    /// `deadline_ms`.
     pub(crate) fn replace(
         &mut self,
         key: &[u8],
@@ -255,7 +265,7 @@ impl<'t, 'v> Keys<'t, 'v> {
         self.rewrite(key, at, old, deadline_ms, encoded.into());
     }
 
-    /// The same, but leaves the rows of the old value as they are.
+    /// Like [`Self::replace`], but keeps the elements or chunks of the old value.
     #[inline]
     pub(crate) fn rewrite(
         &mut self,
@@ -272,7 +282,7 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// Gives a value that was read another deadline.
+    /// Sets or clears the deadline of a value that was read.
     pub(crate) fn put_deadline(&mut self, key: &[u8], at: Bytes, stored: &Stored, deadline_ms: Option<u64>) {
         let before_ms = stored.due_ms();
         let stored = Stored {
@@ -296,7 +306,7 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// Removes a value that was read, with its entry in the expiry index.
+    /// Removes a value that was read, with its elements and its entry in the expiry index.
     pub(crate) fn erase(&mut self, key: &[u8], at: Bytes, old: &Stored) {
         if let Some(deadline) = old.due_ms() {
             self.txn.delete(self.location.expiry_key(deadline, key));
@@ -313,7 +323,7 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// A string ready for the engine, with its deadline by this entry's clock.
+    /// Encodes a string value. The deadline goes by this log entry's clock.
     pub(crate) fn encode(&self, deadline_ms: Option<u64>, payload: &[u8]) -> Vec<u8> {
         value::encode(self.clock(), deadline_ms, payload)
     }
@@ -326,14 +336,14 @@ impl<'t, 'v> Keys<'t, 'v> {
         Bytes::from(self.location.data_key(key))
     }
 
-    /// The deadline as it is stored; `None` if it has passed, which a deadline before 1970 always has.
+    /// The absolute deadline; `None` if it has passed. A deadline before 1970 always has.
     pub(crate) fn future_ms(&self, expiry: Expiry) -> Option<u64> {
         let now_ms = self.now_ms();
         let at_ms = expiry.absolute_ms(now_ms);
         u64::try_from(at_ms).ok().filter(|deadline| *deadline > now_ms)
     }
 
-    /// The time from which new deadlines count.
+    /// The time from which relative deadlines count.
     pub(crate) fn now_ms(&self) -> u64 {
         match self.time {
             Time::Entry(time) => time.now_ms(),
@@ -356,13 +366,15 @@ impl<'t, 'v> Keys<'t, 'v> {
         }
     }
 
-    /// Whether new forms may be created. That is replicated state, so it is the same on every replica and in every replay.
+    /// Whether the new encodings may be created. This is replicated state, so it is the same on every replica
+    /// and in every replay.
     pub(crate) fn has_new_encodings(&mut self) -> Result<bool, EngineError> {
         self.generations.has_new_encodings(self.txn)
     }
 
-    /// Whether so many bytes may be written for work that a later command or a sweep can do as well. They always may, unless
-    /// the rows go into the log.
+    /// Whether `bytes` may be written for maintenance that a later command or a sweep could do as well, such
+    /// as rehashing. If so, charges them. There is a limit only where the changed rows go into the log, as
+    /// for scripts.
     pub(crate) fn affords_upkeep(&mut self, bytes: usize) -> bool {
         let left = self.upkeep_left.checked_sub(bytes);
         left.inspect(|left| self.upkeep_left = *left).is_some()

@@ -1,4 +1,5 @@
-//! Changes parts of a string.
+//! Changes parts of a string, for APPEND, SETRANGE, SETBIT and BITFIELD. In a chunked string only the
+//! affected chunks are rewritten.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -28,7 +29,7 @@ enum Body {
 }
 
 impl<'a> Edit<'a> {
-    /// Zeros are added to a string that is shorter than `length_min`.
+    /// Starts an edit. A string that is shorter than `length_min` is padded with zeros.
     pub(crate) fn begin(
         keys: &mut Keys<'_, '_>,
         key: &'a [u8],
@@ -53,7 +54,7 @@ impl<'a> Edit<'a> {
         })
     }
 
-    /// The bytes from an offset on. Zeros follow the string.
+    /// Reads `N` bytes at an offset. Bytes past the end are zero.
     pub(crate) fn read<const N: usize>(
         &self,
         keys: &Keys<'_, '_>,
@@ -80,7 +81,7 @@ impl<'a> Edit<'a> {
         Ok(out)
     }
 
-    /// Replaces bytes that lie within the string.
+    /// Overwrites bytes within the string.
     pub(crate) fn write(
         &mut self,
         keys: &Keys<'_, '_>,
@@ -116,7 +117,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Writes the string. `at` is the row of its key.
+    /// Writes the string. `at` is its engine key.
     pub(crate) fn finish(self, keys: &mut Keys<'_, '_>, at: Bytes) -> Result<(), EngineError> {
         let Self { key, old, .. } = self;
         let deadline_ms = old.and_then(|old| old.deadline_ms);
@@ -139,7 +140,7 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// For a command that has changed no byte: no watch sees a write, unless the string has grown.
+    /// Ends an edit that has changed no byte. It counts as a write for WATCH only if the string has grown.
     pub(crate) fn finish_unchanged(self, keys: &mut Keys<'_, '_>, at: Bytes) -> Result<(), EngineError> {
         match (&self.body, self.old) {
             // A write also moves a deadline to the entry's clock.

@@ -1,8 +1,9 @@
-//! Strings of any length. A short one lies whole in its key's value. A long one lies in chunks under a generation, like the
-//! elements of a large collection, and its key's value is a [`Head`] (docs/adr/0026).
+//! Reads and writes strings of any length. A short string is stored inline in its key's value. A long one is
+//! stored in chunks under a generation, like the elements of a large collection, and its key's value is a
+//! [`Head`] (docs/adr/0026).
 //!
-//! A chunk that is missing or short stands for zeros, so a string grows without writing what lies between. No chunk has bytes
-//! behind the end of its string.
+//! Chunked strings are sparse: a missing or short chunk stands for zeros. No chunk has bytes past the end of
+//! its string.
 
 use std::ops::Range;
 
@@ -18,16 +19,17 @@ use crate::layout::string_head::{CHUNK_BYTES, Head, WHOLE_BYTES_MAX};
 use crate::layout::value::Stored;
 use crate::layout::{Space, data_key, slot_of};
 
-/// So many chunks are removed with their key. Clients can write and delete such strings faster than a sweep would find them.
+/// Up to this many chunks are removed together with their key, because clients can write and delete such
+/// strings faster than sweeps would collect them. This number is part of the format.
 const REMOVED_AT_ONCE_MAX: usize = 64;
 /// What the removal of a chunk adds to a script's effects.
 const REMOVAL_BYTES: usize = 35;
 
-/// The value of a key of database 0, even if it has expired. A string comes whole.
+/// The value of a key of database 0, even if it has expired. A chunked string is reassembled.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn whole_value(view: &dyn View, space: Space, key: &[u8]) -> Result<Option<Stored>, EngineError> {
     let Some(value) = view.get(&data_key(space, key))? else {
         return Ok(None);
@@ -46,7 +48,8 @@ pub fn whole_value(view: &dyn View, space: Space, key: &[u8]) -> Result<Option<S
     }))
 }
 
-/// A range that lies within a string. Chunks are looked up one by one, because a scan would pass over their old versions.
+/// Reads a range within a string. Chunks are looked up one by one, because a scan would have to skip their
+/// old versions.
 pub(crate) fn read(
     view: &dyn View,
     location: Location,
@@ -57,10 +60,11 @@ pub(crate) fn read(
     let Some(head) = Head::of(stored) else {
         return Ok(stored.payload.slice(range));
     };
-    assert!(range.end <= head.length, "{range:?} lies within {head:?}");
+    assert!(range.end <= head.length, "{range:?} is outside {head:?}");
     let (slot, mut bytes) = (slot_of(key), Vec::with_capacity(range.len()));
     for (index, within) in pieces(range) {
-        // Any bytes are a string, so the coordinator may take zeros for a chunk that it has yet to fetch.
+        // Any bytes are a valid string, so the coordinator may assume zeros for a chunk that it has yet to
+        // fetch.
         let chunk = absent_if_missed(view.get(&head.chunk_key(location, slot, index)))?.unwrap_or_default();
         if chunk.len() < within.end {
             view.charge((within.len() / BYTES_PER_ROW) as u64)?;
@@ -72,7 +76,7 @@ pub(crate) fn read(
     Ok(bytes.into())
 }
 
-/// The chunks that a range meets, each with its part of the range.
+/// The chunks that a range overlaps, each with the part of it that is in the range.
 pub(super) fn pieces(range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
     let end = if range.is_empty() {
         0
@@ -95,7 +99,7 @@ impl Keys<'_, '_> {
         self.part(key, stored, 0..usize::MAX)
     }
 
-    /// Those of a range, as far as the string goes.
+    /// A range of a string's bytes, cut at the string's end.
     pub(crate) fn part(
         &self,
         key: &[u8],
@@ -118,7 +122,7 @@ impl Keys<'_, '_> {
         Ok(length > WHOLE_BYTES_MAX && self.has_new_encodings()?)
     }
 
-    /// Puts a string in place of a value that was read.
+    /// Replaces the value `old` by a string.
     #[inline]
     pub(crate) fn put_string(
         &mut self,
@@ -143,7 +147,8 @@ impl Keys<'_, '_> {
         Ok(())
     }
 
-    /// Uses the rows of the old string again unless that is much longer, so that repeated writes leave nothing to sweep.
+    /// Reuses the rows of the old string unless that is much longer, so that repeated writes leave no
+    /// garbage.
     #[cold]
     fn overwrite_chunks(
         &mut self,
@@ -166,17 +171,17 @@ impl Keys<'_, '_> {
         Ok(head)
     }
 
-    /// Writes the chunks of a string that lies whole, and returns the value with which `key` has them.
+    /// Writes an inline string as chunks, and returns the new value for `key`.
     pub(crate) fn put_in_chunks(&mut self, key: &[u8], whole: &Stored) -> Result<Stored, EngineError> {
         let mut head = self.new_head()?;
         self.fill(slot_of(key), &mut head, &whole.payload);
         Ok(head.stored(whole.clock, whole.deadline_ms))
     }
 
-    /// Removes the chunks of a string that is gone, or leaves them to the sweep.
+    /// Removes the chunks of a deleted string, or leaves them to garbage collection.
     #[cold]
     pub(crate) fn drop_chunks(&mut self, slot: u16, head: &Head) {
-        // A transaction's temporary strings must not add up in its memory, nor towards its limits.
+        // A transaction's temporary strings must not add up in its memory or towards its limits.
         let is_own = head.generation >= self.own_strings_from;
         let is_temporary = is_own && head.writes >= head.chunks() as u64;
         let is_short = head.chunks() <= REMOVED_AT_ONCE_MAX;
@@ -211,7 +216,7 @@ impl Keys<'_, '_> {
     pub(super) fn put_chunk(&mut self, slot: u16, head: &mut Head, index: usize, chunk: Bytes) {
         head.writes += 1;
         let row = Bytes::from(head.chunk_key(self.location, slot, index));
-        // The meter counts a string's bytes, as it does for one that lies whole.
+        // Charge the write limit for the string's bytes only, as for an inline string.
         self.txn.spare(&row, chunk.len().saturating_sub(row.len()));
         self.txn.touch(row, Some(chunk));
     }
@@ -222,7 +227,7 @@ impl Keys<'_, '_> {
         }
     }
 
-    /// For a string that is mostly gaps, and that this transaction has made.
+    /// Removes only the chunks that exist. For a sparse string that this transaction has created.
     fn remove_written_chunks(&mut self, slot: u16, head: &Head) {
         let rows = (0..head.chunks())
             .rev()
@@ -241,8 +246,8 @@ impl Keys<'_, '_> {
     }
 }
 
-/// GETRANGE: both ends inclusive, negative ones count from the end, and an end before the first byte means the
-/// first byte, except when both are negative and in the wrong order.
+/// The byte range that GETRANGE selects. Both ends are inclusive, and negative ones count from the end. An
+/// end before the first byte means the first byte, except when both are negative and in the wrong order.
 pub(crate) fn sub_range(length: usize, start: i64, end: i64) -> Range<usize> {
     let length = length as i64;
     if length == 0 || (start < 0 && end < 0 && start > end) {
@@ -263,6 +268,7 @@ pub(crate) fn sub_range(length: usize, start: i64, end: i64) -> Range<usize> {
     }
 }
 
+/// The whole string of a key; `None` if the key does not exist.
 pub(crate) fn value(keys: &mut Keys<'_, '_>, key: &[u8]) -> Result<Option<Bytes>, Stop> {
     Ok(match keys.string(key)? {
         Some(stored) if stored.is_chunked => Some(keys.whole(key, &stored)?),

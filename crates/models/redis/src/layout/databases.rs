@@ -1,9 +1,9 @@
-//! Databases 1 to 15.
+//! The table that maps each of the databases 1 to 15 to its generation.
 //!
-//! The keys of each lie under a number, its generation, which no other database and no collection of the shard ever
-//! had. So a flush gives a database a new generation, and a swap exchanges two: one row is written, whatever the databases
-//! hold. The rows of an old generation are removed later, a few with each entry of the log ([`sweep_garbage`]), as are those of
-//! large collections.
+//! All keys of such a database are stored under a generation: a number that no other database or collection
+//! of the shard has ever had. FLUSHDB gives the database a new generation and SWAPDB exchanges two, so both
+//! take constant time. The rows of an old generation are garbage collected later, like those of a deleted
+//! collection.
 
 use bytes::Bytes;
 use quorate_proto::{Unsplittable, UnsplittableSet};
@@ -17,22 +17,21 @@ use crate::txn::{Order, Txn};
 
 pub use quorate_request::DATABASES;
 
-/// Those that lie together.
 const UNSHARDED_COUNT: usize = DATABASES as usize - 1;
 
-/// The generations of databases that were never flushed nor swapped: database 1 has the last of them. None of them is ever
-/// given out.
+/// The initial generations count down from here, beginning with database 1. The generation counter never
+/// reaches them.
 const FIRST: u64 = u64::MAX - 1;
 
-/// In place of a generation: the database has got a shard of its own.
+/// A marker in place of a generation: the database has moved to a dedicated shard.
 const GIVEN_AWAY: u64 = FIRST - 32;
-/// In place of a generation: this shard is another database's own.
+/// A marker in place of a generation: this shard is dedicated to another database.
 const FOREIGN: u64 = FIRST - 33;
 
-/// The error for what would use such a database together with another.
+/// The error for a command that would use a database on a dedicated shard together with another database.
 pub const REFUSAL: &str = "ERR one of the databases has a shard of its own, so no command or transaction can use it together with another";
 
-/// Under which generation the keys of each database lie.
+/// The generation of each of the databases 1 to 15.
 #[derive(Clone, Debug)]
 pub(crate) struct Databases {
     space: Space,
@@ -40,12 +39,12 @@ pub(crate) struct Databases {
 }
 
 impl Databases {
-    /// Those of a shard whose sessions lie in `space`.
+    /// Reads the table of the shard whose session space is `space`.
     pub(crate) fn load(txn: &Txn<'_>, space: Space) -> Result<Self, EngineError> {
         Self::of_row(txn.get(&unsharded::table_key(space))?, space)
     }
 
-    /// The same from the value of its table's row.
+    /// Decodes the table from its row.
     pub(crate) fn of_row(row: Option<Bytes>, space: Space) -> Result<Self, EngineError> {
         let generations = match row {
             None => std::array::from_fn(|at| FIRST - at as u64),
@@ -62,22 +61,22 @@ impl Databases {
         Ok(Self { space, generations })
     }
 
-    /// Where the keys of a database from 1 on lie.
+    /// Where the keys of a database from 1 to 15 are stored.
     pub(crate) fn location(&self, database: u8) -> Location {
         Location::Unsharded(self.space, self.generations[place(database)])
     }
 
-    /// The database whose keys lie under a generation. There is none if they were flushed.
+    /// The database that has this generation; `None` if it was flushed since.
     pub(crate) fn under(&self, generation: u64) -> Option<u8> {
         (1..DATABASES).find(|database| self.generations[place(*database)] == generation)
     }
 
-    /// Whether this shard is one database's own.
+    /// Whether this shard is dedicated to one database.
     pub(crate) fn is_dedicated(&self) -> bool {
         self.generations.contains(&FOREIGN)
     }
 
-    /// Whether keys of a database may lie in this shard.
+    /// Whether this shard may hold keys of the database.
     pub(crate) fn has(&self, database: u8) -> bool {
         match database {
             0 => !self.is_dedicated(),
@@ -85,14 +84,14 @@ impl Databases {
         }
     }
 
-    /// Those that have left this shard.
+    /// The databases that have moved from this shard to dedicated shards.
     pub(crate) fn given_away(&self) -> UnsplittableSet {
         let gone = (1..DATABASES).filter(|database| self.generations[place(*database)] == GIVEN_AWAY);
         gone.map(Unsplittable::Database)
             .fold(UnsplittableSet::NONE, UnsplittableSet::with)
     }
 
-    /// Marks a database as gone to another shard. Keys that it has here are swept like those of a flush.
+    /// Marks a database as moved to a dedicated shard. Keys that it still has here are garbage collected.
     pub(crate) fn give_away(&mut self, txn: &mut Txn<'_>, database: u8) -> Result<(), EngineError> {
         if !self.is_empty(txn, database)? {
             let generation = self.generations[place(database)];
@@ -103,7 +102,7 @@ impl Databases {
         Ok(())
     }
 
-    /// Makes an empty shard this database's own.
+    /// Dedicates an empty shard to a database.
     pub(crate) fn dedicate(txn: &mut Txn<'_>, space: Space, database: u8) {
         let mut generations = [FOREIGN; UNSHARDED_COUNT];
         generations[place(database)] = FIRST;
@@ -144,7 +143,7 @@ impl Databases {
         self.save(txn);
     }
 
-    /// Puts the first databases under these generations.
+    /// Sets the generations of the first databases.
     pub(crate) fn assign(&mut self, txn: &mut Txn<'_>, generations: &[u64]) {
         self.generations[..generations.len()].copy_from_slice(generations);
         self.save(txn);
@@ -160,7 +159,7 @@ impl Databases {
     }
 }
 
-/// Where the texts of scripts lie: like one more database, which is never flushed nor swapped.
+/// Where script sources are stored: like one more database, which is never flushed or swapped.
 pub(crate) fn location_of_scripts(space: Space) -> Location {
     Location::Unsharded(space, FIRST - UNSHARDED_COUNT as u64)
 }
@@ -168,7 +167,7 @@ pub(crate) fn location_of_scripts(space: Space) -> Location {
 fn place(database: u8) -> usize {
     assert!(
         (1..DATABASES).contains(&database),
-        "database {database} does not lie with others"
+        "database {database} is not an unsharded database"
     );
     usize::from(database) - 1
 }

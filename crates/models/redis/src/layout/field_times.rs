@@ -5,18 +5,19 @@ use super::WITH_DEADLINES;
 
 pub(crate) const NEVER: u64 = u64::MAX;
 
-/// Where a hash with a backlog stands in the expiry index: it is due by any clock.
+/// The deadline under which a hash with a backlog (expired fields that still have rows) is in the expiry
+/// index.
 pub(crate) const ALWAYS_DUE: u64 = 1;
 const HEAD_NUMBERS: usize = 5;
 
-/// What a key's value tells of the deadlines of its fields.
+/// A summary of the deadlines of a hash's fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FieldTimes {
     /// The earliest deadline after `expired_ms`, or [`NEVER`].
     pub(crate) next_ms: u64,
     /// The latest deadline.
     pub(crate) last_ms: u64,
-    /// The latest deadline in the backlog; 0 without one.
+    /// The latest deadline among the expired fields that still have rows; 0 if there are none.
     pub(crate) expired_ms: u64,
     /// How many fields have no deadline.
     pub(crate) lasting: u64,
@@ -34,7 +35,8 @@ impl Default for FieldTimes {
 }
 
 impl FieldTimes {
-    /// Takes apart the value of a hash with deadlines. Also returns the values of its members and of its sorted set.
+    /// Splits the payload of a hash with deadlines into its header, its encoded members and its encoded
+    /// sorted set.
     pub(crate) fn split(payload: &[u8]) -> Option<(Self, [&[u8]; 2])> {
         let (head, rest) = payload
             .strip_prefix(&[WITH_DEADLINES])?
@@ -50,7 +52,7 @@ impl FieldTimes {
         Some((times, rest.split_at_checked(length as usize)?.into()))
     }
 
-    /// When a sweep has something to do.
+    /// The time at which a sweep next has work on this hash.
     pub(crate) fn due_ms(self) -> u64 {
         if self.expired_ms > 0 {
             ALWAYS_DUE
@@ -59,7 +61,7 @@ impl FieldTimes {
         }
     }
 
-    /// Whether no field lives longer than until then.
+    /// Whether all fields expire by `now_ms`.
     pub(crate) fn all_end_by(self, now_ms: u64) -> bool {
         self.lasting == 0 && self.last_ms <= now_ms
     }

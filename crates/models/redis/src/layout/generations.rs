@@ -1,4 +1,5 @@
-//! The numbers under which the elements of large collections lie.
+//! Generations: the unique numbers under which the rows of large collections, chunked strings and unsharded
+//! databases are stored.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -8,20 +9,20 @@ use super::walk::{Stage, Walk};
 use super::{Space, generations_key};
 use crate::txn::Txn;
 
-/// The generations that a shard has given out. The count is part of its replicated state, and a split hands it to both halves:
-/// a number is never given twice in a slot, so a row that was left over never belongs to a collection that lives.
+/// A shard's generation counter. It is replicated state, and a split copies it to both halves. So a number is
+/// never used twice in a slot, and a leftover row can never belong to a live collection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Generations {
-    /// Where the count is kept: with the sessions, so that it survives a flush.
+    /// The shard's session space. The counter is stored there so that it survives a flush.
     space: Space,
-    /// The last one given out, once it was read.
+    /// The cached value of the counter.
     last: Option<u64>,
-    /// The forms that may lie under them, once that was read.
+    /// The cached stage of the conversion to new encodings.
     stage: Option<Stage>,
 }
 
 impl Generations {
-    /// Those of a shard whose sessions lie in `space`.
+    /// The counter of the shard whose session space is `space`.
     #[must_use]
     pub fn new(space: Space) -> Self {
         Self {
@@ -31,27 +32,28 @@ impl Generations {
         }
     }
 
-    /// Says whether new [forms](crate::encodings) may be created, where no shard's row does.
+    /// Sets whether new [encodings](crate::encodings) may be created, for callers that have no shard to read
+    /// this from.
     #[must_use]
     pub fn with_new_forms(self, has_them: bool) -> Self {
         let stage = Some(if has_them { Stage::Converting } else { Stage::Old });
         Self { stage, ..self }
     }
 
-    /// Whether the shard may create new [forms](crate::encodings).
+    /// Whether the shard may create new [encodings](crate::encodings).
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn has_new_encodings(&mut self, txn: &Txn<'_>) -> Result<bool, EngineError> {
         Ok(self.stage(txn)? != Stage::Old)
     }
 
-    /// The forms that the shard has.
+    /// Which encodings the shard has.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn stage(&mut self, txn: &Txn<'_>) -> Result<Stage, EngineError> {
         let stage = match self.stage {
             Some(stage) => stage,
@@ -65,16 +67,17 @@ impl Generations {
         self.stage = Some(walk.stage());
     }
 
-    /// The space of the shard's sessions.
+    /// The shard's session space.
     pub(crate) fn space(&self) -> Space {
         self.space
     }
 
-    /// Gives the other half of a split, whose sessions lie in `space`, the same count and the same state of the conversion.
+    /// Copies the counter and the progress of the conversion to the other half of a split, whose session
+    /// space is `space`.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn copy_to(&mut self, txn: &mut Txn<'_>, space: Space) -> Result<(), EngineError> {
         let last = self.last(txn)?;
         if last > 0 {
@@ -86,11 +89,11 @@ impl Generations {
         Ok(())
     }
 
-    /// Whether a collection was ever spread, or a string put in chunks.
+    /// Whether any generation was ever given out. If not, no key has elements or chunks.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn any(&mut self, txn: &Txn<'_>) -> Result<bool, EngineError> {
         Ok(self.last(txn)? > 0)
     }
@@ -102,12 +105,12 @@ impl Generations {
         Ok(next)
     }
 
-    /// Takes over the generations up to `last`, which a batch over shards has given out in the slots that it held. Other
-    /// slots may have got the same numbers meanwhile, but their rows lie elsewhere.
+    /// Raises the counter to `last`, after a cross-shard batch has used generations up to that in the slots
+    /// that it locked. Other slots may have used the same numbers meanwhile, but their rows have other keys.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn raise(&mut self, txn: &mut Txn<'_>, last: u64) -> Result<(), EngineError> {
         if last > self.last(txn)? {
             self.last = Some(last);
@@ -116,11 +119,11 @@ impl Generations {
         Ok(())
     }
 
-    /// The last one that was given out, or 0.
+    /// The last generation that was given out, or 0.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn last(&mut self, txn: &Txn<'_>) -> Result<u64, EngineError> {
         if let Some(last) = self.last {
             return Ok(last);
@@ -162,7 +165,8 @@ impl Walk {
         Ok(())
     }
 
-    /// Asks for another pass. One that is under way ends first, or a busy key could keep it from the last keys for ever.
+    /// Requests another pass. The current pass finishes first, or a busy key could keep the walk from ever
+    /// reaching the last keys.
     pub(crate) fn repeat(txn: &mut Txn<'_>, generations: &mut Generations) -> Result<(), EngineError> {
         let walk = match Self::load(txn, generations.space())? {
             None => return Ok(()),

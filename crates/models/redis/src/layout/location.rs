@@ -11,12 +11,12 @@ use super::{
     expiry_key, garbage_key, scan_position, split_data_key,
 };
 
-/// Where the keys of a database lie.
+/// Where the keys of a database are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Location {
-    /// Database 0: in the order of slots.
+    /// Database 0, sorted by slot.
     Sharded(Space),
-    /// Another one: all under one generation.
+    /// One of the databases 1 to 15, under its generation.
     Unsharded(Space, u64),
 }
 
@@ -34,7 +34,7 @@ impl Location {
         }
     }
 
-    /// Position and user's key of a [`Location::data_key`]. Copies nothing.
+    /// Splits a [`Location::data_key`] into scan position and user key, without copying.
     pub(crate) fn split_key(self, encoded: &Bytes) -> Option<(ScanPosition, Bytes)> {
         let Location::Unsharded(..) = self else {
             return split_data_key(encoded);
@@ -86,7 +86,7 @@ impl Location {
         }
     }
 
-    /// An element of a large collection. `slot` is that of the collection's key.
+    /// The engine key of an element of a large collection. `slot` is the slot of the collection's key.
     pub(crate) fn element_key(self, slot: u16, generation: u64, name: &[u8]) -> Vec<u8> {
         match self {
             Location::Sharded(space) => element_key(space, slot, generation, name),
@@ -98,7 +98,7 @@ impl Location {
         }
     }
 
-    /// What stands before the name in [`Location::element_key`].
+    /// The length of the prefix before the name in [`Location::element_key`].
     pub(crate) fn element_prefix_len(self) -> usize {
         match self {
             Location::Sharded(_) => element_prefix_len(),
@@ -106,7 +106,7 @@ impl Location {
         }
     }
 
-    /// The mark of a large collection whose elements are still to be removed.
+    /// The garbage marker of a deleted large collection, whose elements are still to be removed.
     pub(crate) fn garbage_key(self, slot: u16, generation: u64) -> Vec<u8> {
         match self {
             Location::Sharded(space) => garbage_key(space, slot, generation),

@@ -1,4 +1,8 @@
-//! How keys lie in the engine.
+//! How keys and values are stored in the engine. The crate's documentation has a table of all rows.
+//!
+//! This file builds and parses the engine keys of database 0. Each begins with a byte for the kind of row and
+//! with a *space*: a prefix that separates the shards in one store's engine. A shard has a data space, which
+//! a flush replaces, and a session space for everything that must survive a flush.
 
 pub(crate) mod databases;
 pub(crate) mod field_times;
@@ -19,7 +23,8 @@ pub(crate) use quorate_model_common::layout::{ANSWER, HEADER_BYTES, SESSION, pre
 pub use quorate_model_common::layout::{KEY_BYTES_MAX, Space, Spaces, answer_range, session_range};
 pub use quorate_request::{DATABASES_SLOT, slot_of};
 
-/// Whether an entry of the data space's expiry index is the shard's.
+/// Whether a user key belongs to this shard. After a split, two shards share a data space and its expiry
+/// index.
 pub(crate) fn is_own(spaces: &Spaces, key: &[u8]) -> bool {
     spaces
         .only
@@ -32,13 +37,13 @@ pub fn own_keys(spaces: &Spaces) -> (Vec<u8>, Vec<u8>) {
     own_range(spaces, DATA)
 }
 
-/// `[start, end)` of the elements of the shard's large collections, in the order of slots like the data keys.
+/// `[start, end)` of the elements of the shard's large collections. Like data keys, they are sorted by slot.
 #[must_use]
 pub fn own_elements(spaces: &Spaces) -> (Vec<u8>, Vec<u8>) {
     own_range(spaces, ELEMENT)
 }
 
-/// `[start, end)` of the shard's keys of a kind that is in the order of slots.
+/// `[start, end)` of the shard's rows of a kind that is sorted by slot.
 pub(crate) fn own_range(spaces: &Spaces, kind: u8) -> (Vec<u8>, Vec<u8>) {
     match spaces.only {
         Some((start, end)) => slots_of(kind, spaces.data, start, end),
@@ -54,13 +59,13 @@ pub(crate) const DATA: u8 = b'd';
 pub(crate) const EXPIRY: u8 = b'x';
 /// First byte of an element of a large collection.
 pub(crate) const ELEMENT: u8 = b'e';
-/// First byte of the mark of a large collection that is gone, and whose elements are still to be removed.
+/// First byte of a garbage marker: a large collection was deleted, and its elements are still to be removed.
 pub(crate) const GARBAGE: u8 = b'g';
 /// First byte of a count of keys.
 pub(crate) const COUNT: u8 = b'h';
-/// First byte of the count of generations.
+/// First byte of the generation counter.
 pub(crate) const GENERATIONS: u8 = b'n';
-/// First byte of what a batch over shards has prepared.
+/// First byte of the prepared writes of a cross-shard batch.
 pub(crate) const PREPARED: u8 = b'p';
 
 const POSITION_BYTES: usize = 6;
@@ -68,10 +73,11 @@ pub(crate) const DEADLINE_BYTES: usize = 8;
 /// Slot and generation.
 pub(crate) const COLLECTION_BYTES: usize = 10;
 
-/// Fixed for ever: SCAN's cursors and the order of stored keys depend on it. It spreads keys, it hides nothing.
+/// Must never change: SCAN cursors and the order of stored keys depend on it. It only distributes keys, and
+/// is no secret.
 const HASH_KEY: [u8; 16] = *b"quorate/scan/v1\0";
 
-/// The first byte of a collection's value.
+/// The first byte of a collection's payload: inline, one row per element, or a hash with field deadlines.
 pub(crate) const SMALL: u8 = 0;
 pub(crate) const LARGE: u8 = 1;
 pub(crate) const WITH_DEADLINES: u8 = 2;
@@ -80,13 +86,15 @@ pub(crate) const WITH_DEADLINES: u8 = 2;
 /// memory.
 pub const VALUE_BYTES_MAX: u64 = 64 << 20;
 
-/// Where commands find the rows of all shards. Each flush of database 0 goes on to the next space, which is empty.
+/// The space in which the cross-shard coordinator presents the rows of all shards. Each flush of database 0
+/// moves on to the next space, which is empty.
 pub(crate) const FETCHED: Space = Space(0);
 
-/// The kind of the row that has the space of database 0 after a flush. It never leaves the coordinator.
+/// First byte of the row that holds the coordinator's current space for database 0 after a flush. It is never
+/// stored.
 pub(crate) const FLUSHED: u8 = b'F';
 
-/// Where a key stands in SCAN's order: its slot, then the low 32 bits of a fixed SipHash-1-3.
+/// A key's position in SCAN order: its slot, then the low 32 bits of a fixed SipHash-1-3.
 #[must_use]
 pub fn scan_position(key: &[u8]) -> ScanPosition {
     let hash = SipHasher13::new_with_key(&HASH_KEY).hash(key) as u32;
@@ -96,8 +104,8 @@ pub fn scan_position(key: &[u8]) -> ScanPosition {
     }
 }
 
-/// The engine's key of a user's key. Inside a slot the order is by hash, so that SCAN's 64-bit cursor needs no
-/// state even inside one huge slot.
+/// The engine key of a user key. Within a slot, keys are sorted by hash, so that SCAN's 64-bit cursor needs
+/// no server-side state even in one huge slot.
 #[must_use]
 pub fn data_key(space: Space, key: &[u8]) -> Vec<u8> {
     let mut encoded = data_bound(space, scan_position(key), key.len());
@@ -110,7 +118,7 @@ pub(crate) fn data_start(space: Space, position: ScanPosition) -> Vec<u8> {
     data_bound(space, position, 0)
 }
 
-/// Exactly the capacity needed: `Bytes::from` a full vector moves nothing.
+/// Allocates exactly the capacity needed, because `Bytes::from` is cheapest for a full vector.
 fn data_bound(space: Space, position: ScanPosition, key_bytes: usize) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(HEADER_BYTES + POSITION_BYTES + key_bytes);
     encoded.push(DATA);
@@ -131,19 +139,19 @@ pub fn expiry_key(space: Space, deadline_ms: u64, key: &[u8]) -> Vec<u8> {
     encoded
 }
 
-/// An element of a large collection.
+/// The engine key of an element of a large collection.
 pub(crate) fn element_key(space: Space, slot: u16, generation: u64, name: &[u8]) -> Vec<u8> {
     let mut encoded = collection_key(ELEMENT, space, slot, generation, name.len());
     encoded.extend_from_slice(name);
     encoded
 }
 
-/// What stands before the name in an [`element_key`].
+/// The length of the prefix before the name in an [`element_key`].
 pub(crate) const fn element_prefix_len() -> usize {
     HEADER_BYTES + COLLECTION_BYTES
 }
 
-/// The mark of a large collection whose elements are still to be removed.
+/// The garbage marker of a deleted large collection.
 pub(crate) fn garbage_key(space: Space, slot: u16, generation: u64) -> Vec<u8> {
     collection_key(GARBAGE, space, slot, generation, 0)
 }
@@ -154,7 +162,7 @@ pub fn element_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(ELEMENT, space)
 }
 
-/// `[start, end)` of the marks of collections whose elements are still to be removed.
+/// `[start, end)` of the garbage markers of deleted collections.
 #[must_use]
 pub fn buried_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(GARBAGE, space)
@@ -167,13 +175,13 @@ pub(crate) fn split_garbage_key(encoded: &[u8]) -> Option<(u16, u64)> {
     Some((u16::from_be_bytes(*slot), u64::from_be_bytes(generation)))
 }
 
-/// `[start, end)` of the count of generations, and of the state of the conversion.
+/// `[start, end)` of the generation counter and of the progress of the conversion to new encodings.
 #[must_use]
 pub fn generations_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(GENERATIONS, space)
 }
 
-/// How many generations of collections a shard has given out.
+/// The key of a shard's generation counter.
 pub(crate) fn generations_key(space: Space) -> Vec<u8> {
     prefix_of(GENERATIONS, space)
 }
@@ -207,7 +215,7 @@ pub fn data_slots(space: Space, start: u16, end: u16) -> (Vec<u8>, Vec<u8>) {
     slots_of(DATA, space, start, end)
 }
 
-/// The same of everything that lies in the order of slots.
+/// The ranges of slots `[start, end)` for every kind of row that is sorted by slot.
 #[must_use]
 pub fn slot_ranges(space: Space, start: u16, end: u16) -> [(Vec<u8>, Vec<u8>); 4] {
     [DATA, ELEMENT, COUNT, GARBAGE].map(|kind| slots_of(kind, space, start, end))

@@ -1,9 +1,10 @@
-//! The value of a key whose string lies in chunks.
+//! The header of a chunked string, which is stored as its key's value.
 
 use super::location::Location;
 use super::{LARGE, VALUE_BYTES_MAX};
 
-/// Its bytes begin like those of a large collection, so that what copies or sweeps elements serves chunks too.
+/// It is encoded like the header of a large collection, so that the code that copies and collects elements
+/// handles chunks too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head {
     pub(crate) generation: u64,
@@ -26,7 +27,7 @@ impl Head {
         })
     }
 
-    /// How many chunks the string has, with those that are missing.
+    /// The number of chunks, including those that have no row.
     pub(crate) fn chunks(&self) -> usize {
         self.length.div_ceil(CHUNK_BYTES)
     }
@@ -36,6 +37,7 @@ impl Head {
     }
 }
 
-/// Longer strings lie in chunks. These three numbers decide what an entry writes, so they are part of the format.
+/// Longer strings are stored in chunks. Both sizes decide what a log entry writes, so they are part of the
+/// format.
 pub(crate) const WHOLE_BYTES_MAX: usize = 64 << 10;
 pub(crate) const CHUNK_BYTES: usize = 16 << 10;

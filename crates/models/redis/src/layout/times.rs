@@ -5,17 +5,17 @@ use quorate_proto::Command;
 /// The times that decide whether a key has expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadTime {
-    /// The shard's time: the last stamp applied, or the one a ReadIndex answer brought.
+    /// The shard's time: the timestamp of the last applied entry, or one received with a read index.
     pub shard_ms: u64,
     /// This node's wall clock. May be behind the shard's time.
     pub wall_ms: u64,
 }
 
-/// The times at which an entry is applied. They come from the entry and those before it, so they are the same on every
-/// replica. A number converts to the times of a version 1 entry, with that shard's time.
+/// The times at which a log entry is applied. They come from the log, so they are the same on every replica.
+/// A plain number converts to the times of a version 1 entry with that shard time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EntryTime {
-    /// The shard's time: the newest stamp, this entry's included (T1).
+    /// The shard's time: the highest timestamp in the log, up to and including this entry (T1).
     pub shard_ms: u64,
     /// The leader's wall clock when it proposed the entry. `None` in entries of version 1, which use the shard's time
     /// for deadlines.
@@ -32,12 +32,12 @@ impl EntryTime {
         }
     }
 
-    /// The time from which new deadlines count.
+    /// The time from which relative deadlines count.
     pub(crate) fn now_ms(self) -> u64 {
         self.wall_ms.unwrap_or(self.shard_ms)
     }
 
-    /// The times that decide whether a key has expired, whichever entry gave it its deadline.
+    /// The times that decide whether a key has expired.
     pub(crate) fn read(self) -> ReadTime {
         ReadTime {
             shard_ms: self.shard_ms,

@@ -1,33 +1,33 @@
-//! Where the keys of a database lie in the engine.
+//! The engine keys of the unsharded databases, 1 to 15.
 //!
-//! Database 0 is spread over the shards by slots. The others lie together in the shard that has slot 0, in the space of
-//! its sessions: a flush of database 0 switches the shard's data to an empty space and leaves them, and a split gives
-//! away slots from the upper end, so it never moves them.
+//! Database 0 is distributed over the shards by slot. The others are all stored in the shard that has slot 0,
+//! in its session space. So they survive a flush of database 0, which switches only the data space. A split
+//! gives away the upper slots, so it never moves them.
 
 use bytes::Bytes;
 
 use super::{HEADER_BYTES, Space, prefix_of, range_of};
 
-/// First byte of the row that says under which generation each database lies.
+/// First byte of the row that maps each database to its generation.
 pub(crate) const TABLE: u8 = b'B';
-/// First byte of a key of these databases.
+/// First byte of a user key's row.
 pub(crate) const KEY: u8 = b'D';
-/// First byte of an element of one of their large collections.
+/// First byte of an element of a large collection.
 pub(crate) const ELEMENT: u8 = b'E';
-/// First byte of the mark of a generation whose rows are to be removed.
+/// First byte of a garbage marker: the rows of its generation are to be removed.
 pub(crate) const GARBAGE: u8 = b'G';
-/// First byte of the counts of their keys, and of the rows that say how far a shard is counted and swept.
+/// First byte of the key counts, and of the rows that record how far a shard is counted and swept.
 pub(crate) const COUNT: u8 = b'H';
-/// First byte of an entry of their expiry index.
+/// First byte of an entry of the expiry index.
 pub(crate) const EXPIRY: u8 = b'X';
 
-/// The kinds of rows of the databases from 1 on.
+/// All row kinds of the unsharded databases.
 pub(crate) const KINDS: [u8; 6] = [TABLE, KEY, ELEMENT, GARBAGE, COUNT, EXPIRY];
 
 pub(crate) const NUMBER_BYTES: usize = 8;
 pub(crate) const HASH_BYTES: usize = 4;
 
-/// `[start, end)` of the rows of one kind that lie under a generation.
+/// `[start, end)` of the rows of one kind under a generation.
 pub(crate) fn under(kind: u8, space: Space, generation: u64) -> (Vec<u8>, Vec<u8>) {
     (
         numbered(kind, space, generation, 0),
@@ -35,7 +35,7 @@ pub(crate) fn under(kind: u8, space: Space, generation: u64) -> (Vec<u8>, Vec<u8
     )
 }
 
-/// The row that says under which generation each database lies.
+/// The key of the row that maps each database to its generation.
 pub(crate) fn table_key(space: Space) -> Vec<u8> {
     prefix_of(TABLE, space)
 }
@@ -53,7 +53,7 @@ pub(crate) fn split_expiry(encoded: &Bytes) -> Option<(u64, u64, Bytes)> {
     ))
 }
 
-/// The generation of a row of kind [`GARBAGE`].
+/// The generation in a garbage marker's key.
 pub(crate) fn garbage_generation(encoded: &[u8]) -> Option<u64> {
     let generation = encoded.get(HEADER_BYTES..)?.try_into().ok()?;
     Some(u64::from_be_bytes(generation))
@@ -68,7 +68,7 @@ pub(crate) fn due_range(space: Space, until_ms: u64) -> (Vec<u8>, Vec<u8>) {
     }
 }
 
-/// `[start, end)` of each kind of rows.
+/// `[start, end)` of each kind of row of the databases 1 to 15.
 pub mod ranges {
     use super::{COUNT, ELEMENT, EXPIRY, GARBAGE, KEY, Space, TABLE, range_of};
 
@@ -86,7 +86,7 @@ pub mod ranges {
         table TABLE "The generations of the databases.",
         keys KEY "Their keys.",
         elements ELEMENT "Elements of their large collections.",
-        buried GARBAGE "The marks of generations that are gone.",
+        buried GARBAGE "Their garbage markers.",
         counts COUNT "The counts of their keys.",
         expiry EXPIRY "Their expiry index."
     }

@@ -1,6 +1,8 @@
-//! How values are stored: `[flags u8][deadline_ms u64 LE, if flag bit 0][type u8, if flag bit 2][payload]`. Flag bit 1
-//! says that the deadline goes by the leader's wall clock, not by the shard's time. A value without a type is a string.
-//! Flag bit 3 says that the string lies in chunks.
+//! How a key's value is stored: `[flags u8][deadline_ms u64 LE, if flag bit 0][type u8, if flag bit
+//! 2][payload]`.
+//!
+//! Flag bit 1 says that the deadline goes by the leader's wall clock, not by the shard's time. A value
+//! without a type is a string. Flag bit 3 says that the string is stored in chunks.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -38,7 +40,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
+    /// All types.
     pub const ALL: [Self; 6] = [
         Self::String,
         Self::List,
@@ -71,7 +73,7 @@ pub struct Stored {
     pub clock: Clock,
     /// The type.
     pub kind: Kind,
-    /// Whether it is a string that lies in chunks.
+    /// Whether the value is a string that is stored in chunks.
     pub is_chunked: bool,
     /// The string that the client stored, the head of its chunks, or the encoded collection. It shares the engine's buffer.
     pub payload: Bytes,
@@ -137,7 +139,7 @@ impl Stored {
         encoded.into()
     }
 
-    /// The length of a string, in either form.
+    /// The length of a string, chunked or not.
     #[inline]
     pub(crate) fn string_len(&self) -> usize {
         Head::of(self).map_or(self.payload.len(), |head| head.length)
@@ -149,7 +151,7 @@ impl Stored {
         self.deadline_ms.is_some_and(|deadline| deadline <= now_ms)
     }
 
-    /// Those of a hash whose fields have deadlines. They go by the wall clock.
+    /// The summary of the field deadlines, if this is a hash that has any. They go by the wall clock.
     #[inline]
     pub(crate) fn field_times(&self) -> Option<FieldTimes> {
         if self.kind != Kind::Hash {
@@ -158,13 +160,13 @@ impl Stored {
         FieldTimes::split(&self.payload).map(|(times, _)| times)
     }
 
-    /// Whether it is a hash with a field whose deadline has passed, and which no entry has let expire yet.
+    /// Whether this is a hash with a field whose deadline has passed, and which no log entry has expired yet.
     #[inline]
     pub(crate) fn has_fields_due(&self, now_ms: u64) -> bool {
         self.field_times().is_some_and(|times| times.next_ms <= now_ms)
     }
 
-    /// Whether it is a hash of which every field's deadline has passed.
+    /// Whether this is a hash all of whose fields are past their deadline.
     pub(crate) fn has_no_field_left(&self, now_ms: u64) -> bool {
         self.field_times().is_some_and(|times| times.all_end_by(now_ms))
     }
@@ -195,7 +197,7 @@ pub(crate) fn encode(clock: Clock, deadline_ms: Option<u64>, payload: &[u8]) -> 
     encoded
 }
 
-/// Everything before the payload, with room for one of exactly `payload_bytes`.
+/// Encodes everything before the payload, and reserves capacity for exactly `payload_bytes` more.
 pub(crate) fn encode_header(clock: Clock, deadline_ms: Option<u64>, payload_bytes: usize) -> Vec<u8> {
     match deadline_ms {
         None => {
@@ -215,8 +217,8 @@ pub(crate) fn encode_header(clock: Clock, deadline_ms: Option<u64>, payload_byte
     }
 }
 
-/// Whether a key is listed and counted. A page promises nothing about keys that come and go meanwhile. So it may hide
-/// keys that have only expired by the wall clock.
+/// Whether SCAN lists a key and DBSIZE counts it. SCAN guarantees nothing about keys that come and go
+/// meanwhile, so it may hide keys that have expired only by the wall clock.
 pub(crate) fn is_listed(stored: &Stored, time: ReadTime) -> bool {
     let time = ReadTime {
         shard_ms: time.shard_ms.max(time.wall_ms),
@@ -225,13 +227,13 @@ pub(crate) fn is_listed(stored: &Stored, time: ReadTime) -> bool {
     !stored.has_ended(time) && !stored.has_no_field_left(time.wall_ms)
 }
 
-/// Whether a value is a string without a deadline, as far as its first byte tells.
+/// Whether an encoded value is an unchunked string without a deadline. Reads only its first byte.
 #[inline]
 pub(crate) fn is_lasting_string(value: &[u8]) -> bool {
     value.first() == Some(&0)
 }
 
-/// `None` for a string.
+/// The type byte and the payload of an encoded value; `None` for a string.
 pub(crate) fn type_and_payload(value: &[u8]) -> Option<&[u8]> {
     let (flags, rest) = value.split_first().filter(|(flags, _)| *flags & HAS_TYPE != 0)?;
     rest.get(
@@ -248,7 +250,7 @@ pub(crate) fn generations_of(stored: &Stored) -> impl Iterator<Item = u64> {
     generation_places(stored).map(|(_, generation)| generation)
 }
 
-/// The same, each with its place in the payload.
+/// Like [`generations_of`], with the offset of each generation in the payload.
 pub(crate) fn generation_places(stored: &Stored) -> impl Iterator<Item = (usize, u64)> {
     let parts: [&[u8]; 2] = match stored.kind {
         Kind::String if !stored.is_chunked => [&[], &[]],
@@ -267,7 +269,7 @@ pub(crate) fn generation_places(stored: &Stored) -> impl Iterator<Item = (usize,
 }
 
 impl Head {
-    /// `None` unless it is a string in chunks.
+    /// The header in a value; `None` unless the value is a chunked string.
     #[inline]
     pub(crate) fn of(stored: &Stored) -> Option<Self> {
         stored.is_chunked.then(|| Self::decode(&stored.payload))?

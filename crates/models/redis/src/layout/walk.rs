@@ -1,4 +1,5 @@
-//! The row that says how far a shard has converted its keys: `pass:u64 LE, flags:u8, next`.
+//! The row that records how far a shard has converted its keys to the new encodings: `pass:u64 LE, flags:u8,
+//! next`.
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
@@ -7,31 +8,32 @@ use super::value::malformed;
 use super::{Space, generations_key};
 use crate::txn::Txn;
 
-/// Follows the key of the count of generations.
+/// The row's key is the key of the generation counter with this suffix.
 pub(crate) const WALK: &[u8] = b"f";
 
 const UNDER_WAY: u8 = 1;
 const REPEATS: u8 = 2;
 
-/// The forms that a shard has.
+/// Which encodings of large keys a shard has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
-    /// It creates old ones.
+    /// The shard creates the old encodings.
     Old,
-    /// It creates new ones, and may have old ones.
+    /// The shard creates the new encodings, and may still have old ones.
     Converting,
-    /// It has no old ones.
+    /// The shard has no old encodings left.
     Converted,
 }
 
-/// A walk over the keys of a shard.
+/// The progress of the conversion's walk over a shard's keys.
 #[derive(Debug)]
 pub(crate) struct Walk {
-    /// Counts from 1, so that an entry that comes twice cannot end a later pass.
+    /// The number of the pass, from 1, so that a duplicated entry cannot end a later pass.
     pub(crate) pass: u64,
-    /// The row, without its space, at which the pass goes on; `None` if the walk has ended.
+    /// The row, without its space, at which the pass continues; `None` if the walk has ended.
     pub(crate) next: Option<Bytes>,
-    /// Whether an old form may have moved to where the pass has been.
+    /// Whether another pass is needed, because an old encoding may have moved to a key that this pass has
+    /// visited.
     pub(super) repeats: bool,
 }
 
@@ -44,7 +46,7 @@ impl Walk {
         }
     }
 
-    /// That of the shard whose sessions lie in `space`, if it has begun.
+    /// Reads the progress of the shard whose session space is `space`; `None` if the walk has not begun.
     pub(crate) fn load(view: &dyn View, space: Space) -> Result<Option<Self>, EngineError> {
         let Some(row) = view.get(&key(space))? else {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! What commands can do only where all shards are in view.
+//! Moves and copies values between keys, for RENAME, COPY, MOVE and RESTORE.
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair};
@@ -13,8 +13,9 @@ use crate::layout::value::{Stored, generation_places};
 use crate::txn::Order;
 
 impl Keys<'_, '_> {
-    /// Copies the elements of a key of any database, and returns the value with which the key `to` of this one has them.
-    /// If the two shards' clocks differ, the key and its fields keep the time that they have left, not their deadlines (T7).
+    /// Copies the elements of a key in any database, and returns the value that the key `to` in the selected
+    /// database should get. If the two shards' clocks differ, the key and its fields keep their time to live,
+    /// not their deadlines (T7).
     pub(crate) fn copy_elements(
         &mut self,
         (location, from): (Location, &[u8]),
@@ -60,7 +61,8 @@ impl Keys<'_, '_> {
         Ok(copy)
     }
 
-    /// Builds a hash anew for the key `to`, with the deadlines of its fields so much later. Returns its payload.
+    /// Rebuilds a hash for the key `to`, shifting the deadlines of its fields by `ahead_ms`. Returns its
+    /// payload.
     fn copy_fields(
         &mut self,
         (location, from): (Location, &[u8]),
@@ -83,7 +85,8 @@ impl Keys<'_, '_> {
         Ok(payload.into())
     }
 
-    /// Replaces a key's value by that of another key, with its deadline.
+    /// Stores a value, with its deadline, that was read from another key or restored. Replaces any existing
+    /// value.
     pub(crate) fn put_stored(&mut self, key: &[u8], stored: &Stored) -> Result<(), Stop> {
         let at = self.at(key);
         if let Some(old) = self.load(key, &at)? {
@@ -95,13 +98,13 @@ impl Keys<'_, '_> {
         }
         let encoded = self.adopt(key, stored)?;
         self.txn.put(at, encoded);
-        // For Redis such a key is new even if it replaces one.
+        // Redis publishes `new` here even if the key existed.
         self.notify_new(key);
         Ok(())
     }
 
-    /// Renames a key, and replaces the key that has the new name. The elements of a large collection stay where they
-    /// are, unless that is under another slot.
+    /// Renames a key, replacing any key with the new name. The elements of a large collection are copied only
+    /// if the slot changes.
     pub(crate) fn rename(&mut self, from: &[u8], to: &[u8], stored: &Stored) -> Result<(), Stop> {
         if self.spans_shards && matches!(self.location, Location::Sharded(_)) && slot_of(from) != slot_of(to)
         {

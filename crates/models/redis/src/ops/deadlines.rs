@@ -1,4 +1,4 @@
-//! EXPIRE, PERSIST, GETEX, and the sweep of what has expired.
+//! EXPIRE, PERSIST and GETEX.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ExpireCondition, Expiry};
@@ -83,7 +83,8 @@ impl Keys<'_, '_> {
     }
 }
 
-/// Whether a key or a field with the deadline `current_ms` may get another.
+/// Whether the NX, XX, GT or LT condition lets a key or field with the deadline `current_ms` get the deadline
+/// `at_ms`.
 pub(crate) fn allows(condition: ExpireCondition, current_ms: Option<u64>, at_ms: i128) -> bool {
     let current_ms = current_ms.map(i128::from);
     match condition {

@@ -19,10 +19,10 @@ use quorate_storage::engine::EngineError;
 use crate::keys::Keys;
 use crate::keys::events::Class;
 
-/// The answer to a string command if the key holds another type.
+/// The answer to a string command on a key of another type.
 const WRONG_TYPE: Answer = Answer::Error(CommandError::WrongType);
 
-/// Makes relative deadlines absolute, by the leader's time when it proposes (T1).
+/// Turns relative deadlines into absolute ones, using the leader's time when it proposes the write (T1).
 #[must_use]
 pub fn resolve(mut op: Op, now_ms: u64) -> Op {
     match &mut op {

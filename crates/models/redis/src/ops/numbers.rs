@@ -1,4 +1,4 @@
-//! INCR and its kin. They keep the deadline.
+//! INCRBY and INCRBYFLOAT. Both keep the key's deadline.
 
 use std::io::Write as _;
 

@@ -1,4 +1,4 @@
-//! A page of SCAN.
+//! Reads one page of keys, for SCAN, KEYS and DBSIZE.
 
 use std::iter;
 
@@ -15,8 +15,8 @@ use crate::layout::value::{Stored, is_listed, malformed};
 use crate::text::glob::{glob_match, match_rows};
 use crate::txn::Txn;
 
-/// Looks at about `limit` keys, live or not, but at least at one, or a scan could stand still. A run of keys at one position
-/// is never cut: the next page's cursor is a position, so it could not go on in the middle of the run.
+/// Examines about `limit` keys, expired or not, and at least one, so that a scan always advances. Keys with
+/// the same position are never split over two pages, because the cursor is a position.
 pub(crate) fn scan(
     view: &dyn View,
     spaces: Spaces,
@@ -28,7 +28,7 @@ pub(crate) fn scan(
         database => Databases::load(&Txn::new(view), spaces.sessions)?.location(database),
     };
     let slots = asked.from.slot..asked.end_slot;
-    // The counts do not have what is not written yet.
+    // The key counts do not include changes that are still in a transaction.
     if slots.is_empty() || view.layer().is_some() {
         return scan_location(view, location, |_| time, asked);
     }
@@ -48,7 +48,8 @@ pub(crate) fn scan(
     }
 }
 
-/// The same in the database that lies there. At the coordinator, keys have the times of their shards.
+/// Like [`scan`], for the database at `location` and without using the key counts. `time_of` gives the time for
+/// each key, which at the coordinator differs by shard.
 pub(crate) fn scan_location(
     view: &dyn View,
     location: Location,

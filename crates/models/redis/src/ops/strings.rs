@@ -1,4 +1,4 @@
-//! SET and its kin, APPEND, SETRANGE, MSETNX.
+//! SET and its variants, APPEND, SETRANGE and MSETNX.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Expiry, SetCondition, SetExpiry};
@@ -15,10 +15,11 @@ use crate::layout::value::{Kind, Stored};
 const TOO_LONG: Answer = Answer::Error(CommandError::TooLong);
 
 impl Keys<'_, '_> {
-    /// SET without conditions. It reads nothing, so it leaves a stale entry in the expiry index to the sweep. But if
-    /// the shard may have large keys, it must check whether it overwrites one.
+    /// The fast path for an unconditional SET: a blind write. It leaves any old entry in the expiry index for
+    /// a sweep to remove. If the shard may have large keys, it must read the old value after all, to discard
+    /// its elements.
     ///
-    /// The value lies in `within`, whose memory a long one shares.
+    /// `value` is a slice of `within`, so that a long value can share that buffer.
     #[inline]
     pub(super) fn set_unread(
         &mut self,
@@ -54,7 +55,7 @@ impl Keys<'_, '_> {
         Ok(Answer::Ok)
     }
 
-    /// SET that depends on the old value.
+    /// A SET that reads the old value.
     pub(super) fn set(
         &mut self,
         key: &[u8],
@@ -128,7 +129,8 @@ impl Keys<'_, '_> {
             SetExpiry::Set(expiry) => match self.future_ms(expiry) {
                 Some(deadline) => Some(deadline),
                 None => {
-                    // The new deadline has already passed. Redis would store the key and let it expire.
+                    // The new deadline has already passed. Publish the events of Redis, which would store the
+                    // key and then expire it.
                     match old {
                         Some(old) => self.erase(key, at, old),
                         None => {
@@ -186,7 +188,7 @@ impl Keys<'_, '_> {
         self.write_at(key, Some(offset), value, "setrange")
     }
 
-    /// Writes at an offset, or behind the last byte. An absent key counts as an empty string.
+    /// Writes at an offset, or appends if there is none. A missing key counts as an empty string.
     fn write_at(
         &mut self,
         key: &[u8],

@@ -7,19 +7,19 @@ use crate::commands::RUN_SCRIPT;
 use crate::commands::functions::{ADD_LIBRARIES, RUN_FUNCTION, is_on_libraries};
 use crate::text::integer;
 
-/// The digest of the script without text.
+/// The SHA-1 of the empty script.
 const EMPTY: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";
 
 /// What is to be done with a script.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ScriptMode {
-    /// It runs.
+    /// Run it (EVAL).
     Run,
-    /// It runs, and must not write.
+    /// Run it, and refuse writes (EVAL_RO).
     Read,
-    /// It is kept until SCRIPT FLUSH. The reply is its digest.
+    /// Store it until SCRIPT FLUSH. The reply is its digest.
     Load,
-    /// It is kept like one that has run in this shard. The reply is its digest.
+    /// Cache it as if it had run in this shard. The reply is its digest.
     Keep,
 }
 
@@ -30,18 +30,19 @@ const MODES: [(ScriptMode, &str); 4] = [
     (ScriptMode::Keep, "keep"),
 ];
 
-/// A script and what it is given.
+/// A call of a script or function, with its arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptCall<'a> {
-    /// Who has sent it. Only the driver reads this.
+    /// Who has sent the call. This crate passes it on without interpreting it.
     pub caller: &'a Bytes,
-    /// Its text, if the node has it. A shard looks for it only in the databases from 1 on.
+    /// The source, if the sending node has it. Only with databases 1 to 15 can the shard look a missing
+    /// source up.
     pub source: Option<&'a Bytes>,
     /// What is to be done.
     pub mode: ScriptMode,
-    /// The SHA-1 of its text, in lower case.
+    /// The SHA-1 of the source, in lower case.
     pub digest: &'a Bytes,
-    /// The name of a function. The text is then that of its library.
+    /// The name of the function to call. `source` is then the code of its library.
     pub function: Option<&'a Bytes>,
     /// `KEYS`.
     pub keys: &'a [Bytes],
@@ -50,7 +51,7 @@ pub struct ScriptCall<'a> {
 }
 
 impl<'a> ScriptCall<'a> {
-    /// The call that a command stands for, if it is one.
+    /// Decodes a call from a command; `None` for any other command.
     #[must_use]
     pub fn of(command: &'a [Bytes]) -> Option<Self> {
         let [name, caller, source, mode, digest, keys, rest @ ..] = command else {
@@ -73,7 +74,7 @@ impl<'a> ScriptCall<'a> {
         })
     }
 
-    /// The command that stands for it.
+    /// Encodes the call as a command.
     #[must_use]
     pub fn command(&self) -> Vec<Bytes> {
         let head = [
@@ -88,7 +89,7 @@ impl<'a> ScriptCall<'a> {
     }
 }
 
-/// Removes from a command what may differ when its client repeats it on another node.
+/// Clears the parts of a command that may differ when its client retries it on another node.
 pub(crate) fn strip(command: &mut [Bytes]) {
     let is_on_libraries = is_on_libraries(command);
     match command {
@@ -115,13 +116,14 @@ pub fn scripted(op: &Op) -> Option<(u8, &Run)> {
         .filter(|(_, run)| run.commands.iter().any(is_script))
 }
 
-/// The bits of a seed that name its chain.
+/// The bits of a seed that identify its chain.
 const CHAIN: u64 = u64::MAX << u16::BITS;
 
-/// Makes scripts part of a chain: those that one connection has under way for one slot. If one of them leaves the slot, the
-/// leader sends back the later ones too (Q3). Two chains with the same number only cost a trip to the coordinator.
+/// Adds scripts to a *chain*: the scripts that one connection has in flight for one slot. If one of them
+/// needs another slot, the leader sends the later ones back too, which keeps their order (Q3). Two chains
+/// with the same number only cost a trip to the coordinator.
 ///
-/// No two of a chain may have the same `link`, or they would draw the same random numbers.
+/// Each write of a chain needs a different `link`, or they would draw the same random numbers.
 pub fn join_chain(run: &mut Run, chain: u64, link: u16) {
     run.seed = chain ^ u64::from(link);
 }

@@ -1,7 +1,9 @@
-//! The rows that a script or a transaction over shards has changed: how many they may be, and their form in an entry.
+//! The changed rows of a script or cross-shard transaction: their size limit, and their encoding in a log
+//! entry.
 //!
-//! The limit is on what the client has changed. What the forms of large keys add to that, pages above all, has room of its
-//! own, so that whatever fitted with the old forms still does (docs/adr/0025).
+//! The limit applies to what the client has changed. The overhead of the new encodings of large keys, mostly
+//! tree pages, has a separate allowance, so that whatever fitted with the old encodings still fits
+//! (docs/adr/0025).
 
 use std::collections::BTreeMap;
 
@@ -14,24 +16,27 @@ use crate::layout::value::malformed;
 use crate::layout::{self, HEADER_BYTES, Spaces, VALUE_BYTES_MAX, unsharded};
 use crate::txn::Txn;
 
-/// What a script may change, publish and reply.
+/// The limit on what a script changes, publishes and replies.
 const COUNTED_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
-/// So much of each row does not count: the whole name of a chunk. That also makes up for longer heads and names of members.
+/// This much of each row is not counted: the whole key of a chunk. That also makes up for longer headers and
+/// member names.
 const FREE_ROW_BYTES: usize = layout::element_prefix_len() + size_of::<u32>();
-/// The same with all of each row, and with patches. A message between nodes must have room for that.
+/// The limit on the whole log entry, with all overhead and with patches. A message between nodes must be able
+/// to hold this much.
 pub const ENTRY_BYTES_MAX: usize = 120 << 20;
-/// What an entry takes for a row besides its bytes, at most.
+/// The most overhead per row in a log entry.
 const ROW_BYTES: usize = 16;
-/// The same with whole pages, as they are in memory. That is a leaf for each change that the old form had room for.
+/// The limit on the changes in memory, where pages are whole. It allows one leaf for each change that fitted
+/// with the old encodings.
 const HELD_BYTES_MAX: usize = 1 << 30;
-/// Room for [work that can wait](Keys::affords_upkeep).
+/// The budget for deferrable work; see `Keys::affords_upkeep`.
 pub(crate) const UPKEEP_BYTES_MAX: usize = 4 << 20;
-/// Fewer pages go into the entry whole, which saves the replicas their reads.
+/// Fewer pages than this are logged whole, which saves the replicas from reading the old ones.
 const PATCHED_PAGES_MIN: usize = 32;
 
 type Change = (Bytes, Option<Bytes>);
 
-/// Tells when the changes of a transaction are too many.
+/// Checks the changes of a transaction against the size limits.
 pub(super) struct SizeLimit {
     held_max: usize,
     /// Counting reads all changes, so it is repeated only when they have grown to this size.
@@ -40,7 +45,7 @@ pub(super) struct SizeLimit {
 
 impl SizeLimit {
     pub(super) fn new(cluster_version: u16) -> Self {
-        // Older nodes may take no longer entry.
+        // Older nodes may not accept a longer entry.
         let is_old = cluster_version < Feature::LargeKeys.since();
         Self {
             held_max: if is_old { COUNTED_BYTES_MAX } else { HELD_BYTES_MAX },
@@ -48,7 +53,7 @@ impl SizeLimit {
         }
     }
 
-    /// Whether the changes fit, with so many bytes that are published or replied.
+    /// Whether the changes fit, together with `sent` bytes of messages and replies.
     pub(super) fn fits(&self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
         let held = held_bytes(txn) + sent;
         if held <= COUNTED_BYTES_MAX {
@@ -63,7 +68,7 @@ impl SizeLimit {
         counted <= COUNTED_BYTES_MAX + upkeep && entry <= ENTRY_BYTES_MAX && held <= self.held_max
     }
 
-    /// The same between two commands, where it may notice an excess a little later.
+    /// A cheaper [`Self::fits`] for use between two commands. It may notice an excess a little late.
     pub(super) fn may_go_on(&mut self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
         let held = held_bytes(txn) + sent;
         if held <= self.recount_from.max(COUNTED_BYTES_MAX) {
@@ -78,12 +83,13 @@ pub(super) fn held_bytes(txn: &Txn<'_>) -> usize {
     txn.bytes() + txn.len() * ROW_BYTES
 }
 
-/// Whether an entry has room for [packed](pack) changes, and so many bytes that are published or replied.
+/// Whether [packed](pack) changes and `sent` bytes of messages and replies fit into a log entry.
 pub(crate) fn fit_an_entry(changes: &[Change], sent: usize) -> bool {
     changes.iter().map(bytes_of).sum::<usize>() + changes.len() * ROW_BYTES + sent <= ENTRY_BYTES_MAX
 }
 
-/// Puts a patch in place of the changed pages of each collection that had pages. `before` gives a row as [`apply`] will find it.
+/// Replaces the changed tree pages of each collection by a patch against its old pages. `before` returns a
+/// row as [`apply`] will find it.
 pub(crate) fn pack<E>(
     changes: &mut Vec<Change>,
     before: impl Fn(&[u8]) -> Result<Option<Bytes>, E>,
@@ -106,7 +112,7 @@ pub(crate) fn pack<E>(
             new.extend(value.clone().and_then(named));
         }
         if !old.is_empty() && !new.is_empty() {
-            // It comes first, since it may read pages that are removed.
+            // The patch comes first, since it may read pages that are removed.
             changes.push((
                 [prefix, patch::NAME].concat().into(),
                 Some(patch::between(&old, &new)),
@@ -118,11 +124,12 @@ pub(crate) fn pack<E>(
     Ok(())
 }
 
-/// Applies what [`run`](super::run) has returned. What the shard has cached of its generations is out of date afterwards.
+/// Applies the effects that [`run`](super::run) has returned. The shard's cached generation counter is stale
+/// afterwards.
 ///
 /// # Errors
 ///
-/// The engine's, a row without a kind, and a patch that does not fit.
+/// Fails if the storage engine fails, a row has no kind, or a patch does not match the stored pages.
 pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, EngineError> {
     for (row, value) in &ran.changes {
         let (kind, body) = row.split_first().ok_or_else(|| malformed("row of a script"))?;
@@ -140,7 +147,7 @@ pub fn apply(txn: &mut Txn<'_>, spaces: Spaces, ran: &Ran) -> Result<Answer, Eng
     Ok(Answer::Reply(ran.reply.clone()))
 }
 
-/// What all rows of an element's collection begin with, and its name.
+/// Splits an element's row into the prefix of its collection and its name.
 fn element_of(row: &[u8]) -> Option<(&[u8], &[u8])> {
     match *row.first()? {
         layout::ELEMENT => row.split_at_checked(layout::element_prefix_len()),
@@ -149,7 +156,7 @@ fn element_of(row: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// The same for a row of a tree.
+/// Like [`element_of`], but only for the rows of a tree.
 fn page_of(row: &[u8]) -> Option<(&[u8], &[u8])> {
     element_of(row).filter(|(_, name)| Tree::has_row(name))
 }

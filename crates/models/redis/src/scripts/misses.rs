@@ -14,7 +14,7 @@ use crate::keys::Keys;
 use crate::keys::misses::is_missed_element;
 use crate::txn::Txn;
 
-/// How often a script may repeat commands that were undone, beyond once for each.
+/// How many more repeats than distinct missed commands a script may have before it is aborted.
 const REPEATS_MAX: usize = 16;
 
 /// The commands of one script that have missed an element.
@@ -25,8 +25,9 @@ pub(crate) struct MissedCommands {
 }
 
 impl MissedCommands {
-    /// Runs a command. If it misses an element, it changes nothing and replies as it would in an empty database, so that the commands
-    /// behind it find their own misses. The pass does not count then, so no client sees that reply.
+    /// Runs a command. If it misses an element, it changes nothing and replies as it would in an empty
+    /// database, so that later commands can find their own misses. The pass will be repeated, so no client
+    /// sees that reply.
     pub(crate) fn run(&mut self, keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> Done {
         match commands::run(keys, args, reply) {
             Err(Stop::Engine(error)) if is_missed_element(&error) && self.admits(args) => {
@@ -44,7 +45,8 @@ impl MissedCommands {
         }
     }
 
-    /// A script that pops until a list is empty would never end, since each of its pops is undone.
+    /// Whether the script may continue after this miss. A script that pops until a list is empty would never
+    /// end, since each pop is rolled back.
     fn admits(&mut self, args: &[Bytes]) -> bool {
         let hash = args.iter().fold(0, |hash, arg| mix(hash, hash_bytes(arg)));
         self.repeats += usize::from(!self.hashes.insert(hash));

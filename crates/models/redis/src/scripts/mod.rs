@@ -1,6 +1,7 @@
-//! Scripts. A shard's leader runs them on a transaction ([`run`]), and every replica applies what they have done ([`apply`]).
+//! Scripts, with effects replication: only a shard's leader runs a script ([`run`]), on a scratch
+//! transaction. The rows that it changed go into the log, and every replica applies those ([`apply`]).
 //!
-//! The interpreter is the caller's ([`Runner`]).
+//! The caller provides the interpreter ([`Runner`]).
 
 mod call;
 pub(crate) mod effects;
@@ -37,25 +38,26 @@ const NO_SCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
 
 /// An interpreter. Its errors are the texts of error replies.
 pub trait Runner {
-    /// Checks a script's text.
+    /// Checks the source of a script.
     ///
     /// # Errors
     ///
-    /// It does not compile.
+    /// Fails if the source does not compile.
     fn compile(&mut self, digest: &[u8], source: &[u8]) -> Result<(), Vec<u8>>;
 
-    /// Runs the code of a library, and tells what it registers.
+    /// Runs the code of a library, and returns what it registers.
     ///
     /// # Errors
     ///
-    /// It fails, or was cut off.
+    /// Fails if the code raises an error or is aborted.
     fn describe(&mut self, code: &[u8]) -> Result<Library, Vec<u8>>;
 
-    /// Runs a script or a function. If it fails by itself, that is its reply, and what it has done until then stays, as in Redis.
+    /// Runs a script or a function. An error that the script raises becomes its reply, and its writes up to
+    /// then are kept, as in Redis.
     ///
     /// # Errors
     ///
-    /// It was cut off. Nothing of it stays.
+    /// Fails if the script was aborted. None of its writes are kept.
     fn run(
         &mut self,
         call: &ScriptCall<'_>,
@@ -67,28 +69,28 @@ pub trait Runner {
     fn has_time(&self) -> bool;
 }
 
-/// What the leader knows when it runs scripts.
+/// The environment in which the leader runs scripts.
 #[derive(Clone, Copy)]
 pub struct Setting<'a> {
-    /// Where the shard's state lies.
+    /// The spaces of the shard's state.
     pub spaces: Spaces,
-    /// The time of the entries.
+    /// The time of the log entries.
     pub time: EntryTime,
-    /// The events of keys that are published.
+    /// Which keyspace notifications are enabled.
     pub key_events: KeyEvents,
     /// The version of the cluster that is in force.
     pub cluster_version: u16,
     /// Counts the receivers of a message.
     pub receivers: Receivers<'a>,
-    /// Takes what the commands have found.
+    /// Collects the hits, misses and expired keys of the commands.
     pub counts: &'a RefCell<KeyCounts>,
 }
 
 /// The shard as one script sees it.
 pub struct Shard<'t, 'v> {
-    /// In database 0, the slot whose keys the script may use. The caller sees to that.
+    /// In database 0, the only slot whose keys the script may use. The caller enforces this.
     pub only_slot: Option<u16>,
-    /// Where its random numbers start.
+    /// The seed of the script's random numbers.
     pub seed: u64,
     keys: Keys<'t, 'v>,
     setting: Setting<'t>,
@@ -100,18 +102,18 @@ pub struct Shard<'t, 'v> {
     missed: MissedCommands,
 }
 
-/// Where commands run.
+/// Where commands run, and the state that is carried from one command to the next.
 #[derive(Clone, Copy)]
 pub(crate) struct Place<'c> {
-    /// The selected one.
+    /// The selected database.
     database: u8,
-    /// The slot by which they were routed; `None` at the coordinator.
+    /// The slot by which the commands were routed; `None` at the coordinator.
     slot: Option<u16>,
     /// At the coordinator, the times of the shards.
     clock: Option<&'c TransactionClock<'c>>,
     /// Whether a script has found that it needs the coordinator.
     is_left: bool,
-    /// Those of [`Keys`], from one command to the next.
+    /// This field and the next are copied to and from [`Keys`] for each command.
     own_strings_from: u64,
     upkeep_left: usize,
 }
@@ -134,7 +136,7 @@ impl<'c> Place<'c> {
 }
 
 impl Shard<'_, '_> {
-    /// Runs a command. `None`: the script must be cut off.
+    /// Runs a command for the script. `None` means that the script must be aborted.
     pub fn call(&mut self, args: Vec<Bytes>) -> Option<Reply> {
         // Old replicas could apply its effects, but the script would work only while this node leads.
         match commands::too_new(&args, self.setting.cluster_version) {
@@ -159,7 +161,7 @@ impl Shard<'_, '_> {
         (self.failure.is_none() && !self.is_too_much).then(|| reply.finish())
     }
 
-    /// Tells the node of a client that the script reads a key.
+    /// Records that the script reads a key, so that the client's node can track it for client-side caching.
     pub fn tell_read(&mut self, client: u64, key: Bytes) {
         let read = Publication::Read { client, key };
         self.published_bytes += read.bytes();
@@ -172,7 +174,8 @@ impl Shard<'_, '_> {
         !self.keys.spans_shards && commands::reaches_further(self.keys.database, args)
     }
 
-    /// Has the whole request sent to the coordinator. The script must be cut off, and nothing of it stays.
+    /// Hands the whole request over to the cross-shard coordinator. The script must be aborted, and its
+    /// writes are discarded.
     pub fn leave(&mut self) {
         assert!(!self.keys.spans_shards, "the coordinator reaches every key");
         self.has_left = true;
@@ -184,7 +187,7 @@ impl Shard<'_, '_> {
         self.setting.cluster_version
     }
 
-    /// The time, which stands still while the script runs.
+    /// The current time, which does not advance while the script runs.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.keys.now_ms()
@@ -215,7 +218,7 @@ fn published_bytes(publications: &[Publication]) -> usize {
     publications.iter().map(Publication::bytes).sum()
 }
 
-/// A write ends with no other error.
+/// Converts the error of a write, which can only be an engine error.
 fn engine_error(stop: Stop) -> EngineError {
     match stop {
         Stop::Engine(error) => error,
@@ -223,12 +226,12 @@ fn engine_error(stop: Stop) -> EngineError {
     }
 }
 
-/// Runs commands with scripts among them, which were routed by `slot`. `state` is left as it is. `None`: a script
-/// [needs the coordinator](Shard::leave).
+/// Runs commands that include scripts, and were routed by `slot`. Returns their effects and leaves `state`
+/// unchanged. `None` if a script [needs the coordinator](Shard::leave).
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn run(
     state: &Txn<'_>,
     setting: Setting<'_>,
@@ -264,8 +267,8 @@ pub fn run(
     }))
 }
 
-/// Runs commands if the verdicts on their watched keys allow it. `None`: they have done too much or left their place, and
-/// `txn` must be dropped.
+/// Runs commands if the verdicts on their watched keys allow it. `None` if they exceed the size limit or need
+/// the coordinator; `txn` must then be dropped.
 pub(crate) fn run_on(
     txn: &mut Txn<'_>,
     setting: Setting<'_>,
@@ -295,7 +298,7 @@ pub(crate) fn run_on(
     } else if run.is_transaction {
         reply.array(run.commands.len());
     }
-    // The seeds of a chain differ only in their low bits, which the place of a command could cancel.
+    // The seeds of a chain differ only in their low bits, which mixing in a command's index could cancel.
     let has_script = run
         .commands
         .iter()
@@ -351,7 +354,8 @@ pub fn nothing(slot: u16, error: &[u8]) -> Ran {
     }
 }
 
-/// Does `work` aside, and adds its effects to `txn` and `publications` unless it is cut off.
+/// Runs `work` on a scratch transaction, and merges its effects into `txn` and `publications` unless it is
+/// aborted.
 fn step<T>(
     txn: &mut Txn<'_>,
     publications: &mut Vec<Publication>,
@@ -362,7 +366,8 @@ fn step<T>(
 ) -> Result<Result<T, Vec<u8>>, EngineError> {
     let (mut scratch, mut generations) = (Txn::new(txn), Generations::new(setting.spaces.sessions));
     if place.slot.is_none() {
-        // Replicas take the coordinator's rows as they are, so it need not agree with their shards.
+        // Replicas store the coordinator's rows as they are, so it need not follow the shards' own stage of
+        // conversion.
         generations = generations.with_new_forms(setting.cluster_version >= Feature::LargeKeys.since());
     }
     let mut keys = Keys::for_write(

@@ -1,4 +1,4 @@
-//! A digest of a shard's whole content.
+//! A hash of a shard's whole content, for checking that replicas are identical.
 
 use std::hash::Hasher as _;
 
@@ -10,17 +10,18 @@ use crate::layout::{
     expiry_range, is_own, own_keys, own_range, range_of, session_range, split_expiry_key, unsharded,
 };
 
-/// The position of the expiry index among the kinds.
+/// The position of the expiry index in the list of row kinds.
 const EXPIRY_AT: usize = 3;
-/// From this position on, kinds without pairs are left out, so that versions that do not know them get the same digest.
+/// From this position on, a kind without rows adds nothing to the hash, so that older releases get the same
+/// digest.
 const SILENT_FROM: usize = 5;
 
-/// Hashes all pairs in their order, without their space, including those of the session table and the controller.
-/// Replicas with equal content get equal digests. Reads everything.
+/// Hashes all rows in order, without their space, including the session table and the controller's rows.
+/// Replicas with equal content get equal digests. Reads the whole shard.
 ///
 /// # Errors
 ///
-/// The engine's.
+/// Fails if the storage engine fails.
 pub fn digest<V: View + ?Sized>(view: &V, spaces: impl Into<Spaces>) -> Result<u64, EngineError> {
     let spaces = spaces.into();
     let Spaces { data, sessions, .. } = spaces;

@@ -1,7 +1,7 @@
-//! Exports and imports a shard's pairs for snapshots, without their local prefix.
+//! Exports and imports a shard's rows for Raft snapshots.
 //!
-//! A relative key is an engine key without the four bytes of the space, such as `'d' slot hash key`. Both kinds sort in
-//! the same order.
+//! Spaces differ between stores, so rows travel under *relative keys*: engine keys without the four bytes of
+//! the space, such as `'d' slot hash key`. Relative keys sort in the same order as engine keys.
 
 use bytes::Bytes;
 use quorate_model_common::Exported;
@@ -15,12 +15,13 @@ use crate::layout::{
     split_expiry_key, split_position,
 };
 
-/// Returns pairs behind `after`, with about `max_bytes` together at most, but at least one pair. Skipped pairs of other
-/// shards in the same space count too, so there may be none if these alone have more.
+/// Returns the rows after the relative key `after`: about `max_bytes` at most, but at least one. Rows of
+/// other shards in the same space are skipped but count towards the limit, so the result may be empty
+/// although more follows.
 ///
 /// # Errors
 ///
-/// The engine's.
+/// Fails if the storage engine fails.
 pub fn export<V: View + ?Sized>(
     view: &V,
     spaces: impl Into<Spaces>,
@@ -54,7 +55,7 @@ pub fn export<V: View + ?Sized>(
             Some((done, body)) if *done == kind => {
                 start = prefix_of(kind, space);
                 start.extend_from_slice(body);
-                // The least key behind this one.
+                // The smallest key after this one.
                 start.push(0);
             }
             _ => {}
@@ -92,7 +93,7 @@ pub fn import_key(space: Space, relative: &[u8]) -> Option<Vec<u8>> {
     Some(full)
 }
 
-/// Whether this is what follows the header of some well-formed key of this kind.
+/// Whether `body` is a well-formed rest, after kind and space, of an engine key of this kind.
 fn is_body(kind: u8, body: &[u8]) -> bool {
     match kind {
         DATA => split_position(body).is_some_and(|(position, key)| position == scan_position(key)),
@@ -108,7 +109,7 @@ fn is_body(kind: u8, body: &[u8]) -> bool {
     }
 }
 
-/// Whether this is what follows the header of some well-formed row of one of [`unsharded::KINDS`].
+/// Like [`is_body`], for the row kinds of the unsharded databases.
 fn is_unsharded_body(kind: u8, body: &[u8]) -> bool {
     match kind {
         unsharded::TABLE => body.is_empty(),

@@ -10,7 +10,7 @@ use quorate_proto::CommandError;
 /// Redis prints this many decimals and drops the zeros at the end.
 const DECIMALS: usize = 17;
 const UNITS_IN_ONE: i128 = 10i128.pow(DECIMALS as u32);
-/// With so many digits before the point, the sum fits 127 bits.
+/// With at most this many digits before the point, a sum fits into 127 bits.
 const INTEGER_DIGITS_MAX: usize = 20;
 /// Redis's buffer for a number's text.
 const TEXT_BYTES_MAX: usize = 5 * 1024;
@@ -31,7 +31,7 @@ pub(crate) fn add(stored: &[u8], delta: f64) -> Result<String, CommandError> {
     )
 }
 
-/// A number that a client sends.
+/// Parses a floating-point argument of a command.
 pub(crate) fn argument(text: &[u8]) -> Option<f64> {
     parse(text).map(|(_, value)| value)
 }
@@ -84,7 +84,8 @@ fn text_of_units(units: i128) -> String {
     without_trailing_zeros(format!("{sign}{integer}.{decimals:0DECIMALS$}"))
 }
 
-/// The shortest text that reads as the same number, cut at 17 decimals. Rust's `Display` never uses an exponent.
+/// The shortest text that parses back to the same number, cut at 17 decimals. Rust's `Display` never uses an
+/// exponent.
 fn text_of(value: f64) -> String {
     let shortest = value.to_string();
     let decimals = shortest.split_once('.').map_or(0, |(_, decimals)| decimals.len());

@@ -1,28 +1,29 @@
 //! Redis's glob patterns (`stringmatchlen`).
 
-/// Whether the text matches the pattern: `*`, `?`, `[abc]`, `[^a-z]`, and `\` before a character taken literally.
+/// Whether the text matches the pattern: `*`, `?`, `[abc]`, `[^a-z]`, and `\` before a character taken
+/// literally.
 ///
-/// As in Redis, an unclosed class ends with the pattern, `]` right behind `[` closes an empty class, and the ends of a
-/// range may be in either order. Unlike in Redis, several `*` in a row match the empty text.
+/// As in Redis, an unclosed class ends with the pattern, `]` right after `[` closes an empty class, and the
+/// ends of a range may be in either order. Unlike in Redis, several `*` in a row match the empty text.
 ///
-/// Takes O(pattern * text) steps. If something behind a `*` fails, only the latest `*` needs another try, because the
-/// earlier ones have matched as little as possible.
+/// Takes O(pattern * text) steps. If matching fails after a `*`, only the latest `*` needs another try,
+/// because the earlier ones have matched as little as possible.
 #[must_use]
 pub fn glob_match(pattern: &[u8], text: &[u8]) -> bool {
     let mut steps = usize::MAX;
     glob_match_within(pattern, text, &mut steps) == Some(true)
 }
 
-/// The most that a match may cost, in rows of a budget.
+/// The worst-case cost of a match, in the unit of a read budget: rows.
 pub(crate) fn match_rows(pattern: &[u8], text: &[u8]) -> u64 {
     const STEPS_PER_ROW: u64 = 1024;
     pattern.len() as u64 * (text.len() as u64 + 1) / STEPS_PER_ROW
 }
 
-/// As [`glob_match`], and counts `steps` down. `None` if they do not suffice.
+/// Like [`glob_match`], but counts `steps` down. `None` if they run out.
 pub(crate) fn glob_match_within(pattern: &[u8], text: &[u8], steps: &mut usize) -> Option<bool> {
     let (mut pattern_at, mut text_at) = (0, 0);
-    // The pattern's position behind the latest star, and the text's position at which its last try began.
+    // The pattern position after the latest star, and the text position at which its last try began.
     let mut retry: Option<(usize, usize)> = None;
     loop {
         // A class may be as long as the rest of the pattern.
@@ -70,7 +71,8 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether the class takes the byte, and how many bytes long it is, with the closing bracket if there is one.
+/// Whether the class contains the byte, and the length of the class, including its closing bracket if there
+/// is one.
 fn match_class(class: &[u8], byte: u8) -> (bool, usize) {
     let inverted = class.first() == Some(&b'^');
     let mut at = usize::from(inverted);

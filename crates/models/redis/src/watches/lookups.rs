@@ -1,4 +1,5 @@
-//! What the watches of databases from 1 on must know of the state before a batch. It may need the disk, so any thread can read it.
+//! Reads the state before a batch that watches in databases 1 to 15 depend on. This may need the disk, so it
+//! is separate from the table and can run on another thread.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use crate::layout::Space;
 use crate::layout::databases::{DATABASES, Databases};
 use crate::txn::Txn;
 
-/// What is to be read.
+/// The reads to do before a batch.
 #[derive(Debug)]
 pub struct Lookups {
     pub(super) space: Space,
@@ -18,20 +19,21 @@ pub struct Lookups {
     pub(super) keys: Vec<Bytes>,
 }
 
-/// What was found.
+/// The result of [`Lookups::run`].
 #[derive(Debug)]
 pub struct Before {
     pub(super) databases: Databases,
-    /// Watched keys that none of the swapped databases has. One that was first watched after the lookups began is missing.
+    /// Watched keys that exist in none of the swapped databases. Keys first watched after the lookups began
+    /// are not included.
     pub(super) absent: BTreeSet<Bytes>,
 }
 
 impl Lookups {
-    /// `view` does not have the batch yet.
+    /// Does the reads. `view` must not contain the batch yet.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn run(&self, view: &dyn View) -> Result<Box<Before>, EngineError> {
         let databases = Databases::load(&Txn::new(view), self.space)?;
         let mut absent = BTreeSet::new();

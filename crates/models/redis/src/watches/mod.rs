@@ -1,10 +1,12 @@
-//! The keys that clients watch, as a shard's leader keeps them in memory (rules V).
+//! WATCH: optimistic concurrency control, with a table of watched keys in the leader's memory (rules V).
 //!
-//! WATCH gets a *mark* for each key. The table forgets a key when its row is written, so a mark that it still has says
-//! that nothing has changed the key since. To forget more than that is always safe: EXEC then gives the null reply.
+//! WATCH returns a *mark* for each key. The table forgets a key when its row is written, so a mark that is
+//! still in the table proves that the key is unchanged. Forgetting too much is always safe: EXEC then aborts
+//! with a null reply.
 //!
-//! The table is no replicated state. The leader puts its verdict into the entry, in place of each mark: the fingerprint
-//! that the key had, or [`BROKEN`]. Every replica compares that with the key, which also finds a deadline that has passed.
+//! The table is not replicated. When the leader proposes an EXEC, it replaces each mark by a *verdict*: the
+//! fingerprint (a hash of the value) that the key had, or [`BROKEN`]. Every replica compares the verdict with
+//! the key, which also detects that a key has expired.
 
 mod lookups;
 
@@ -26,45 +28,46 @@ use crate::waits::{Changed, changed};
 
 pub use self::lookups::{Before, Lookups};
 
-/// Neither a mark nor the fingerprint of any key. A transaction that has it runs nothing.
+/// The verdict on a watch whose key has changed. It equals no mark or fingerprint, so the transaction aborts.
 pub const BROKEN: u128 = u128::MAX;
 
-/// What a watched key takes in memory besides its name, at most.
+/// An upper bound of the memory that a watched key takes besides its name.
 pub const WATCH_BYTES: usize = 256;
 
-/// What the tables of one worker take together.
+/// The memory limit for all tables of one worker.
 pub const BYTES_MAX: usize = 32 << 20;
 
 /// The fingerprint of a key that does not exist.
 const ABSENT: u128 = 0;
 
-/// Stands for a fingerprint that a job is reading.
+/// The placeholder for a fingerprint that a background job is still reading.
 const UNREAD: u128 = BROKEN;
 
 /// The state of a shard from which a WATCH is answered.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// Numbers that no other state of any shard has.
+    /// Numbers that identify this state among all states of all shards. Marks are derived from them.
     pub state: [u64; 4],
     /// The index of the last entry that is proposed, applied or not.
     pub proposed: u64,
-    /// The time, by a clock that never goes back.
+    /// The current time on a monotonic clock.
     pub now_us: u64,
 }
 
-/// What a write does to watched keys, and the rows of its batch do not show.
+/// An effect of a write on watched keys that cannot be seen from the rows of its batch.
 #[derive(Clone, Debug)]
 pub enum Hidden {
-    /// It empties database 0.
+    /// The write empties database 0.
     Flushed,
-    /// A bit for each database that it may swap. Two swaps may undo each other.
+    /// A bit for each database that the write may swap. Two swaps can cancel out and leave the table's row
+    /// unchanged.
     Swapped(u16),
-    /// Only conversions have written the row of this key, so it holds what it held.
+    /// This row was only converted to a new encoding, so the key's content is unchanged.
     Converted(Bytes),
 }
 
 impl Hidden {
-    /// That of a write.
+    /// The hidden effect of a write, if it has one.
     #[must_use]
     pub fn of(op: &Op) -> Option<Self> {
         match op {
@@ -86,11 +89,12 @@ impl Hidden {
         }
     }
 
-    /// That of a conversion that is about to be applied to `txn`. It is void once another entry of the batch writes the row.
+    /// The hidden effect of a conversion that is about to be applied to `txn`. It becomes invalid if another
+    /// entry of the batch writes the same row.
     ///
     /// # Errors
     ///
-    /// The engine's, and damage found in it.
+    /// Fails if the storage engine fails or holds corrupt data.
     pub fn of_conversion(
         txn: &Txn<'_>,
         spaces: Spaces,
@@ -106,7 +110,7 @@ impl Hidden {
         Ok(is_first.then(|| Self::Converted(row.into())))
     }
 
-    /// That of a script, or of a transaction over shards.
+    /// The hidden effect of a script or of a cross-shard transaction.
     #[must_use]
     pub fn of_effects(ran: &Ran) -> Option<Self> {
         let has_table = ran.changes.iter().any(|(row, _)| row[..] == [unsharded::TABLE]);
@@ -119,14 +123,14 @@ struct Watch {
     database: u8,
     mark: u128,
     fingerprint: u128,
-    /// No proposed entry behind this index can write the key.
+    /// No proposed entry after this index can write the key.
     in_doubt_until: u64,
     /// Whether a conversion has changed the fingerprint.
     is_converted: bool,
     asked_us: u64,
 }
 
-/// The watched keys of a shard. All who watch a key between two of its changes share one mark.
+/// The watched keys of a shard. All clients that watch a key between two of its changes share one mark.
 #[derive(Debug, Default)]
 pub struct Watches {
     /// By name, with one watch for each database.
@@ -136,29 +140,30 @@ pub struct Watches {
     all_in_doubt_until: u64,
     /// A bit for each database that the batch which is being applied may have swapped.
     swapped: u16,
-    /// What was looked up for that batch.
+    /// The state before that batch, from [`Lookups::run`].
     before: Option<Box<Before>>,
-    /// Whether a key of a database from 1 on was watched since the table was last empty.
+    /// Whether a key of the databases 1 to 15 was watched since the table was last empty.
     has_databases: bool,
-    /// The rows that it has only converted.
+    /// The rows that the batch has only converted to a new encoding.
     converted: Vec<Bytes>,
 }
 
 impl Watches {
-    /// Whether nobody watches. Then it need not be told anything.
+    /// Whether no key is watched. An empty table need not be told of writes.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// The memory that it takes.
+    /// The table's memory use.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Begins to watch the keys of a read for which [`asked`] holds. Returns its answer with marks in place of fingerprints.
+    /// Starts watching the keys of a read that [`asked`] accepts. Returns the read's answer, with marks in
+    /// place of fingerprints.
     pub fn watch(&mut self, (database, run): (u8, &Run), answer: &Answer, origin: Origin) -> Answer {
         let keys = run.commands.iter().filter_map(|args| args.get(1));
         Answer::Reply(Reply::of(|reply| {
@@ -168,13 +173,15 @@ impl Watches {
         }))
     }
 
-    /// The same before the fingerprints are read. Returns the marks for [`Self::complete`].
+    /// Starts watching keys whose fingerprints are not read yet. Returns the marks to pass to
+    /// [`Self::complete`].
     pub fn begin(&mut self, (database, run): (u8, &Run), origin: Origin) -> Vec<u128> {
         let keys = run.commands.iter().filter_map(|args| args.get(1));
         keys.map(|key| self.mark(database, key, UNREAD, origin)).collect()
     }
 
-    /// Takes the fingerprints that the keys had at [`Self::begin`]. Returns the answer with the marks in their place.
+    /// Records the fingerprints that the keys had at [`Self::begin`]. Returns the answer with the marks in
+    /// their place.
     pub fn complete(&mut self, (database, run): (u8, &Run), answer: &Answer, marks: &[u128]) -> Answer {
         let keys = run.commands.iter().filter_map(|args| args.get(1));
         Answer::Reply(Reply::of(|reply| {
@@ -189,12 +196,12 @@ impl Watches {
         }))
     }
 
-    /// A key was read, and has not been written since.
+    /// Records the fingerprint of a key that has not been written since it was read.
     fn learn(&mut self, database: u8, key: &[u8], fingerprint: u128) {
         let mut watches = self.keys.get_mut(key).into_iter().flatten();
         match watches.find(|watch| watch.database == database && watch.fingerprint != fingerprint) {
             Some(watch) if watch.fingerprint == UNREAD => watch.fingerprint = fingerprint,
-            // A deadline by the shard's time ends a key without a write.
+            // A deadline that goes by the shard's time can end a key without a write.
             Some(_) => self.forget(key, |watch| watch.database == database),
             None => {}
         }
@@ -218,7 +225,7 @@ impl Watches {
             database,
             mark,
             fingerprint,
-            // V2: nobody has looked at what the entries under way write.
+            // V2: the entries in flight were not checked for writes to this key.
             in_doubt_until: origin.proposed,
             is_converted: false,
             asked_us: origin.now_us,
@@ -232,7 +239,7 @@ impl Watches {
         watches.find(|watch| watch.database == database && watch.mark == mark)
     }
 
-    /// The index that must be applied before a write can be judged.
+    /// The log index that must be applied before the watches of a write can be checked.
     #[must_use]
     pub fn in_doubt_until(&self, op: &Op) -> u64 {
         let Some((database, run)) = op.commands() else {
@@ -242,11 +249,11 @@ impl Watches {
             let watch = self.find(database, key, *mark)?;
             Some(until.max(watch.in_doubt_until).max(self.all_in_doubt_until))
         });
-        // Nothing mends a watch that is broken.
+        // A broken watch stays broken, so there is nothing to wait for.
         until.unwrap_or(0)
     }
 
-    /// Puts the verdict in place of each mark of a write.
+    /// Replaces each mark in a write by its verdict.
     pub fn judge(&self, op: &mut Op) {
         let database = op.commands().map_or(0, |(database, _)| database);
         for (key, number) in op.watched_mut() {
@@ -254,21 +261,22 @@ impl Watches {
         }
     }
 
-    /// What stands for a mark in an entry.
+    /// The verdict that replaces a mark in a log entry.
     #[must_use]
     pub fn verdict(&self, database: u8, key: &[u8], mark: u128) -> u128 {
         self.find(database, key, mark)
             .map_or(BROKEN, |watch| watch.fingerprint)
     }
 
-    /// A write is proposed at this index. Sweeps do not matter here: the fingerprint shows that a key has expired.
+    /// Records that a write was proposed at this index. Sweeps can be ignored: the fingerprint shows that a
+    /// key has expired.
     pub fn proposed(&mut self, op: &Op, index: u64) {
         match (op, op.commands()) {
             (_, Some((_, run))) if run.watched.iter().any(|(_, verdict)| *verdict == BROKEN) => {}
             (_, Some((_, run))) => {
                 for (name, args) in run.commands.iter().filter_map(|args| args.split_first()) {
                     match commands::find(name).filter(|spec| spec.writes) {
-                        // It writes whole databases.
+                        // The command writes whole databases.
                         Some(spec) if spec.keys.is_empty() && spec.has_flag("write") => {
                             self.all_in_doubt_until = index
                         }
@@ -294,21 +302,21 @@ impl Watches {
         }
     }
 
-    /// A write of this key is proposed at this index.
+    /// Records that a write of this key was proposed at this index.
     pub fn doubt(&mut self, key: &[u8], index: u64) {
         for watch in self.keys.get_mut(key).into_iter().flatten() {
             watch.in_doubt_until = index;
         }
     }
 
-    /// The row of a key is written; `converted` is its value if only the form is new. `is_its` tells the watch of that row from
-    /// those of other databases.
+    /// Handles a write of a key's row. `converted` is the new value if only the encoding has changed.
+    /// `is_its` selects the watch of the row's database.
     fn written(&mut self, key: &[u8], converted: Option<&Bytes>, is_its: impl Fn(&Watch) -> bool) {
         let Some(value) = converted else {
             return self.forget(key, is_its);
         };
         let watches = self.keys.get_mut(key).into_iter().flatten();
-        // A key that has expired is converted too, and stays absent.
+        // An expired key is converted too, but stays absent.
         for watch in watches.filter(|watch| is_its(watch) && watch.fingerprint != ABSENT) {
             watch.fingerprint = SipHasher13::new().hash(value).into();
             watch.is_converted = true;
@@ -321,7 +329,7 @@ impl Watches {
         self.keys.keys()
     }
 
-    /// A write is applied. This comes before [`Watches::applied`] for its batch.
+    /// Records the hidden effect of an applied write. Call this before [`Watches::applied`] for its batch.
     pub fn note_hidden(&mut self, hidden: Hidden) {
         match hidden {
             Hidden::Flushed => self.forget_all(|_, watch| watch.database == 0 && watch.fingerprint != ABSENT),
@@ -330,7 +338,7 @@ impl Watches {
         }
     }
 
-    /// Forgets the keys that a batch changes. `space` is that of the shard's sessions.
+    /// Forgets the keys that a batch changes. `space` is the shard's session space.
     ///
     /// # Errors
     ///
@@ -352,7 +360,8 @@ impl Watches {
                     let Some(Before { databases, .. }) = before.as_deref() else {
                         continue;
                     };
-                    // Of a database that was replaced it is not known where it lay when the row was written.
+                    // For a flushed or swapped database, it is unknown which generation it had when the row
+                    // was written.
                     let has_row = |database| {
                         has(replaced, database) || databases.location(database).data_key(&key) == *row
                     };
@@ -366,7 +375,7 @@ impl Watches {
         Ok(())
     }
 
-    /// Forgets the keys that flushes and swaps take away or bring. Returns a bit for each of their databases.
+    /// Forgets the keys that flushes and swaps remove or bring in. Returns a bit for each affected database.
     fn replace_databases(
         &mut self,
         before: &Before,
@@ -391,7 +400,7 @@ impl Watches {
         Ok(replaced)
     }
 
-    /// The earliest of the times at which each key was last asked for.
+    /// The time of the least recently renewed watch.
     #[must_use]
     pub fn oldest_us(&self) -> Option<u64> {
         self.keys.values().flatten().map(|watch| watch.asked_us).min()
@@ -417,7 +426,7 @@ impl Watches {
             !watches.is_empty()
         });
         if self.keys.is_empty() {
-            // An empty table is not told the end of the batch.
+            // `applied` is not called on an empty table, so it would not clear this.
             self.converted.clear();
         }
         assert_eq!(
@@ -434,7 +443,7 @@ impl Watches {
         self.has_databases && !self.is_empty()
     }
 
-    /// Those for a batch that may swap these databases. `space` is that of the shard's sessions.
+    /// The lookups for a batch that may swap these databases. `space` is the shard's session space.
     #[must_use]
     pub fn lookups(&self, space: Space, swapped: u16) -> Lookups {
         let may_come = |watch: &Watch| watch.database > 0 && matches!(watch.fingerprint, ABSENT | UNREAD);
@@ -449,7 +458,7 @@ impl Watches {
         Lookups { space, swapped, keys }
     }
 
-    /// Takes their result. This comes before [`Watches::applied`] for the batch.
+    /// Records the result of the lookups. Call this before [`Watches::applied`] for the batch.
     pub fn note_before(&mut self, before: Box<Before>) {
         self.before = Some(before);
     }
@@ -462,7 +471,7 @@ fn remove(key: &[u8], watches: &mut Vec<Watch>, goes: impl Fn(&Watch) -> bool) -
     removed * (WATCH_BYTES + key.len())
 }
 
-/// The database and the commands of a read, if it is a WATCH.
+/// The database and the commands of a read, if the read is a WATCH.
 #[must_use]
 #[inline]
 pub fn asked(query: &Query) -> Option<(u8, &Run)> {
@@ -474,7 +483,7 @@ pub fn asked(query: &Query) -> Option<(u8, &Run)> {
     (run.commands.first()?.first()? == FINGERPRINT).then_some((database, run))
 }
 
-/// The number for each key in the answer to a WATCH.
+/// The mark or fingerprint of each key in the answer to a WATCH.
 #[must_use]
 pub fn numbers(answer: &Answer) -> Vec<u128> {
     let Answer::Reply(reply) = answer else {
@@ -487,18 +496,18 @@ pub fn numbers(answer: &Answer) -> Vec<u128> {
     reply.tokens().filter_map(number).collect()
 }
 
-/// Whether the changes of a transaction may break a watch of a write.
+/// Whether the changes in `txn` may break one of the watches of `op`.
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// Fails if the storage engine fails or holds corrupt data.
 pub fn may_break(txn: &Txn<'_>, spaces: Spaces, op: &Op) -> Result<bool, EngineError> {
     op.commands().map_or(Ok(false), |(database, run)| {
         are_written(txn, spaces, database, &run.watched)
     })
 }
 
-/// The same for watched keys of a database.
+/// Whether `txn` may have written one of these watched keys of a database.
 pub(crate) fn are_written(
     txn: &Txn<'_>,
     spaces: Spaces,

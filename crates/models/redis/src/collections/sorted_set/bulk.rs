@@ -1,4 +1,4 @@
-//! Gives many members their scores, and puts them into the order together.
+//! Bulk insertion into a sorted set: stores the members one by one, but adds them to the tree in one pass.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +9,18 @@ use super::scores::{key_of, value_of};
 use super::{SortedSet, rows_of};
 use crate::keys::Keys;
 
-/// A set whose order is incomplete until [`Bulk::finish`].
+/// A sorted set whose tree is incomplete until [`Bulk::finish`].
 #[must_use]
 pub(crate) struct Bulk<'s> {
     set: &'s mut SortedSet,
     slot: u16,
-    /// The keys that its tree lacks.
+    /// The keys that are still to be added to the tree.
     waiting: BTreeSet<Vec<u8>>,
     is_one_by_one: bool,
 }
 
 impl<'s> Bulk<'s> {
-    /// For so many members. `slot` is the key's.
+    /// Prepares to insert `count` members. `slot` is the key's slot.
     pub(crate) fn new(set: &'s mut SortedSet, slot: u16, count: usize) -> Self {
         Self {
             set,
@@ -45,7 +45,7 @@ impl<'s> Bulk<'s> {
         self.replace(keys, member, before, score).map(|()| before)
     }
 
-    /// The same if its [score](Self::score) was read.
+    /// Like [`Self::insert`], for a caller that has read the old [score](Self::score).
     pub(crate) fn replace(
         &mut self,
         keys: &mut Keys<'_, '_>,

@@ -1,8 +1,8 @@
-//! Ranges of a sorted set's order that are known to have no rows.
+//! Ranges of a sorted set's legacy score index that are known to hold only tombstones.
 //!
-//! An engine passes over removed rows until it has merged its tables. Queues remove all their rows at a few places, so the key's
-//! value remembers these, and reads leave them out. Bounds alone would not do: one urgent job in front of a queue would
-//! bring back all that was removed behind it.
+//! A set that is used as a queue removes all its rows at a few places. The key's value remembers these gaps,
+//! and scans skip them. Remembering only the first and last row would not do: one urgent job at the front
+//! would expose all the tombstones after it again.
 
 use std::ops::Range;
 
@@ -12,17 +12,18 @@ use quorate_storage::engine::EngineError;
 
 use crate::layout::value::malformed;
 
-/// Names from one to below another.
+/// A half-open range of row names.
 pub(super) type Names = Range<Bytes>;
 
-/// Before all names of the order, and behind all: no score has a rank that begins with two bytes of 255.
+/// Bounds below and above all names in the index. No encoded score begins with two bytes of 255.
 pub(super) const FIRST: &[u8] = &[255];
 pub(super) const END: &[u8] = &[255; 3];
 
-/// The one at each end, and some between rows.
+/// One gap at each end, and a few between rows.
 const GAPS_MAX: usize = 6;
 
-/// Gaps in ascending order. Each reaches from a row, or an end of the order, to the next one.
+/// Gaps in ascending order. Each reaches from a row, or from the start of the index, to the next row or the
+/// end.
 #[derive(Debug)]
 pub(super) struct Gaps(Vec<Gap>);
 
@@ -31,12 +32,12 @@ struct Gap {
     names: Names,
     /// A guess at how many rows were removed in it. The gap with the fewest is forgotten first.
     removed: u64,
-    /// Whether it has last grown at its upper end.
+    /// Whether the gap last grew at its upper end.
     rises: bool,
 }
 
 impl Default for Gaps {
-    /// Those of an order without rows.
+    /// An empty index is a single gap.
     fn default() -> Self {
         Self(vec![Gap {
             names: all(),
@@ -88,14 +89,14 @@ impl Gaps {
         self.0.iter().any(|gap| gap.names.contains(name))
     }
 
-    /// Whether a row is the next one to a gap.
+    /// Whether a row is adjacent to a gap.
     pub(super) fn touch(&self, name: &[u8]) -> bool {
         let touches =
             |Gap { names, .. }: &Gap| names.end == name || names.start.strip_suffix(&[0]) == Some(name);
         self.0.iter().any(touches)
     }
 
-    /// There is a row of this name from now on.
+    /// Splits the gap that contains a newly inserted row, if any.
     pub(super) fn split(&mut self, name: &Bytes) {
         let Some(at) = self.0.iter().position(|gap| gap.names.contains(name)) else {
             return;
@@ -114,13 +115,13 @@ impl Gaps {
                 rises,
             }),
         );
-        // The latest removals, which the engine is most likely to hold still, were at the end that grew.
+        // The newest tombstones, which the engine most likely still holds, are at the end that grew.
         let grown = at + usize::from(rises);
         self.0[grown].removed = removed;
         self.forget_all_but_the_largest(grown);
     }
 
-    /// There are no rows between two neighbours, since `count` more were removed there.
+    /// Records that `names` has become empty by `count` more removals, merging the gaps within it.
     pub(super) fn join(&mut self, names: Names, count: u64) {
         let from = self.0.partition_point(|gap| gap.names.start < names.start);
         let to = self.0.partition_point(|gap| gap.names.end <= names.end);
@@ -139,7 +140,7 @@ impl Gaps {
         self.forget_all_but_the_largest(from);
     }
 
-    /// Those at the ends stay. So does the one at `newest`, which could never grow otherwise.
+    /// The gaps at the ends always stay. So does the gap at `newest`, which could otherwise never grow.
     fn forget_all_but_the_largest(&mut self, newest: usize) {
         if self.0.len() > GAPS_MAX {
             let inner = (1..self.0.len() - 1).filter(|at| *at != newest || self.0[*at].removed == 0);
@@ -157,7 +158,7 @@ pub(super) fn all() -> Names {
     Bytes::from_static(FIRST)..Bytes::from_static(END)
 }
 
-/// The least name behind this one.
+/// The smallest name after this one.
 pub(super) fn successor(name: &[u8]) -> Bytes {
     [name, &[0]].concat().into()
 }

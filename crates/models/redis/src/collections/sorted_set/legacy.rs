@@ -1,11 +1,11 @@
-//! The order of a sorted set as it was before cluster version 11: a row for each member.
+//! The score index of a sorted set before cluster version 11: one row per member.
 //!
 //! ```text
 //! 255 score:8 member                   ->  score:8
 //! 255 score:8 first bytes:512 hash:6   ->  score:8, members too long for a key
 //! ```
 //!
-//! The key's value holds the [`Gaps`] of that order, so that a queue does not pass over what was removed from it.
+//! The key's value holds the index's [`Gaps`], so that a queue does not scan its own tombstones.
 
 use bytes::Bytes;
 use quorate_proto::{decode_elements, encode_element};
@@ -19,12 +19,13 @@ use crate::keys::Keys;
 use crate::layout::value::malformed;
 use crate::txn::Order;
 
-/// The first byte of a row for the order. Positions of members begin with lower ones.
+/// The first byte of an index row's name. The rows of members begin with lower bytes.
 const ORDER: u8 = 255;
-/// After so many removed rows, a gap is made wherever the last one was. That finds a queue behind members that stay.
+/// Every this many removals, a gap is recorded at the latest one. That discovers a queue that runs after
+/// members that stay.
 const NEW_GAP_EVERY: u64 = 64;
 
-/// An order in which ranks must be counted row by row.
+/// A score index in which ranks must be counted row by row.
 #[derive(Debug, Default)]
 pub(super) struct LegacyIndex {
     gaps: Gaps,
@@ -39,8 +40,8 @@ impl LegacyIndex {
         self.gaps.encode(out);
     }
 
-    /// The members in some rows. Only if it `is_exact` are long ones in order, as [corrected](crate::commands::correct)
-    /// commands have them.
+    /// The members in a range of index rows. Long members with a common prefix are sorted only if `is_exact`,
+    /// which [corrected](crate::commands::correct) commands ask for.
     pub(super) fn named<'k>(
         &self,
         rows: &'k Rows,
@@ -55,7 +56,7 @@ impl LegacyIndex {
                 return Ok(None);
             };
             let mut run = scored_of(&row)?;
-            // The rows of long members that begin alike lie in the order of their hashes.
+            // The rows of long members with a common prefix are sorted by hash.
             if let Some(start) = before_hash(&row.0).filter(|_| is_exact) {
                 while let Some(next) = rows.next_if(|next| {
                     next.as_ref()
@@ -75,7 +76,7 @@ impl LegacyIndex {
         }))
     }
 
-    /// Rows of the order, read around the gaps.
+    /// Scans index rows, skipping the gaps.
     fn rows_in<'k>(&self, rows: &'k Rows, keys: &'k Keys<'_, '_>, names: &Names, order: Order) -> Pairs<'k> {
         let mut parts = self.gaps.around(names);
         if order == Order::Descending {
@@ -108,7 +109,7 @@ impl LegacyIndex {
         Ok(())
     }
 
-    /// Removes the first rows, until they have so many members or bytes. Returns their members.
+    /// Removes the first rows, up to about `count` members or `bytes_max` bytes. Returns their members.
     pub(super) fn take_first(
         &mut self,
         rows: &mut Rows,
@@ -154,7 +155,7 @@ impl LegacyIndex {
         Ok(())
     }
 
-    /// Returns the name of the row that is gone, if there is to be a gap around it.
+    /// Removes a member. Returns the name of its row if a gap should be recorded around it.
     pub(super) fn take(
         &self,
         rows: &mut Rows,
@@ -196,7 +197,7 @@ pub(super) fn near(score: f64, member: &[u8], order: Order) -> Names {
     match order {
         Order::Ascending => name..name_of(score + 1, &[]),
         Order::Descending if member.len() <= IN_KEY_BYTES_MAX => name_of(score, &[])..gaps::successor(&name),
-        // Behind all long members that begin alike, whatever their hashes.
+        // After all long members with this prefix, whatever their hashes.
         Order::Descending => name_of(score, &[])..[&name[..], &[255; POSITION_BYTES]].concat().into(),
     }
 }

@@ -1,11 +1,12 @@
-//! Sorted sets: members with scores, and an order by score and member.
+//! Sorted sets.
 //!
-//! One that is spread has its [`Members`], whose values are the scores, and a [`Tree`] for the order. The keys of that are a
-//! score in eight bytes and the member. Before cluster version 11 the order was [`LegacyIndex`]. While a set is converted it has
-//! both, with each member in one of them:
+//! A large sorted set has its [`Members`], whose values are the scores, and an index sorted by score and
+//! member. That index is a [`Tree`], whose keys are eight bytes of score followed by the member. Before
+//! cluster version 11 it was an [`LegacyIndex`]. During the conversion a set has both, with each member in one
+//! of them. The key's value is:
 //!
 //! ```text
-//! members  [254 tree]  [gaps of the uncounted order]
+//! members  [254 tree]  [gaps of the legacy index]
 //! ```
 
 mod bulk;
@@ -30,10 +31,10 @@ pub(crate) use bulk::Bulk;
 pub(crate) use ranks::Ranks;
 pub(crate) use scores::{Ordered, Scored, score_of};
 
-/// Gaps never begin with this byte.
+/// The tag before an encoded tree. Encoded gaps never begin with this byte.
 const HAS_TREE: u8 = 254;
 
-/// A step of a conversion ends with so many members, or bytes of them.
+/// The most members, and bytes of members, that one step of the conversion moves.
 const CONVERTED_MAX: usize = 1024;
 const CONVERTED_BYTES_MAX: usize = 1 << 20;
 
@@ -82,7 +83,7 @@ impl Collection for SortedSet {
 }
 
 impl SortedSet {
-    /// A set of these members, which differ. `slot` is the key's.
+    /// Builds a set from distinct members. `slot` is the key's slot.
     pub(crate) fn of(keys: &mut Keys<'_, '_>, slot: u16, mut all: Vec<Scored>) -> Result<Self, EngineError> {
         let mut set = Self::default();
         if all.len() <= SMALL_ELEMENTS_MAX || !keys.has_new_encodings()? {
@@ -116,8 +117,8 @@ impl SortedSet {
 
     // ---- changes ----
 
-    /// Reads the rows that a change of a member will read, for [`Keys::look_ahead`]. `score_after` gets the member's score, and
-    /// returns the new one if there is any.
+    /// Reads the rows that inserting a member will need, for [`Keys::look_ahead`]. `score_after` maps the old
+    /// score to the new one, or to `None` for no change.
     pub(crate) fn read_for_insert(
         &self,
         keys: &Keys<'_, '_>,
@@ -127,7 +128,7 @@ impl SortedSet {
         let Some(rows) = self.members.rows() else {
             return Ok(());
         };
-        // While the member's row is missed, the pages for a new member are the best ones to ask for.
+        // While the member's row is not fetched, the best guess is to fetch the pages for a new member.
         let found = self.score(keys, member);
         let before = found.as_ref().ok().copied().flatten();
         let Some(score) = score_after(before).filter(|score| before != Some(*score)) else {
@@ -140,7 +141,7 @@ impl SortedSet {
         found.and(new_place).and(old_place)
     }
 
-    /// The same for the removal of a member.
+    /// Reads the rows that removing a member will need.
     fn read_for_removal(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<(), EngineError> {
         match (self.members.rows(), self.score(keys, member)?) {
             (Some(rows), Some(score)) => self.tree.read_for_removal(rows, keys, &key_of(score, member)),
@@ -148,7 +149,7 @@ impl SortedSet {
         }
     }
 
-    /// Adds a member, or gives one another score. Returns the score before.
+    /// Adds a member or changes its score. Returns the old score.
     pub(crate) fn insert(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -201,7 +202,7 @@ impl SortedSet {
         Ok(count)
     }
 
-    /// Removes members that follow each other in the order, or in the reverse one.
+    /// Removes members that are consecutive by rank, in ascending or descending order.
     pub(crate) fn remove_run(&mut self, keys: &mut Keys<'_, '_>, run: &[Scored]) -> Result<(), EngineError> {
         let (Some(ranks), [first, .., last]) = (self.ranks(keys)?, run) else {
             return self.remove(keys, run.iter().map(|(member, _)| member)).map(drop);
@@ -216,7 +217,7 @@ impl SortedSet {
             .remove_range(rows_of(&mut self.members)?, keys, start..start + run.len() as u64)
     }
 
-    /// Builds the order of a set that has just been spread.
+    /// Builds the tree of a set that has just become large.
     fn build_tree(&mut self, keys: &mut Keys<'_, '_>, all: &mut [Scored]) -> Result<(), EngineError> {
         all.sort_unstable_by(|a, b| place_of(a).cmp(&place_of(b)));
         let new = Vec::from_iter(all.iter().map(|(member, score)| key_of(*score, member)));
@@ -256,9 +257,10 @@ impl SortedSet {
         }
     }
 
-    // ---- the order ----
+    // ---- reads by score and rank ----
 
-    /// Those of a set that is spread and not [old](Self::is_old). In any other, members must be counted one by one.
+    /// Access by rank, if the set is large and not [old](Self::is_old). Otherwise members must be counted one
+    /// by one.
     pub(crate) fn ranks<'k, 't, 'v>(
         &'k self,
         keys: &'k Keys<'t, 'v>,
@@ -282,7 +284,7 @@ impl SortedSet {
         self.by_score(keys, order, f64::NEG_INFINITY, f64::INFINITY)
     }
 
-    /// Those of them with scores from `min` to `max`, inclusive.
+    /// Like [`Self::ordered`], for the scores from `min` to `max`, inclusive.
     pub(crate) fn by_score<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -312,7 +314,8 @@ impl SortedSet {
         Ok(Box::new(all.into_iter().map(Ok)))
     }
 
-    /// In a set whose members all have this score: those from one on. A few before it may come first.
+    /// The members from `member` on, in a set where all have this score. A few earlier members may come
+    /// first.
     pub(crate) fn near_member<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -347,12 +350,12 @@ impl SortedSet {
         ))
     }
 
-    /// How many members come before this one, which the set has with this score.
+    /// The rank of a member that exists with this score.
     pub(crate) fn rank(&self, keys: &Keys<'_, '_>, member: &[u8], score: f64) -> Result<u64, EngineError> {
         if let Some(ranks) = self.ranks(keys)? {
             return ranks.before(score, member);
         }
-        // From both ends, since nothing tells which is nearer.
+        // Count from both ends, since it is unknown which is nearer.
         let ends = self
             .ordered(keys, Order::Ascending)?
             .zip(self.ordered(keys, Order::Descending)?);
@@ -371,19 +374,19 @@ impl SortedSet {
         Box::new(self.members.iter(keys).map(move |found| found.and_then(scored)))
     }
 
-    // ---- the form before cluster version 11 ----
+    // ---- the encoding before cluster version 11 ----
 
-    /// Whether it is still to be converted.
+    /// Whether the set still has a legacy index.
     pub(crate) fn is_old(&self) -> bool {
         self.legacy.is_some()
     }
 
-    /// Whether any of its order is in the new form.
+    /// Whether any member is in the tree.
     pub(crate) fn has_tree(&self) -> bool {
         self.tree.len() > 0
     }
 
-    /// [Converts](Members::convert) some of the members.
+    /// Does one step of [`Members::convert`].
     pub(crate) fn convert_members(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         self.members.convert(keys)
     }
@@ -395,7 +398,7 @@ impl SortedSet {
         };
         let moved = legacy.take_first(rows, keys, CONVERTED_MAX, CONVERTED_BYTES_MAX)?;
         let mut new = Vec::from_iter(moved.iter().map(|(member, score)| key_of(*score, member)));
-        // Long members that begin alike were in the order of their hashes.
+        // Long members with a common prefix were sorted by their hashes.
         new.sort_unstable();
         self.tree.add_all(rows, keys, &new)?;
         if self.tree.len() == self.len() {
@@ -406,7 +409,8 @@ impl SortedSet {
         Ok(())
     }
 
-    /// Makes gaps around `edges`, which are among `count` rows that were removed, and builds an old set anew if that is due.
+    /// Maintains the legacy index after `count` removals: records gaps around the rows in `edges`, and
+    /// rebuilds the set if it has too many tombstones.
     fn after_removal(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -438,7 +442,7 @@ fn rows_of(members: &mut Members) -> Result<&mut Rows, EngineError> {
         .ok_or_else(|| malformed("order of a small sorted set"))
 }
 
-/// In the order of their rows, in which an engine finds and stores many of them faster.
+/// Sorts members in the order of their rows, in which the engine reads and writes many of them faster.
 fn by_position(members: &[Scored]) -> Vec<&Scored> {
     let mut members = Vec::from_iter(members);
     members.sort_by_cached_key(|(member, _)| {

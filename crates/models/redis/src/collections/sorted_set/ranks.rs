@@ -1,4 +1,4 @@
-//! The order of a large sorted set, by ranks.
+//! Access to a large sorted set by rank.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ impl<'k> Ranks<'k, '_, '_> {
         self.tree.rank(self.rows, self.keys, &key_of(score, member))
     }
 
-    /// The same with the member itself, if it exists.
+    /// Like [`Self::before`], but also counts the member itself if it exists.
     pub(crate) fn through(self, score: f64, member: &[u8]) -> Result<u64, EngineError> {
         self.before(score, &[member, &[0]].concat())
     }
@@ -44,13 +44,13 @@ impl<'k> Ranks<'k, '_, '_> {
         self.below(score.next_up())
     }
 
-    /// The members with these ranks. They are read as they are taken.
+    /// The members with these ranks, read lazily.
     pub(crate) fn members(self, ranks: Range<u64>, order: Order) -> Ordered<'k> {
         let entries = self.tree.range(self.rows, self.keys, ranks, order);
         Box::new(entries.map(|entry| scored_of(&entry?.0)))
     }
 
-    /// Does not search for the far end, which few callers reach.
+    /// The members with scores from `min` to `max`. Does not search for the far end, which few callers reach.
     pub(super) fn by_score(self, order: Order, min: f64, max: f64) -> Result<Ordered<'k>, EngineError> {
         let ranks = match order {
             Order::Ascending => self.below(min)?..self.tree.len(),

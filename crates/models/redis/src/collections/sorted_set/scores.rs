@@ -9,32 +9,32 @@ use crate::layout::value::malformed;
 /// A member and its score.
 pub(crate) type Scored = (Bytes, f64);
 
-/// Members with their scores, in some order.
+/// An iterator over members and their scores.
 pub(crate) type Ordered<'k> = Box<dyn Iterator<Item = Result<Scored, EngineError>> + 'k>;
 
-/// A score as its member's value.
+/// Decodes a score from a member's value.
 pub(crate) fn score_of(value: &[u8]) -> Result<f64, EngineError> {
     let bytes = value.first_chunk().ok_or_else(|| malformed("score"))?;
     Ok(f64::from_le_bytes(*bytes))
 }
 
 pub(super) fn value_of(score: f64) -> Bytes {
-    // There is one zero.
+    // Adding 0.0 turns -0.0 into 0.0.
     Bytes::copy_from_slice(&(score + 0.0).to_le_bytes())
 }
 
-/// A number whose order is that of scores.
+/// Maps a score to an integer that sorts the same way.
 pub(super) fn sortable(score: f64) -> u64 {
     let bits = (score + 0.0).to_bits();
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
 }
 
-/// What the order goes by.
+/// The sort key of a member.
 pub(super) fn place_of((member, score): &Scored) -> (u64, &[u8]) {
     (sortable(*score), member)
 }
 
-/// The same as a key of the tree.
+/// The key of a member in the tree.
 pub(super) fn key_of(score: f64, member: &[u8]) -> Vec<u8> {
     [&sortable(score).to_be_bytes(), member].concat()
 }

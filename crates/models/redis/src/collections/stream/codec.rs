@@ -1,4 +1,4 @@
-//! Reads the fields of what a stream stores.
+//! The kinds of a stream's rows, and the encoding of the fields within them.
 
 use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::EngineError;
@@ -6,7 +6,7 @@ use quorate_storage::engine::EngineError;
 use super::Id;
 use crate::layout::value::malformed;
 
-/// What is left of a row.
+/// Decodes fields from the front of a row's remaining bytes.
 pub(super) struct Decoder(pub(super) Bytes);
 
 impl Decoder {
@@ -32,7 +32,7 @@ impl Decoder {
     }
 }
 
-/// The name of a group or a consumer behind its length.
+/// Prefixes the name of a group or a consumer with its length.
 pub(super) fn counted(name: &[u8]) -> Vec<u8> {
     [&(name.len() as u16).to_be_bytes(), name].concat()
 }

@@ -1,4 +1,4 @@
-//! Ranges of a queue's ids that have no rows.
+//! Gaps: ranges of ids in which a stream's queue has only tombstones, and which scans skip.
 
 use std::iter;
 
@@ -9,11 +9,12 @@ use super::Id;
 use super::codec::{Decoder, damaged};
 use crate::txn::Order;
 
-/// A narrower gap is cheap to pass over.
+/// A narrower gap is cheap to scan, and is not recorded.
 const WIDTH_MIN: u64 = 16;
 
-/// A row's id, and how many entries were added before the one with that id. So no more rows than the difference of two ordinals
-/// were ever between them. Pending entries from before the new forms count the rows of their own queue instead.
+/// A row's id and its ordinal: how many entries were added before it. The difference of two ordinals bounds
+/// the number of tombstones between the rows. Pending entries in the old encoding count the rows of their own
+/// queue instead.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mark {
     pub(crate) id: Id,
@@ -31,7 +32,7 @@ impl Mark {
         out.extend_from_slice(&self.ordinal.to_le_bytes());
     }
 
-    /// That of a queue's row, and the rest of the row's value.
+    /// Decodes the mark of a queue's row. Also returns the rest of the row's value.
     pub(super) fn of_row(name: &[u8], row: Bytes) -> Result<(Self, Bytes), EngineError> {
         let id = Id(u128::from_be_bytes(*name.last_chunk().ok_or_else(damaged)?));
         let mut row = Decoder(row);
@@ -40,7 +41,7 @@ impl Mark {
     }
 }
 
-/// Two rows with none between them.
+/// Two rows with no live row between them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Gap(pub(super) Mark, pub(super) Mark);
 
@@ -70,7 +71,8 @@ impl Gap {
     }
 }
 
-/// What gaps leave of the ids from one to another, both inclusive. The gaps come in `order`, and so do the parts.
+/// The parts of an inclusive range of ids that are outside the gaps. `gaps` must be sorted by `order`, and
+/// the parts are too.
 pub(super) fn around(
     ids: (Id, Id),
     mut gaps: impl Iterator<Item = Result<Gap, EngineError>>,

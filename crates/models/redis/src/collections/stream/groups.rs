@@ -1,6 +1,6 @@
-//! The groups of a stream, their consumers, and the entries that these have not acknowledged.
+//! Consumer groups, their consumers, and their pending entries lists.
 //!
-//! A [`Group`] or a [`Consumer`] is a copy of its row: who changes one saves it.
+//! A [`Group`] or a [`Consumer`] is a copy of its row, so the caller must save it after a change.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,11 +15,11 @@ use super::{Id, NAME_BYTES_MAX, Stream};
 use crate::keys::Keys;
 use crate::txn::Order;
 
-/// Consumers that share the entries of a stream.
+/// A consumer group.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) name: Bytes,
-    /// Entries with greater ids are new to it.
+    /// The id of the last entry delivered to the group.
     pub(crate) last_id: Id,
     /// How many entries were added up to that id, if it is known.
     pub(crate) read: Option<i64>,
@@ -52,7 +52,7 @@ impl Group {
         })
     }
 
-    /// A count of entries that were read, where -1 stands for one that is not known.
+    /// Decodes Redis's `entries-read`, where -1 means unknown.
     pub(crate) fn known(read: i64) -> Option<i64> {
         (read != -1).then_some(read)
     }
@@ -66,7 +66,7 @@ impl Group {
     }
 }
 
-/// One of a group.
+/// A consumer in a group.
 #[derive(Debug)]
 pub(crate) struct Consumer {
     pub(crate) name: Bytes,
@@ -96,14 +96,14 @@ impl Consumer {
     }
 }
 
-/// Who has got a pending entry, when that was, and how often it was delivered.
+/// The delivery state of a pending entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
-    /// Since the Unix epoch.
+    /// The time of the last delivery, since the Unix epoch.
     pub at_ms: u64,
     /// Deliveries so far.
     pub count: u64,
-    /// Its name.
+    /// The name of the consumer that owns the entry.
     pub consumer: Bytes,
 }
 
@@ -145,7 +145,7 @@ impl Stream {
         row.map(|row| Group::decode(name.clone(), row)).transpose()
     }
 
-    /// By name.
+    /// All groups, sorted by name.
     pub(crate) fn groups<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -194,7 +194,7 @@ impl Stream {
             .transpose()
     }
 
-    /// By name.
+    /// The consumers of a group, sorted by name.
     pub(crate) fn consumers<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -221,7 +221,7 @@ impl Stream {
             .put(keys, &group.row_of(&consumer.name), row, consumer.is_new)
     }
 
-    /// Its entries are no longer pending then.
+    /// Removes a consumer, and drops its pending entries from the group.
     pub(crate) fn remove_consumer(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -266,7 +266,7 @@ impl Stream {
         }))
     }
 
-    /// Makes an entry pending with a consumer, and takes it from another one that has it.
+    /// Makes an entry pending for a consumer, taking it from its previous owner if there is one.
     pub(crate) fn deliver(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -278,7 +278,7 @@ impl Stream {
         self.make_pending(keys, to, (id, entry.map(|(mark, _)| mark.ordinal)), delivery)
     }
 
-    /// The same for an entry that was just read.
+    /// Like [`Self::deliver`], for an entry that was just read.
     pub(crate) fn deliver_marked(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -316,7 +316,8 @@ impl Stream {
         consumer.pending.insert(&mut self.table, keys, place, b"")
     }
 
-    /// Ends a delivery, and returns whether there was one. `held` is the consumer of which the caller has a copy.
+    /// Acknowledges an entry, and returns whether it was pending. `held` is a consumer that the caller has
+    /// loaded and will save.
     pub(crate) fn acknowledge(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -335,7 +336,7 @@ impl Stream {
         Ok(true)
     }
 
-    /// Ends the deliveries with these ascending ids, and returns how many there were.
+    /// Acknowledges the entries with these ascending ids, and returns how many were pending.
     pub(crate) fn acknowledge_all(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -351,7 +352,8 @@ impl Stream {
                 .push(id);
         }
         for (owner, ids) in by_owner {
-            // The key counts the writes of rows, and older versions write the consumer for each id.
+            // The key's value counts row writes, and older releases write the consumer once per id. Replicas
+            // must agree.
             if !keys.has_new_encodings()? {
                 ids.iter()
                     .try_for_each(|id| self.take_from(keys, group, &owner, *id))?;

@@ -1,11 +1,11 @@
 //! The ids of a stream's entries.
 
-/// Milliseconds in the upper half, and a number that counts within them in the lower one.
+/// A stream id: the milliseconds in the upper half, and the sequence number in the lower half.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Id(pub u128);
 
 impl Id {
-    /// No entry has it.
+    /// No entry has this id.
     pub(crate) const ZERO: Self = Self(0);
     pub(crate) const MAX: Self = Self(u128::MAX);
 

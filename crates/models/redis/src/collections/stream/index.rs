@@ -1,7 +1,8 @@
-//! What keeps the readers of a stream away from removed rows, beyond the few gaps that each queue knows.
+//! The index of a large stream, which keeps reads away from tombstones.
 //!
-//! One tree has the other gaps of all queues; it is empty while entries go in about the order in which they came. Another
-//! has the names of the rows of groups and consumers, which come and go in any order.
+//! Each queue remembers a few gaps itself. One tree here holds the remaining gaps of all queues; it stays
+//! empty while entries are removed in about the order in which they were added. A second tree lists the rows
+//! of groups and consumers, which come and go in any order.
 
 use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::{EngineError, Pair};
@@ -15,10 +16,10 @@ use crate::txn::Order;
 
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    /// Each under the name of the row behind it.
+    /// Each gap is stored under the name of the row that follows it.
     pub(super) gaps: Tree,
     pub(super) names: Tree,
-    /// The row at which the conversion of an old stream goes on; empty if the index is complete.
+    /// The row at which the conversion of an old stream continues; empty if the index is complete.
     pub(super) unread: Bytes,
 }
 
@@ -42,8 +43,8 @@ impl Index {
         out.extend_from_slice(&counted(&self.unread));
     }
 
-    /// Reads the next rows of an old stream. The last one is read again by the next step, for the gap behind it. If it is
-    /// removed meanwhile, the removal finds that gap.
+    /// Indexes the next rows of an old stream. The next step reads the last row again, to find the gap after
+    /// it. If that row is removed meanwhile, the removal finds the gap.
     pub(super) fn convert(&mut self, rows: &mut Rows, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         let (mut found, mut bytes) = (Vec::<Pair>::new(), 0);
         let from = std::mem::take(&mut self.unread);
@@ -75,7 +76,7 @@ impl Index {
     }
 }
 
-/// Whether it is the name of a group's or a consumer's row.
+/// Whether this is the name of a group's or a consumer's row.
 pub(super) fn is_listed(name: &[u8]) -> bool {
     matches!(name.first(), Some(&(GROUP | CONSUMER)))
 }

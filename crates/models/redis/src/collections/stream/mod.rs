@@ -1,10 +1,10 @@
-//! Streams. Unlike other collections, one exists without entries too.
+//! Streams. Unlike other collections, a stream exists even without entries.
 //!
-//! The first byte of a row's name says what it is. `counted` names have their length in front.
+//! The first byte of a row's name is its kind. A `counted` name is prefixed by its length.
 //!
 //! ```text
 //! 'e' id                                   ->  fields and values
-//! 'g' group                                ->  where the group stands
+//! 'g' group                                ->  its last delivered id and counters
 //! 'k' counted group, consumer              ->  when it was seen
 //! 'p' counted group, id                    ->  a delivery that is not acknowledged
 //! 'q' counted group, counted consumer, id  ->  (the same, to be found by its consumer)
@@ -41,7 +41,7 @@ pub(crate) use groups::{Consumer, Delivery, Group};
 pub(crate) use id::Id;
 pub use pieces::Piece;
 
-/// What a stream remembers of entries that may be gone.
+/// A stream's counters, which also cover entries that are gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct History {
     /// New entries have greater ids.
@@ -114,7 +114,7 @@ impl Collection for Stream {
 }
 
 impl Keys<'_, '_> {
-    /// A stream to look at or to change, if there is such a key.
+    /// Opens a stream; `None` if the key does not exist.
     pub(crate) fn stream(&mut self, key: &[u8]) -> Result<Option<Opened<Stream>>, Stop> {
         Ok(Some(self.open(key)?).filter(Opened::was_there))
     }
@@ -128,7 +128,7 @@ impl Keys<'_, '_> {
 }
 
 impl Stream {
-    /// Must come before a stream is stored.
+    /// Moves the rows out of the key's value if there are too many. Must be called before a stream is stored.
     pub(crate) fn promote_if_large(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -137,18 +137,18 @@ impl Stream {
         self.table.promote_if_large(keys, slot_of(key))
     }
 
-    /// Whether it was spread without the new forms, and its index is not complete yet.
+    /// Whether the stream became large under the old encodings, and its index is not complete yet.
     pub(crate) fn is_old(&self) -> bool {
         self.table.is_old()
     }
 
-    /// One bounded step away from that.
+    /// Does one bounded step of building the index.
     pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         let first = self.entries.name(self.entries.first().unwrap_or(Id::MAX));
         self.table.convert(keys, first.into())
     }
 
-    /// The fields and values of an entry, as elements one behind the other.
+    /// The encoded fields and values of an entry.
     pub(crate) fn entry(&self, keys: &Keys<'_, '_>, id: Id) -> Result<Option<Bytes>, EngineError> {
         self.entries.get(&self.table, keys, id)
     }
@@ -193,7 +193,7 @@ impl Stream {
         Ok(was_there)
     }
 
-    /// Removes so many of the oldest entries.
+    /// Removes the `count` oldest entries.
     pub(crate) fn trim(&mut self, keys: &mut Keys<'_, '_>, count: u64) -> Result<(), EngineError> {
         self.entries.remove_first(&mut self.table, keys, count)
     }
@@ -213,7 +213,7 @@ impl Stream {
             || deleted_id <= id && self.entries.first().is_some_and(|first| first <= id)
     }
 
-    /// How many entries were added up to this id, where that can be told without counting.
+    /// How many entries were added up to this id, if that is known without counting.
     pub(crate) fn added_through(&self, id: Id) -> Option<i64> {
         let History { last_id, added, .. } = self.history;
         if added == 0 || id == last_id {

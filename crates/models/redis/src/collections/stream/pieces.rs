@@ -1,4 +1,5 @@
-//! A stream as pieces that do not depend on how it is stored: what backups, COPY and RESTORE carry from one stream to another.
+//! A stream as a sequence of pieces that do not depend on how it is stored. Backups, COPY and RESTORE
+//! transfer streams this way.
 
 use bytes::Bytes;
 use quorate_proto::decode_elements;
@@ -11,12 +12,13 @@ use crate::keys::Keys;
 
 const HISTORY: u8 = b'a';
 
-/// A piece of a stream. They come in the order of these kinds, but for groups it is enough that each follows what it names.
+/// A piece of a stream. Pieces come in the order of these variants, except that a consumer or a pending entry
+/// need only follow the group and consumer that it names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "docs/internals/formats-backup.md lists them")]
 pub enum Piece {
     History(History),
-    /// With its fields and values.
+    /// An entry with its encoded fields and values.
     Entry(Id, Bytes),
     Group {
         name: Bytes,
@@ -58,7 +60,7 @@ impl Piece {
         bytes.into()
     }
 
-    /// `None` if the bytes are not one piece.
+    /// Decodes a piece; `None` if the bytes are not exactly one piece.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let kind = *bytes.first()?;
         let mut from = Decoder(bytes.slice(1..));
@@ -109,7 +111,7 @@ impl Piece {
             let name = rest.0;
             return Ok(Self::Consumer { group, name, seen_ms });
         }
-        // The other rows are those of queues, which begin with an ordinal.
+        // All other rows belong to queues, and their values begin with an ordinal.
         row.number()?;
         match name[0] {
             ENTRY => Ok(Self::Entry(rest.id()?, row.0)),
@@ -124,7 +126,7 @@ impl Piece {
 }
 
 impl Stream {
-    /// The pieces from a place on, each with its place. The first one has the empty place.
+    /// The pieces from the row name `from` on, each with its row name. The first piece has the empty name.
     pub(crate) fn pieces<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -158,7 +160,7 @@ impl Stream {
         })))
     }
 
-    /// Adds the next piece. Returns whether it fits those before it; if not, nothing is changed.
+    /// Adds the next piece. Returns false, and changes nothing, if it is inconsistent with the earlier ones.
     pub(crate) fn add(&mut self, keys: &mut Keys<'_, '_>, piece: Piece) -> Result<bool, EngineError> {
         match piece {
             Piece::History(history) if self.entries.len() == 0 => self.history = history,

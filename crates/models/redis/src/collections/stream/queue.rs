@@ -1,8 +1,8 @@
-//! Rows in the order of ids: the entries of a stream, and those that are pending in a group or with a consumer.
+//! A queue of rows sorted by id: the entries of a stream, or the pending entries of a group or a consumer.
 //!
-//! An engine passes over removed rows until it has merged its tables, and a queue removes nearly all that it ever had. So it knows
-//! its first and its last row, and a few gaps between rows, as behind an entry that nobody acknowledges. Further gaps are in the
-//! stream's [index](super::index). Reads leave them all out.
+//! A queue eventually removes nearly all its rows, and scanning their tombstones would be slow. So it
+//! remembers its first and last row, and a few gaps between rows, such as the gap after an entry that is
+//! never acknowledged. Further gaps are in the stream's [index](super::index). Scans skip all of them.
 
 use std::ops::RangeInclusive;
 
@@ -18,22 +18,22 @@ use crate::keys::Keys;
 use crate::txn::Order;
 
 const GAPS_MAX: usize = 4;
-/// Reading so many rows costs about as much as beginning to read at another place.
+/// Reading this many rows costs about as much as a seek.
 const NEAR_ROWS: usize = 16;
 
-/// The rows before and behind one.
+/// The rows before and after a row.
 type Neighbours = (Option<Mark>, Option<Mark>);
 
-/// What is known of the rows without reading them.
+/// The header of a queue: what is known about its rows without reading them.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// What stands before the id in the names of its rows.
+    /// The prefix before the id in the names of its rows.
     prefix: Vec<u8>,
     count: u64,
-    /// Of the values.
+    /// The total size of the values.
     bytes: u64,
     inserted: u64,
-    /// They mean nothing while there are no rows.
+    /// `first` and `last` are meaningless while the queue is empty.
     first: Mark,
     last: Mark,
     /// In ascending order.
@@ -117,7 +117,7 @@ impl Queue {
         rows.map(|row| row.map(|(mark, value)| (mark.id, value)))
     }
 
-    /// Adds a row under an id that has none. Without an ordinal it gets the next of this queue.
+    /// Adds a row with a new id. If no ordinal is given, it gets this queue's next one.
     pub(super) fn insert(
         &mut self,
         table: &mut Table,
@@ -152,7 +152,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Gives a row that is there another value.
+    /// Replaces the value of an existing row.
     pub(super) fn replace(
         &mut self,
         table: &mut Table,
@@ -166,7 +166,7 @@ impl Queue {
         table.put(keys, &self.name(id), row, false)
     }
 
-    /// Returns the value, if there was such a row.
+    /// Removes a row. Returns its value if it existed.
     pub(super) fn remove(
         &mut self,
         table: &mut Table,
@@ -182,7 +182,8 @@ impl Queue {
         Ok(Some(value))
     }
 
-    /// Does the same for ascending ids, and reads those in one pass that are near each other. Returns the rows that were there.
+    /// Removes the rows with these ascending ids, reading nearby ones in one scan. Returns the rows that
+    /// existed.
     pub(super) fn remove_all(
         &mut self,
         table: &mut Table,
@@ -215,7 +216,7 @@ impl Queue {
         found.into_iter().map(remove).collect()
     }
 
-    /// Removes so many rows from the beginning.
+    /// Removes the first `count` rows.
     pub(super) fn remove_first(
         &mut self,
         table: &mut Table,
@@ -244,7 +245,8 @@ impl Queue {
         rows.map(|row| row.map(|(mark, _)| mark.id)).collect()
     }
 
-    /// Removes all rows, whose [ids](Self::ids) were read before: a scan behind many changes makes the transaction sort them.
+    /// Removes all rows. The caller reads their [ids](Self::ids) beforehand, because a scan after many
+    /// changes makes the transaction sort them.
     pub(super) fn discard(
         mut self,
         table: &mut Table,
@@ -269,7 +271,7 @@ impl Queue {
         })
     }
 
-    /// Removes a row with a value of so many bytes.
+    /// Removes a row whose value has `bytes` bytes, and merges the gaps on both sides.
     fn unlink(
         &mut self,
         table: &mut Table,
@@ -305,7 +307,8 @@ impl Queue {
         table.delete(keys, &self.name(id))
     }
 
-    /// The newest gap stays here even if it is the narrowest: it is the one that grows.
+    /// Records a gap, and moves the narrowest other one to the index if there are too many. The new gap stays
+    /// here because it is the one that grows.
     fn remember(&mut self, table: &mut Table, keys: &mut Keys<'_, '_>, gap: Gap) -> Result<(), EngineError> {
         if !gap.is_wide() {
             return Ok(());
@@ -346,7 +349,7 @@ impl Queue {
         Ok(next.transpose()?.filter(|gap| gap.contains(id)))
     }
 
-    /// The next row from an id on, without that.
+    /// The nearest row after `id` in the given order.
     fn neighbour(
         &self,
         table: &Table,
@@ -389,7 +392,7 @@ impl Queue {
         pairs.map(|pair| pair.and_then(|(name, row)| Mark::of_row(&name, row)))
     }
 
-    /// Its rows as the table has them, from the name of any row of the stream on.
+    /// The queue's raw rows, starting at `name`, which may be the name of any row of the stream.
     pub(super) fn pairs_from<'k>(&self, table: &'k Table, keys: &'k Keys<'_, '_>, name: &[u8]) -> Pairs<'k> {
         let start = match name.strip_prefix(&self.prefix[..]) {
             Some(id) => Id(id.first_chunk().copied().map_or(0, u128::from_be_bytes)),
@@ -433,7 +436,7 @@ impl Queue {
     }
 }
 
-/// The least name behind that of a row.
+/// The smallest name after the row with this id.
 fn after(prefix: &[u8], id: Id) -> Vec<u8> {
     [prefix, &id.bytes(), &[0]].concat()
 }

@@ -1,4 +1,5 @@
-//! Where the rows of a stream lie: in its key's value while they are few, and in the engine from then on.
+//! The storage of a stream's rows: inline in the key's value while they are few, and as engine rows from then
+//! on.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -20,7 +21,7 @@ use crate::txn::Order;
 #[derive(Debug)]
 pub(super) enum Table {
     Small(BTreeMap<Bytes, Bytes>),
-    /// `count` is without the rows of the index, which an old stream lacks.
+    /// `count` excludes the rows of the index. A stream in the old encoding has no index.
     Large {
         rows: Rows,
         count: u64,
@@ -51,7 +52,7 @@ impl Table {
         Ok((Self::Small(rows), head))
     }
 
-    /// Appends the value of the key. `head` is what the stream must know at once.
+    /// Appends the payload of the key's value. `head` is the stream's own header.
     pub(super) fn encode(&self, head: &[u8], out: &mut Vec<u8>) {
         match self {
             Self::Small(rows) => {
@@ -79,7 +80,7 @@ impl Table {
         }
     }
 
-    /// Writes a row, of which the caller knows whether it is new.
+    /// Writes a row. The caller says whether it is new.
     pub(super) fn put(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -117,7 +118,8 @@ impl Table {
         Ok(())
     }
 
-    /// Changes the index, if there is one. The meter does not count that, so a transaction can write as much as without it.
+    /// Changes the index, if there is one. This is not charged to the transaction's write limit, so the index
+    /// does not reduce what a transaction may write.
     pub(super) fn change_index<T>(
         &mut self,
         keys: &mut Keys<'_, '_>,
@@ -144,12 +146,12 @@ impl Table {
         }
     }
 
-    /// Whether it is spread, and has no complete index.
+    /// Whether the stream is large and has no complete index.
     pub(super) fn is_old(&self) -> bool {
         matches!(self, Self::Large { index, .. } if index.as_ref().is_none_or(|index| !index.unread.is_empty()))
     }
 
-    /// One bounded step away from that. There is no row before `first`.
+    /// Does one bounded step of building the index. There must be no row before `first`.
     pub(super) fn convert(&mut self, keys: &mut Keys<'_, '_>, first: Bytes) -> Result<(), EngineError> {
         if let Self::Large {
             rows,
@@ -163,8 +165,8 @@ impl Table {
         self.change_index(keys, Index::convert)
     }
 
-    /// The gaps of the index that reach into the ids from one to another of the queue with this prefix, and perhaps one
-    /// more on each side.
+    /// The indexed gaps of the queue with this prefix that overlap a range of ids, and perhaps one more on
+    /// each side.
     pub(super) fn gaps<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -201,7 +203,7 @@ impl Table {
         }))
     }
 
-    /// The rows from `start` to below `end`, which is not less.
+    /// The rows in `[start, end)`. `end` must not be less than `start`.
     pub(super) fn range<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,

@@ -1,4 +1,4 @@
-//! Adds many keys in one walk, which reads and writes each page once.
+//! Bulk insertion: adds many keys in one traversal, which reads and writes each page once.
 
 use quorate_storage::engine::EngineError;
 
@@ -7,7 +7,7 @@ use super::page::{GROWTH_BYTES, PAGE_BYTES_MAX, Page, take_cells};
 use super::root::Tree;
 
 impl Editor<'_, '_, '_> {
-    /// Returns what has become of the tree.
+    /// Adds ascending keys, and returns the updated tree.
     pub(super) fn add_all(&mut self, mut tree: Tree, new: &[Vec<u8>]) -> Result<Tree, EngineError> {
         if tree.len == 0 {
             tree.root = self.rows.new_number();
@@ -23,7 +23,8 @@ impl Editor<'_, '_, '_> {
         }
     }
 
-    /// Returns the height of a subtree, and the cells for its parent, which has it under `key`.
+    /// Adds keys to a subtree that its parent has under `key`. Returns the subtree's height, and the cells
+    /// that replace it in the parent.
     fn add_below(
         &mut self,
         tree: Tree,
@@ -34,7 +35,7 @@ impl Editor<'_, '_, '_> {
         let page = self.reader().root_of(tree)?;
         let (mut cells, mut copied) = (Vec::with_capacity(PAGE_BYTES_MAX + GROWTH_BYTES), 0);
         while let Some(first) = new.first() {
-            // Only in a damaged page do places go back.
+            // Positions can decrease only in a corrupt page.
             let at = self.reader().place_in(&page, first)?.0.max(copied);
             cells.extend_from_slice(page.cells(copied..at));
             copied = at + usize::from(!page.is_leaf());

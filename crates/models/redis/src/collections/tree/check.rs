@@ -1,4 +1,4 @@
-//! The invariants of a tree, for tests and the simulator.
+//! Checks the invariants of a tree, for tests and the simulator.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,13 @@ use super::page::{PAGE_BYTES_MIN, Page, split_key};
 use super::root::{Tree, damaged, name_of};
 use crate::layout::value::malformed;
 
-/// Reads a whole tree, and returns its entries and the number of its rows. `row` gives a row of its collection by name.
+/// Reads a whole tree, and returns its entries and the number of its rows. `row` looks up a row of its
+/// collection by name.
 ///
 /// # Errors
 ///
-/// Unless each row is there and used once, all counts are right, keys ascend and lie between the borders above them, pages
-/// are within their sizes, and all leaves are equally deep.
+/// Fails unless each row exists and is used once, all counts are right, keys ascend and are within their
+/// separators, pages are within their size limits, and all leaves are equally deep.
 pub fn check_tree(
     encoded: &[u8],
     row: &dyn Fn(&[u8]) -> Option<Bytes>,
@@ -36,7 +37,7 @@ struct Check<'r> {
     row: &'r dyn Fn(&[u8]) -> Option<Bytes>,
     used: BTreeSet<u64>,
     entries: Vec<Pair>,
-    /// What the next key or border must be at least.
+    /// The lower bound for the next key or separator.
     least: Bytes,
 }
 

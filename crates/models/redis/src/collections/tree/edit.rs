@@ -1,4 +1,5 @@
-//! Changes a leaf, and the pages above it: their counts, and the splits and merges that keep them within their sizes.
+//! Changes a leaf, and updates the pages above it: their counts, and the splits and merges that keep them
+//! within their size limits.
 
 use std::borrow::Cow;
 
@@ -21,7 +22,7 @@ pub(super) struct Editor<'r, 't, 'v> {
 #[derive(Clone, Copy)]
 pub(super) enum Split {
     InHalves,
-    /// Keys that come in ascending order will not return to the left page, so it is left as full as it can be.
+    /// Leaves the left page as full as possible. For ascending inserts, which will not return to that page.
     Late,
 }
 
@@ -33,15 +34,15 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         }
     }
 
-    /// The cell of a new entry. The meter counts this and not the pages, so that what a transaction may write does not
-    /// depend on where its keys fall.
+    /// Builds the cell of a new entry. The transaction's write limit is charged for the cell and not for
+    /// whole pages, so that it does not depend on where the keys fall.
     pub(super) fn new_cell(&mut self, key: &[u8], value: &[u8]) -> Vec<u8> {
         let cell = cell(&self.store_key(key), value);
         self.keys.txn.spare(&Bytes::new(), cell.len());
         cell
     }
 
-    /// Removes so many entries of a leaf, from a place on.
+    /// Removes `count` entries from a leaf, starting where the path ends.
     pub(super) fn remove(&mut self, path: Path, count: usize) -> Result<Tree, EngineError> {
         for at in path.last.at..path.last.at + count {
             self.free_key(path.last.page.key(at));
@@ -49,7 +50,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         self.splice(path, count, &[])
     }
 
-    /// Replaces so many cells of a leaf, from a place on. Returns what has become of the tree.
+    /// Replaces `count` cells of a leaf, starting where the path ends. Returns the updated tree.
     pub(super) fn splice(&mut self, path: Path, count: usize, cells: &[u8]) -> Result<Tree, EngineError> {
         let split = if path.is_at_end() {
             Split::Late
@@ -92,7 +93,8 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         Ok(rest)
     }
 
-    /// Writes a page, as two if it is too large. Returns the cells for its parent, which has it under `key`.
+    /// Writes a page, splitting it if it is too large. Returns the cells for its parent, which has it under
+    /// `key`.
     pub(super) fn put(
         &mut self,
         number: u64,
@@ -112,7 +114,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         .concat())
     }
 
-    /// Returns the two parts of a page that is too large, and the key between them.
+    /// Splits an oversized page. Returns the left part, the separator key and the right part.
     pub(super) fn split(&mut self, page: &Page, split: Split) -> Result<(Page, Vec<u8>, Page), EngineError> {
         let bytes = page.bytes.len();
         let moving_up = if page.is_leaf() { 0 } else { KEY_BYTES_MAX };
@@ -129,7 +131,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
         Ok((left, border, right))
     }
 
-    /// Stores the shortest key that parts an entry from the one before it.
+    /// Stores and returns the shortest separator between an entry and the one before it.
     fn border_before(&mut self, leaf: &Page, at: usize) -> Result<Vec<u8>, EngineError> {
         let mut pair = [at - 1, at].map(|at| leaf.bytes.slice_ref(split_key(leaf.key(at)).0));
         if pair[0] == pair[1] {
@@ -142,7 +144,8 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
             .into_owned())
     }
 
-    /// Joins the child at `right` to the one before it. `changed` is the one of them to which the step leads.
+    /// Merges the child at `right` with its left sibling. `changed` is the new content of whichever of the
+    /// two `parent` points to.
     fn merge(&mut self, parent: &Step, right: usize, changed: Page) -> Result<Page, EngineError> {
         let read = |at| self.reader().root_of(parent.page.child(at)?);
         let (first, mut second) = if parent.at == right {
@@ -195,7 +198,7 @@ impl<'t, 'v> Editor<'_, 't, 'v> {
     }
 }
 
-/// The cell that leads to a subtree.
+/// The cell that points to a subtree.
 pub(super) fn link(key: &[u8], tree: Tree) -> Vec<u8> {
     let mut value = Vec::with_capacity(Tree::ENCODED_BYTES);
     tree.encode(&mut value);

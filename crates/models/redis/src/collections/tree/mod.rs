@@ -1,14 +1,16 @@
-//! A counted B+tree in the rows of a collection: keys of any length in order, each with a short value and a rank.
+//! A counted B+tree (an order-statistic tree) stored in the rows of a collection. Keys have any length, and
+//! each has a short value and a rank.
 //!
-//! The engine orders rows too, but it cannot count them, and its scans pass over removed ones. Pages are reached by their
-//! numbers only, so each step costs a logarithm of what the tree holds now, whatever it held before.
+//! The engine sorts rows too, but it cannot count them, and its scans must skip tombstones. Pages are looked
+//! up by number, never scanned. So each operation is logarithmic in the current size of the tree, however
+//! much it held before.
 //!
 //! ```text
 //! 254 number:7  ->  a page, or the tail of a long key
 //! ```
 //!
-//! Numbers come from the [`Rows`], so any number of trees can share these. Where pages split and merge is part of the
-//! format, since all replicas must write the same bytes.
+//! Page numbers come from the collection's [`Rows`], so several trees can share a collection. Where pages
+//! split and merge is part of the stored format, since all replicas must write the same bytes.
 
 mod bulk;
 mod check;
@@ -39,7 +41,7 @@ impl Tree {
         Reader { rows, keys }.find(*self, key)?.0.rank()
     }
 
-    /// The entries with these ranks, as far as there are any. They are read as they are taken.
+    /// The existing entries with these ranks, read lazily.
     pub(crate) fn range<'k>(
         &self,
         rows: &Rows,
@@ -56,7 +58,7 @@ impl Tree {
         )
     }
 
-    /// Adds a key, or gives one another value, of at most 64 bytes. Returns the value before.
+    /// Adds a key or replaces its value, which has at most 64 bytes. Returns the old value.
     pub(crate) fn insert(
         &mut self,
         rows: &mut Rows,
@@ -74,7 +76,7 @@ impl Tree {
         Ok(before)
     }
 
-    /// Adds keys that ascend and that it does not have, without values.
+    /// Adds new keys, which must ascend, with empty values.
     pub(crate) fn add_all(
         &mut self,
         rows: &mut Rows,
@@ -88,7 +90,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Reads the pages that the removal of a key will read: the way to its leaf, and the neighbor with which that may be merged.
+    /// Reads the pages that removing a key will need: the path to its leaf, and the sibling that the leaf may
+    /// be merged with.
     pub(crate) fn read_for_removal(
         &self,
         rows: &Rows,

@@ -6,7 +6,8 @@
 //! key:   at most 128 bytes, or the first 128 and the number:7 of the row that has the rest, its tail
 //! ```
 //!
-//! Above the leaves, a cell's value is a [`Tree`], and its key is the least that this may have. The first key is empty.
+//! In an inner page, a cell's value is a [`Tree`], and its key is the lower bound of that subtree. The first
+//! key is empty.
 
 use std::ops::Range;
 
@@ -15,27 +16,27 @@ use quorate_storage::engine::EngineError;
 
 use super::root::{NUMBER_BYTES, Tree, damaged, number_of};
 
-/// Each change writes a page at every height, so pages are small.
+/// Each change rewrites one page per level, so pages are small.
 pub(super) const PAGE_BYTES_MAX: usize = 1024;
-/// Only the root has less.
+/// Only the root may be smaller.
 pub(super) const PAGE_BYTES_MIN: usize = 256;
 pub(super) const START_BYTES_MAX: usize = 128;
 pub(super) const KEY_BYTES_MAX: usize = START_BYTES_MAX + NUMBER_BYTES;
 const VALUE_BYTES_MAX: usize = 64;
 pub(super) const CELL_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
-/// A page that grows by less than this and one more cell can be split in two.
+/// A full page that grows by less than this plus one cell can still be split in two.
 pub(super) const GROWTH_BYTES: usize = 400;
 
 const _: () = assert!(PAGE_BYTES_MIN + CELL_BYTES_MAX < PAGE_BYTES_MAX / 2);
 const _: () = assert!(GROWTH_BYTES + 3 * CELL_BYTES_MAX < PAGE_BYTES_MAX);
 
-/// A page. While it is changed it may have more or fewer bytes than a stored one.
+/// A parsed page. While it is being changed, it may be outside the size limits.
 #[derive(Debug)]
 pub(super) struct Page {
     pub(super) bytes: Bytes,
     /// Where each cell begins, and where the last one ends.
     starts: Vec<u16>,
-    /// The entries in it or below it.
+    /// The number of entries in this page's subtree.
     pub(super) entries: u64,
 }
 
@@ -44,7 +45,8 @@ impl Page {
         Self::parse([&[height], cells].concat().into())
     }
 
-    /// The root of a tree, from its row. Its subtrees are smaller than it, so that even damaged pages form no cycle.
+    /// Parses and checks the root page of a tree. Its subtrees must be smaller than the tree, so even corrupt
+    /// pages cannot form a cycle.
     pub(super) fn root_of(tree: Tree, row: Option<Bytes>) -> Result<Self, EngineError> {
         let row = row.filter(|row| row.len() <= PAGE_BYTES_MAX);
         let page = Self::parse(row.ok_or_else(damaged)?)?;
@@ -102,12 +104,12 @@ impl Page {
         Tree::decode(self.cell(at).1)
     }
 
-    /// The number of cells that end within so many bytes.
+    /// The number of cells that end within the first `bytes` bytes.
     pub(super) fn cells_within(&self, bytes: usize) -> usize {
         self.starts[1..].partition_point(|end| usize::from(*end) <= bytes)
     }
 
-    /// This page with other cells at some places. Only those are parsed.
+    /// A copy of this page with a range of cells replaced. Only the new cells are parsed.
     pub(super) fn splice(&self, places: Range<usize>, cells: &[u8]) -> Result<Self, EngineError> {
         let (start, end) = (self.start(places.start), self.start(places.end));
         let bytes = [&self.bytes[..start], cells, &self.bytes[end..]].concat();
@@ -132,7 +134,8 @@ impl Page {
     }
 }
 
-/// Notes where the cells of a page end, from an offset on. Returns the entries in them or below them.
+/// Parses the cells of a page from an offset on, and appends their end offsets. Returns the number of entries
+/// under them.
 fn read_cells(page: &[u8], from: usize, ends: &mut Vec<u16>) -> Result<u64, EngineError> {
     let height = *page.first().ok_or_else(damaged)?;
     let (mut rest, mut entries) = (&page[from..], 0);
@@ -160,7 +163,7 @@ pub(super) fn cell(key: &[u8], value: &[u8]) -> Vec<u8> {
     [&[key.len() as u8, value.len() as u8], key, value].concat()
 }
 
-/// Takes the first of some whole cells, until they have so many bytes.
+/// Takes whole cells from the front of `cells`, until they have at least `bytes` bytes.
 pub(super) fn take_cells<'c>(cells: &mut &'c [u8], bytes: usize) -> &'c [u8] {
     let mut end = if cells.len() <= bytes { cells.len() } else { 0 };
     while end < bytes.min(cells.len()) {

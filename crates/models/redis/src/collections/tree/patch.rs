@@ -1,5 +1,5 @@
-//! The changed pages of a collection, told as parts of its old ones. So a script's entry grows with the cells that it has
-//! changed, and not with the pages that these lie in.
+//! Delta encoding of tree pages. A script's log entry carries the rows that it changed; with patches, its
+//! size depends on the changed cells and not on whole pages.
 //!
 //! ```text
 //! patch:  pairs of the name of a page and its parts
@@ -9,7 +9,7 @@
 //!         2  offset:2 name:8   in another old page, from which a split or a merge has moved cells
 //! ```
 //!
-//! Only the leader makes patches, so how it finds the parts is no part of the format.
+//! Only the leader creates patches, so how it finds the parts is not part of the format.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -31,21 +31,21 @@ const NEW: u16 = 0;
 const KEPT: u16 = 1;
 const MOVED: u16 = 2;
 
-/// Moved cells are found by one cell in so many bytes of each old page.
+/// To find moved cells, one cell per this many bytes of each old page is indexed.
 const ANCHOR_EVERY_BYTES: usize = 128;
 
 /// Rows of trees, by their names.
 pub(crate) type Pages<'a> = BTreeMap<&'a [u8], Bytes>;
 
-/// Bytes of an old page, or of the new one.
+/// A byte range of the named old page, or of the new page if there is no name.
 type Part<'a> = (Option<&'a [u8]>, Range<usize>);
 
-/// Whether a patch can have this row of a tree. A short tail passes for a page.
+/// Whether this row of a tree can be patched. The short tail of a long key is treated like a page.
 pub(crate) fn takes(row: &[u8]) -> bool {
     row.len() <= PAGE_BYTES_MAX
 }
 
-/// The patch that makes `new` of `old`.
+/// Computes the patch that turns `old` into `new`.
 pub(crate) fn between(old: &Pages<'_>, new: &Pages<'_>) -> Bytes {
     let anchors = BTreeMap::from_iter(old.iter().flat_map(|(name, page)| {
         pieces(page)
@@ -83,7 +83,7 @@ pub(crate) fn between(old: &Pages<'_>, new: &Pages<'_>) -> Bytes {
     patch.into()
 }
 
-/// The new pages with their names. `read` gives an old one.
+/// Applies a patch, and returns the new pages with their names. `read` looks up an old page.
 pub(crate) fn apply(
     patch: &Bytes,
     read: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
@@ -126,7 +126,7 @@ pub(crate) fn apply(
     Ok(pages)
 }
 
-/// Where each piece of a page is among some old pages, which come with their names.
+/// Finds each piece of a page in the given old pages.
 fn parts_of<'a>(page: &[u8], sources: &[(&'a [u8], &'a [u8])]) -> Vec<Part<'a>> {
     // Most pieces follow the one before.
     let mut next = sources.first().map(|&(name, old)| (name, old, 0));
@@ -155,7 +155,8 @@ fn parts_of<'a>(page: &[u8], sources: &[(&'a [u8], &'a [u8])]) -> Vec<Part<'a>> 
     pieces(page).map(part_of).collect()
 }
 
-/// Divides any bytes as if they were a page: into its height and its cells, with the counts of links apart.
+/// Splits any bytes as if they were a page: into the height and the cells. The count at the end of an inner
+/// cell is a separate piece.
 fn pieces(page: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let count_bytes = if page.first() == Some(&0) { 0 } else { COUNT_BYTES };
     let after = |at: &usize| match *page.get(*at..)? {

@@ -4,7 +4,7 @@ use quorate_storage::engine::EngineError;
 
 use crate::layout::value::malformed;
 
-/// The first byte in the names of its rows.
+/// The first byte in the names of a tree's rows.
 pub(super) const TREE: u8 = 254;
 pub(super) const NUMBER_BYTES: usize = 7;
 pub(super) const COUNT_BYTES: usize = 5;
@@ -12,7 +12,7 @@ pub(super) const COUNT_BYTES: usize = 5;
 /// A tree, or a subtree. Its owner stores it after each change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Tree {
-    /// The number of its top page. An empty tree has none.
+    /// The number of the root page. An empty tree has no page.
     pub(super) root: u64,
     pub(super) len: u64,
 }
@@ -35,7 +35,7 @@ impl Tree {
         out.extend_from_slice(&self.len.to_le_bytes()[..COUNT_BYTES]);
     }
 
-    /// Whether a row of a collection is one of a tree.
+    /// Whether a row of a collection belongs to a tree.
     pub(crate) fn has_row(name: &[u8]) -> bool {
         name.len() == 1 + NUMBER_BYTES && name[0] == TREE
     }

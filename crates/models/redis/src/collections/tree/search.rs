@@ -12,17 +12,18 @@ use super::root::{Tree, damaged, name_of};
 use crate::keys::Keys;
 use crate::txn::Order;
 
-/// A walk that misses a page at the coordinator asks for so many entries, and so many more for each that it has read.
+/// When an iteration at the coordinator hits a page that is not fetched, it prefetches this many entries,
+/// plus `AHEAD_FACTOR` for each entry already read.
 const AHEAD_ENTRIES: u64 = 256;
 const AHEAD_FACTOR: u64 = 16;
 
-/// The way from the root to a place in a page.
+/// The path from the root to a cell.
 pub(super) struct Path {
     pub(super) above: Vec<Step>,
     pub(super) last: Step,
 }
 
-/// A page, and the place of a cell. In a leaf that may be behind the last one.
+/// A page and the index of a cell in it. In a leaf, the index may be one past the last cell.
 pub(super) struct Step {
     pub(super) number: u64,
     pub(super) page: Page,
@@ -30,7 +31,7 @@ pub(super) struct Step {
 }
 
 impl Path {
-    /// The number of entries before its place.
+    /// The number of entries before the end of the path.
     pub(super) fn rank(&self) -> Result<u64, EngineError> {
         let mut rank = self.last.at as u64;
         for step in &self.above {
@@ -41,7 +42,7 @@ impl Path {
         Ok(rank)
     }
 
-    /// Whether its place is behind all entries.
+    /// Whether the path ends after the last entry of the tree.
     pub(super) fn is_at_end(&self) -> bool {
         self.last.at == self.last.page.len() && self.above.iter().all(|step| step.at + 1 == step.page.len())
     }
@@ -55,7 +56,7 @@ pub(super) struct Reader<'r, 't, 'v> {
 }
 
 impl Reader<'_, '_, '_> {
-    /// The place at which a key is or would be, and its value.
+    /// The path to where a key is or would be, and the key's value.
     pub(super) fn find(self, tree: Tree, key: &[u8]) -> Result<(Path, Option<Bytes>), EngineError> {
         let mut value = None;
         let path = self.descend(tree, Vec::new(), |page| {
@@ -66,7 +67,8 @@ impl Reader<'_, '_, '_> {
         Ok((path, value))
     }
 
-    /// The place of a key in a leaf, or of the link that leads to it, and whether the cell there has that key.
+    /// The index of a key in a leaf, or of the child that leads to it, and whether the cell there has exactly
+    /// that key.
     pub(super) fn place_in(self, page: &Page, key: &[u8]) -> Result<(usize, bool), EngineError> {
         let first = usize::from(!page.is_leaf());
         let (mut low, mut high) = (first, page.len());
@@ -81,7 +83,7 @@ impl Reader<'_, '_, '_> {
         Ok((low - first, false))
     }
 
-    /// The place with so many entries before it.
+    /// The path to the entry with this rank.
     pub(super) fn select(self, tree: Tree, mut rank: u64) -> Result<Path, EngineError> {
         self.descend(tree, Vec::new(), |page| {
             if page.is_leaf() {
@@ -97,7 +99,7 @@ impl Reader<'_, '_, '_> {
         })
     }
 
-    /// The place of the next entry, which must exist.
+    /// The path to the next entry, which must exist.
     fn advance(self, Path { mut above, mut last }: Path, order: Order) -> Result<Path, EngineError> {
         let edge = |page: &Page, order| {
             if order == Order::Ascending {
@@ -149,7 +151,7 @@ impl Reader<'_, '_, '_> {
         Page::root_of(tree, self.rows.get(self.keys, &name_of(tree.root))?)
     }
 
-    /// Reads the tail of the stored key only if its start does not decide.
+    /// Compares a stored key with `key`. Reads the tail only if the first bytes do not decide.
     pub(super) fn compare(self, stored: &[u8], key: &[u8]) -> Result<Ordering, EngineError> {
         let (start, tail) = split_key(stored);
         match tail.filter(|_| key.starts_with(start)) {
@@ -170,8 +172,8 @@ impl Reader<'_, '_, '_> {
         self.rows.get(self.keys, &name_of(number))?.ok_or_else(damaged)
     }
 
-    /// Tries to read all rows for some ranks, so that the coordinator fetches them in one pass for each height. The walk has
-    /// failed already, so errors tell nothing new.
+    /// Tries to read all rows for some ranks, so that the coordinator fetches them in one pass per level. The
+    /// iteration has already failed, so errors are ignored.
     fn ask_for(self, tree: Tree, mut ranks: Range<u64>) {
         let Ok(page) = self.root_of(tree) else { return };
         if page.is_leaf() {
@@ -206,7 +208,7 @@ pub(super) fn walk<'k>(
             None => reader.select(tree, rank),
         };
         let entry = path.and_then(|path| -> Result<Pair, EngineError> {
-            // A leaf is one row, but its reader works on each of its entries.
+            // A leaf is a single row, but the work grows with its entries.
             keys.txn.charge(1)?;
             let Step { page, at, .. } = &place.insert(path).last;
             Ok((reader.key(page, *at)?, page.value(*at)))

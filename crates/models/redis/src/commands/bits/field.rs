@@ -1,4 +1,4 @@
-//! BITFIELD: numbers of any width at any bit of a string.
+//! BITFIELD: integers of any width at any bit offset of a string.
 
 use quorate_proto::ReplyWriter;
 
@@ -32,7 +32,7 @@ commands! {
     }
 }
 
-/// A BITFIELD that only gets fields needs no right to write.
+/// A BITFIELD that only reads needs no write permission.
 fn key_flags(args: &dyn Words) -> &'static str {
     let mut at = 2;
     while let Some((_, words)) = [("get", 3), ("overflow", 2)]
@@ -48,7 +48,7 @@ fn key_flags(args: &dyn Words) -> &'static str {
     }
 }
 
-/// The type of a number. It has up to 64 bits, or 63 without a sign, so that each one fits the reply.
+/// The type of a field: up to 64 bits signed or 63 bits unsigned, so that every value fits an integer reply.
 #[derive(Clone, Copy, Debug)]
 struct Width {
     is_signed: bool,
@@ -74,7 +74,7 @@ impl Width {
         }
     }
 
-    /// The number at a bit. Zeros follow the string.
+    /// Reads the number at a bit offset. Bits past the end are zero.
     fn load(self, bytes: &[u8], at: usize) -> i128 {
         let from_first = window(bytes, at / 8) << (at % 8);
         let unused = 128 - self.bits;
@@ -85,7 +85,7 @@ impl Width {
         }
     }
 
-    /// Puts a number at a bit. The string is long enough.
+    /// Writes a number at a bit offset. `bytes` must be long enough.
     fn store(self, bytes: &mut [u8], at: usize, number: i128) {
         let (first, end) = (at / 8, (at + self.bits as usize).div_ceil(8));
         let unused = 128 - self.bits;
@@ -95,7 +95,7 @@ impl Width {
         bytes[first..end].copy_from_slice(&changed.to_be_bytes()[..end - first]);
     }
 
-    /// What becomes of a number that may not fit. `None` if it must not be stored.
+    /// Applies the overflow policy to a number. `None` if it must not be stored.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i128> {
         let unused = 128 - self.bits;
         let (least, most) = if self.is_signed {
@@ -116,7 +116,7 @@ impl Width {
 /// The most bytes that a number touches.
 const NUMBER_BYTES_MAX: usize = 9;
 
-/// 16 bytes from one on.
+/// The 16 bytes from index `first` on, padded with zeros.
 fn window(bytes: &[u8], first: usize) -> u128 {
     let mut window = [0; 16];
     let bytes = bytes.get(first..).unwrap_or_default();
@@ -153,7 +153,7 @@ enum Action {
     Add(i64, Overflow),
 }
 
-/// One of the things that a command does, in order.
+/// One GET, SET or INCRBY within a BITFIELD command.
 struct Step {
     width: Width,
     at: usize,
@@ -161,7 +161,6 @@ struct Step {
 }
 
 impl Step {
-    /// Reads all of them.
     fn parse_all(args: Args<'_>) -> Result<Vec<Self>, Failure> {
         let mut steps = Vec::new();
         let mut overflow = Overflow::Wrap;
@@ -198,18 +197,18 @@ impl Step {
         Ok(steps)
     }
 
-    /// How long the string must be, if this changes it.
+    /// The length that the string needs for this step; `None` if the step only reads.
     fn bytes_written(&self) -> Option<usize> {
         let end = self.at + self.width.bits as usize;
         (!matches!(self.action, Action::Get)).then_some(end.div_ceil(8))
     }
 
-    /// `bytes` begin with the first one of its number, here and in [`Step::run`].
+    /// Here and in [`Step::run`], `bytes` starts with the field's first byte.
     fn read(&self, bytes: &[u8], reply: &mut ReplyWriter) {
         reply.int(self.width.load(bytes, self.at % 8) as i64);
     }
 
-    /// Returns whether it has changed the number; `None` if it has written none.
+    /// Returns whether the number has changed; `None` if nothing was written.
     fn run(&self, bytes: &mut [u8], reply: &mut ReplyWriter) -> Option<bool> {
         let old = self.width.load(bytes, self.at % 8);
         let (number, overflow) = match self.action {
@@ -218,7 +217,7 @@ impl Step {
                 return None;
             }
             Action::Set(number, overflow) if self.width.is_signed => (number.into(), overflow),
-            // Redis takes a negative number for a large one here.
+            // Redis treats a negative number as a large unsigned one here.
             Action::Set(number, overflow) => (number.cast_unsigned().into(), overflow),
             Action::Add(number, overflow) => (old + i128::from(number), overflow),
         };

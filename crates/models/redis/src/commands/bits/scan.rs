@@ -1,4 +1,4 @@
-//! BITCOUNT and BITPOS: what a string's bits, or a range of them, hold.
+//! BITCOUNT and BITPOS.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ commands! {
     }
 }
 
-/// What the ends of a range count.
+/// The unit of a range's bounds.
 #[derive(Clone, Copy)]
 enum Unit {
     Byte = 8,
@@ -33,7 +33,7 @@ enum Unit {
 }
 
 impl Unit {
-    /// The argument at this position, if it is there; bytes without it.
+    /// Parses the argument at this position. The default is bytes.
     fn parse(args: Args<'_>, at: usize) -> Result<Self, Failure> {
         if at >= args.len() || args.is(at, "byte") {
             Ok(Self::Byte)
@@ -44,7 +44,7 @@ impl Unit {
         }
     }
 
-    /// The bits from `start` to `end`, which is part of them. Negative ends count from the end of the string.
+    /// The bits from `start` to `end`, inclusive. Negative bounds count from the end of the string.
     fn range(self, bytes: usize, start: i64, end: i64) -> Range<usize> {
         let unit = self as usize;
         let length = (bytes * 8 / unit) as i64;
@@ -75,7 +75,7 @@ fn ones(bytes: &[u8], range: Range<usize>) -> u64 {
     in_words + u64::from(in_rest) - u64::from(before.count_ones() + after.count_ones())
 }
 
-/// Where the first bit of a range is that is set, or not set.
+/// The position of the first bit in a range that equals `set`.
 fn find(bytes: &[u8], range: Range<usize>, set: bool) -> Option<usize> {
     if range.is_empty() {
         return None;
@@ -97,7 +97,8 @@ fn find(bytes: &[u8], range: Range<usize>, set: bool) -> Option<usize> {
     (at < range.end).then_some(at)
 }
 
-/// Cuts a range of bits at the borders of chunks. Each piece is a range of bytes, and its bits among those.
+/// Splits a range of bits at chunk boundaries. Each piece is a range of bytes, and the range of bits within
+/// those.
 fn pieces(range: Range<usize>) -> impl Iterator<Item = (Range<usize>, Range<usize>)> {
     const BITS: usize = 8 * CHUNK_BYTES;
     let starts = std::iter::successors(Some(range.start), |start| Some((start / BITS + 1) * BITS));
@@ -109,7 +110,7 @@ fn pieces(range: Range<usize>) -> impl Iterator<Item = (Range<usize>, Range<usiz
 }
 
 fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    // The other arguments are not looked at if there is no string.
+    // The other arguments are not checked if the key is missing.
     let Some(stored) = keys.string(args.get(1)?)? else {
         reply.int(0);
         return Ok(());
@@ -152,7 +153,7 @@ fn position(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
         return Err(Failure::SYNTAX.into());
     }
     let range = unit.range(stored.string_len(), start, end);
-    // Without an end, zeros follow the string.
+    // Without an end argument, the string counts as padded with zeros.
     let otherwise = (!set && !has_end && !range.is_empty()).then_some(range.end);
     for (bytes, bits) in pieces(range) {
         if let Some(at) = find(&keys.part(args.get(1)?, &stored, bytes.clone())?, bits, set) {
@@ -177,7 +178,7 @@ mod tests {
     fn ranges_are_searched_as_bit_by_bit() {
         let mut rng = Rng::new(3);
         for _ in 0..20_000 {
-            // Long rows of equal bytes, so that whole words are skipped.
+            // Long runs of equal bytes, so that whole words are skipped.
             let mut bytes = vec![*rng.pick(&[0, 0xff]); rng.below(40) as usize];
             if let Some(last) = bytes.len().checked_sub(1) {
                 bytes[rng.below(last as u64 + 1) as usize] = rng.below(256) as u8;

@@ -1,9 +1,9 @@
-//! The checksum of a dump: the CRC of 64 bits that W. Jones published, lowest bit first, from 0 on.
+//! The checksum of DUMP payloads and RDB files: CRC-64/Jones, reflected, with initial value 0.
 
-/// Its polynomial, with the bits in reverse order.
+/// The polynomial, bit-reversed.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
-/// What each byte adds.
+/// The CRC of each byte value.
 static TABLE: [u64; 256] = table();
 
 const fn table() -> [u64; 256] {
@@ -30,7 +30,7 @@ pub(super) fn of(bytes: &[u8]) -> u64 {
     extend(0, bytes)
 }
 
-/// The checksum of some bytes, whose own one is given, and of these behind them. That of no bytes is 0.
+/// Continues a checksum over more bytes. The checksum of no bytes is 0.
 #[must_use]
 pub fn extend(checksum: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(checksum, |checksum, byte| {

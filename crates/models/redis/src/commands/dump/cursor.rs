@@ -1,35 +1,35 @@
-//! Reads bytes that may be damaged, one thing after the other.
+//! Sequential reading of untrusted bytes.
 
 use bytes::Bytes;
 
-/// Bytes in memory or in a file. Its functions return nothing where they end too soon.
+/// A source of bytes, in memory or in a file. Its methods return `None` if the bytes end too soon.
 pub trait Input {
-    /// So many bytes. The bytes themselves say the count, so it may be wrong.
+    /// Reads `count` bytes. The count comes from the input itself, so it must not be trusted.
     fn take_long(&mut self, count: u64) -> Option<Bytes>;
 
-    /// Passes over a string that is longer than any value. Nothing if such a string is damage here.
+    /// Skips a string that is too long to be stored. `None` if this input treats such a string as corruption.
     fn pass(&mut self, count: u64) -> Option<()>;
 
-    /// One byte.
+    /// Reads one byte.
     fn byte(&mut self) -> Option<u8>;
 
-    /// A number of up to 8 bytes, the lowest one first.
+    /// Reads a little-endian number of up to 8 bytes.
     fn little(&mut self, bytes: usize) -> Option<u64> {
         (0..bytes).try_fold(0, |number, at| Some(number | u64::from(self.byte()?) << (8 * at)))
     }
 
-    /// The same with the highest one first.
+    /// Reads a big-endian number of up to 8 bytes.
     fn big(&mut self, bytes: usize) -> Option<u64> {
         (0..bytes).try_fold(0, |number, _| Some(number << 8 | u64::from(self.byte()?)))
     }
 
-    /// A number that may be negative, as text: lowest byte first.
+    /// Reads a signed little-endian number, and returns it as decimal text.
     fn integer(&mut self, bytes: usize) -> Option<Bytes> {
         self.little(bytes).map(|number| signed(number, 8 * bytes as u32))
     }
 }
 
-/// What is left of some bytes.
+/// An [`Input`] in memory.
 pub(super) struct Cursor(pub(super) Bytes);
 
 impl Cursor {
@@ -56,7 +56,7 @@ impl Input for Cursor {
     }
 }
 
-/// The text of a number whose highest bit of so many is its sign.
+/// Sign-extends a number of `bits` bits, and returns it as decimal text.
 pub(super) fn signed(number: u64, bits: u32) -> Bytes {
     let unused = u64::BITS - bits;
     text((number << unused) as i64 >> unused)

@@ -1,4 +1,4 @@
-//! The payload of FUNCTION DUMP: the code of each library behind an opcode, as in an RDB file.
+//! The payload of FUNCTION DUMP: an opcode and the code for each library, as in an RDB file.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use super::cursor::Cursor;
 use super::payload::{VERSION, checked, put_string, seal};
 use super::{Failure, Input as _, Reader};
 
-/// What stands before a library.
+/// The opcode that precedes a library.
 pub const OPCODE: u8 = 245;
 
 /// Appends a library.
@@ -21,11 +21,11 @@ pub(crate) fn write(codes: &[Bytes]) -> Vec<u8> {
     seal(out, VERSION)
 }
 
-/// The code of each library. Any version is taken, since the opcode tells the form.
+/// Returns the code of each library. Any version is accepted, since the opcode identifies the format.
 ///
 /// # Errors
 ///
-/// It is damaged, or holds something else.
+/// Fails if the payload is corrupt, or holds something other than libraries.
 pub fn read(payload: &Bytes) -> Result<Vec<Bytes>, Failure> {
     let (mut reader, mut codes) = (Reader::new(Cursor(checked(payload, u16::MAX)?)), Vec::new());
     while let Some(opcode) = reader.from.byte() {

@@ -1,11 +1,13 @@
-//! Strings that Redis has compressed with LZF.
+//! LZF decompression, for strings that Redis has compressed.
 //!
-//! A byte below 32 is followed by one more than so many bytes as they are. Any other one repeats what stood before: its highest
-//! three bits say how much, and the next byte adds to them if all are set; the other five and one more byte say how far back.
+//! A control byte below 32 is followed by that many literal bytes plus one. Any other control byte is a back
+//! reference: its top three bits are the length, extended by the next byte if all are set. Its other five
+//! bits and one more byte are the distance.
 
 use bytes::Bytes;
 
-/// The text, which must be `length` bytes long. It takes no more memory than the packed bytes make of it.
+/// Decompresses a string that must be `length` bytes long. Memory is allocated as the output grows, because
+/// `length` is untrusted.
 pub(super) fn unpack(packed: &[u8], length: usize) -> Option<Bytes> {
     let mut text: Vec<u8> = Vec::new();
     let mut rest = packed;
@@ -21,7 +23,7 @@ pub(super) fn unpack(packed: &[u8], length: usize) -> Option<Bytes> {
             }
             let back = ((control & 31) << 8 | next(&mut rest)?) + 1;
             let start = text.len().checked_sub(back)?;
-            // What is repeated may reach into what is written here.
+            // The source may overlap the bytes that are being written.
             for at in start..start + count {
                 text.push(text[at]);
             }

@@ -1,5 +1,5 @@
-//! DUMP and RESTORE: values in the form in which Redis saves them. Its files hold them in the same form, so what reads
-//! and writes it is public.
+//! DUMP and RESTORE: values in Redis's RDB format. Import and export of RDB files use the same readers and
+//! writers, so those are public. A payload is:
 //!
 //! ```text
 //! type:u8 value version:u16 checksum:u64
@@ -71,10 +71,12 @@ commands! {
     }
 }
 
-/// RESTORE refuses streams, as it did in the entries that older versions have logged. Under this name it takes them.
+/// The internal name of a RESTORE that accepts streams. Plain RESTORE must keep refusing them, as it did in
+/// the entries that older releases have logged.
 const RESTORE_STREAM: &str = "restore stream";
 
-/// Gives a RESTORE of a stream the name under which it runs; clients cannot use that. Leaves other commands as they are.
+/// Renames a RESTORE of a stream to its internal name, which clients cannot send. Leaves other commands
+/// unchanged.
 pub fn name_restore(args: &mut [Bytes]) {
     if let [name, _, _, payload, ..] = args
         && name.eq_ignore_ascii_case(b"restore")
@@ -111,7 +113,7 @@ struct Options {
 impl Options {
     fn parse(args: &Args<'_>) -> Result<Self, Failure> {
         let mut options = Self::default();
-        // How long ago and how often the key was used is checked, and not kept: no key is evicted here.
+        // IDLETIME and FREQ are validated and then ignored, because keys are never evicted.
         let (mut has_age, mut has_frequency) = (false, false);
         let mut at = 4;
         while at < args.len() {
@@ -193,7 +195,7 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     Ok(())
 }
 
-/// Puts a value in place of what the key holds.
+/// Replaces a key's value.
 fn put(keys: &mut Keys<'_, '_>, key: &Bytes, value: Value) -> Done {
     match value {
         Value::String(payload) => keys.put_stored(
@@ -255,7 +257,7 @@ fn members_of(
     Ok(members)
 }
 
-/// A member that was there before is in the payload twice.
+/// Fails if a member already had a value, which means that the payload has it twice.
 fn refuse_twice<T>(before: Option<T>) -> Result<(), Failure> {
     before.map_or(Ok(()), |_| Err(BAD_FORMAT))
 }

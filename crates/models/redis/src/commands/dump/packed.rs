@@ -1,15 +1,16 @@
-//! Small collections, which Redis keeps and saves in one string each. Each function returns the elements, or nothing if the
-//! string is damaged.
+//! Redis's compact encodings of small collections: intset, zipmap, ziplist and listpack. Each parser returns
+//! the elements, or `None` if the input is corrupt.
 
 use bytes::Bytes;
 
 use super::cursor::{Cursor, Input as _, signed, text};
 use crate::commands::limits::RESTORED_MAX;
 
-/// The last byte of most of them.
+/// The end marker of a zipmap, ziplist or listpack.
 const END: u8 = 255;
 
-/// The strings of a value so far. Compressed, one takes a small part of a byte; in memory, hundreds of bytes.
+/// Counts the strings of a value, to limit memory. A string that takes a fraction of a byte when compressed
+/// takes hundreds of bytes in memory.
 #[derive(Default)]
 pub(super) struct Count {
     pub(super) strings: usize,
@@ -66,7 +67,7 @@ fn zipmap_length(from: &mut Cursor) -> Option<Option<u64>> {
     })
 }
 
-/// Elements behind the length of the one before, as Redis 6.2 and older keep them:
+/// Elements that each begin with the length of the previous one, as Redis 6.2 and older store them:
 /// `bytes:u32 last:u32 count:u16 [before kind element]... 255`.
 pub(super) fn ziplist(string: Bytes, count: &mut Count) -> Option<Vec<Bytes>> {
     let length = string.len() as u64;
@@ -107,7 +108,8 @@ fn ziplist_element(from: &mut Cursor) -> Option<Bytes> {
     }
 }
 
-/// Elements with their own lengths behind them, as Redis 7.0 keeps them: `bytes:u32 count:u16 [kind element length]... 255`.
+/// Elements that each end with their own length, as Redis 7.0 stores them: `bytes:u32 count:u16 [kind element
+/// length]... 255`.
 pub(super) fn listpack(string: Bytes, count: &mut Count) -> Option<Vec<Bytes>> {
     let length = string.len() as u64;
     let mut from = Cursor(string);
@@ -190,7 +192,7 @@ impl Listpack {
         self.elements.extend_from_slice(kind);
         self.elements.extend_from_slice(content);
         let length = kind.len() + content.len();
-        // It is read backwards: the highest bit says that there is another byte in front.
+        // The length is read backwards: a set high bit means that another byte precedes it.
         let mut goes_on = 0;
         for at in (0..length_bytes(length)).rev() {
             self.elements.push((length >> (7 * at)) as u8 & 127 | goes_on);
@@ -201,7 +203,7 @@ impl Listpack {
 
     pub(super) fn finish(self) -> Vec<u8> {
         let bytes = (self.elements.len() as u32 + 7).to_le_bytes();
-        // The greatest count stands for any that is too great.
+        // The maximum count means "unknown".
         let count = u16::try_from(self.count).unwrap_or(u16::MAX).to_le_bytes();
         [&bytes[..], &count, &self.elements, &[END]].concat()
     }

@@ -5,16 +5,16 @@ use bytes::Bytes;
 use super::checksum;
 use crate::error::{Done, Failure};
 
-/// The version of Redis's format that Redis 7.0 writes. It reads this one and all before.
+/// The RDB version of Redis 7.0. DUMP writes it, and RESTORE accepts it and all earlier ones.
 pub(super) const VERSION: u16 = 10;
 pub(super) const VERSION_BYTES: usize = 2;
 pub(super) const CHECKSUM_BYTES: usize = 8;
 pub(super) const BAD_FORMAT: Failure = Failure::new("ERR Bad data format");
 
-/// Gets the bytes so far after each element, and may take them away.
+/// Called with the output after each element. It may write the bytes out and clear the buffer.
 pub(super) type Drain<'d> = dyn FnMut(&mut Vec<u8>) -> Done + 'd;
 
-/// Makes a payload for RESTORE of an encoding and a value.
+/// Appends the version and the checksum to an encoded type and value, which makes a payload for RESTORE.
 #[must_use]
 pub fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
     payload.extend_from_slice(&version.to_le_bytes());
@@ -23,7 +23,7 @@ pub fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
     payload
 }
 
-/// Type and value, if version and checksum are right.
+/// Verifies the version and checksum of a payload, and returns its type and value.
 pub(super) fn checked(payload: &Bytes, version_max: u16) -> Result<Bytes, Failure> {
     let value = || {
         let (rest, checksum) = payload.split_last_chunk::<CHECKSUM_BYTES>()?;
@@ -35,7 +35,7 @@ pub(super) fn checked(payload: &Bytes, version_max: u16) -> Result<Bytes, Failur
     value().ok_or(Failure::new("ERR DUMP payload version or checksum are wrong"))
 }
 
-/// Appends a string behind its length.
+/// Appends a length-prefixed string.
 pub fn put_string(out: &mut Vec<u8>, string: &[u8]) {
     put_length(out, string.len() as u64);
     out.extend_from_slice(string);

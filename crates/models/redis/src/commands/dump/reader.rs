@@ -1,4 +1,4 @@
-//! Reads a value in Redis's form: strings, lists, sets, sorted sets and hashes in all their encodings.
+//! Parses values in the RDB format: strings, lists, sets, sorted sets and hashes in all their encodings.
 
 use bytes::Bytes;
 use quorate_proto::Field;
@@ -12,16 +12,17 @@ use crate::layout::VALUE_BYTES_MAX;
 use crate::layout::value::Kind;
 use crate::text::decimal;
 
-/// The compressed strings of one value may unpack to so many bytes. They can be 88 times as long as what a client sends.
+/// The limit on the decompressed strings of one value. They can be 88 times as long as what the client has
+/// sent.
 const UNPACKED_BYTES_MAX: u64 = 4 * VALUE_BYTES_MAX;
 
 /// The last encoding of Redis 7.0. RESTORE must refuse later ones, because replicas of older versions do.
 const RESTORED_ENCODING_MAX: u8 = 18;
 
-/// A value of any type, or a part of a collection. A member may be in it twice.
+/// A decoded value, or a part of a collection. Duplicate members are not detected here.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Value {
-    /// Any bytes.
+    /// A string.
     String(Bytes),
     /// Elements, from the left.
     List(Vec<Bytes>),
@@ -31,12 +32,13 @@ pub enum Value {
     SortedSet(Vec<(Bytes, f64)>),
     /// Fields and their values.
     Hash(Vec<(Bytes, Bytes)>),
-    /// The same where fields may have deadlines.
+    /// Fields with values and optional deadlines.
     TimedHash(Vec<Field>),
 }
 
 impl Value {
-    /// One without content. A stream is no value of this sort, and [`kind_of`] names none.
+    /// An empty value of this type. Streams are not represented here, and [`kind_of`] never returns that
+    /// type.
     #[must_use]
     pub fn new(kind: Kind) -> Self {
         match kind {
@@ -48,7 +50,7 @@ impl Value {
         }
     }
 
-    /// Its type.
+    /// The value's type.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -60,7 +62,7 @@ impl Value {
         }
     }
 
-    /// How many elements it has. A string is one.
+    /// The number of elements. A string counts as one.
     #[must_use]
     pub fn elements(&self) -> usize {
         match self {
@@ -73,7 +75,7 @@ impl Value {
     }
 }
 
-/// The type of the values that have this encoding, which is the byte in front of them. Nothing if it cannot be read.
+/// The data type for an RDB type byte; `None` if [`Reader`] does not support it.
 #[must_use]
 pub fn kind_of(encoding: u8) -> Option<Kind> {
     Some(match encoding {
@@ -86,11 +88,12 @@ pub fn kind_of(encoding: u8) -> Option<Kind> {
     })
 }
 
-/// Reads an encoding and a value for RESTORE. Nothing if they are damaged, or the value is an empty collection.
+/// Reads a type byte and a value for RESTORE. `None` if they are corrupt, or the value is an empty
+/// collection.
 pub(super) fn read(from: Cursor) -> Result<Option<Value>, Failure> {
     read_with(from, |reader| {
         let encoding = reader.from.byte().filter(|byte| *byte <= RESTORED_ENCODING_MAX)?;
-        // Room is made as the pieces come: their number may be wrong.
+        // The number of pieces is untrusted, so nothing is allocated in advance.
         let mut value = Value::new(kind_of(encoding)?);
         for _ in 0..reader.pieces(encoding)? {
             reader.piece(encoding, &mut value)?;
@@ -111,17 +114,18 @@ pub(super) fn read_with(
     Ok(value.filter(|value| value.elements() > 0))
 }
 
-/// What stands where a length may stand.
+/// An RDB length field.
 enum Length {
     Count(u64),
-    /// A string follows in this special form.
+    /// A string follows in this special encoding: an integer, or compressed.
     Special(u8),
 }
 
-/// Reads values piece by piece, so that a large one need not be in memory. A piece is one element, or several that are
-/// packed into one string. Its functions return nothing where the bytes are damaged or end too soon.
+/// Reads values piece by piece, so that a large one need not fit into memory. A piece is one element, or
+/// several that are packed into one string. The methods return `None` if the input is corrupt or ends too
+/// soon.
 pub struct Reader<I> {
-    /// The bytes.
+    /// The input.
     pub from: I,
     may_unpack: u64,
     count: Count,
@@ -129,7 +133,7 @@ pub struct Reader<I> {
 }
 
 impl<I: Input> Reader<I> {
-    /// Begins where `from` stands.
+    /// Starts reading at the current position of `from`.
     pub fn new(from: I) -> Self {
         Self {
             from,
@@ -139,17 +143,18 @@ impl<I: Input> Reader<I> {
         }
     }
 
-    /// Forgets how much was read, which is bounded. For callers that no longer hold it.
+    /// Resets the limits on how much may be read. For callers that have dropped what they read so far.
     pub fn renew(&mut self) {
         (self.may_unpack, self.count, self.has_passed) = (UNPACKED_BYTES_MAX, Count::default(), false);
     }
 
-    /// How many strings were read since then, and their bytes. Nothing if one was [passed over](Input::pass).
+    /// The number and total size of the strings read since the last [`Self::renew`]. `None` if one was
+    /// [skipped](Input::pass).
     pub fn held(&self) -> Option<(usize, usize)> {
         (!self.has_passed).then_some((self.count.strings, self.count.bytes))
     }
 
-    /// Begins a value, and says how many pieces it has.
+    /// Starts reading a value, and returns how many pieces it has.
     pub fn pieces(&mut self, encoding: u8) -> Option<u64> {
         match encoding {
             1..=5 | 14 | 18 => self.number(),
@@ -179,7 +184,7 @@ impl<I: Input> Reader<I> {
         Some(())
     }
 
-    /// A number in the form of a length.
+    /// Reads a number that is encoded as a length.
     pub fn number(&mut self) -> Option<u64> {
         match self.length()? {
             Length::Count(number) => Some(number),
@@ -216,7 +221,7 @@ impl<I: Input> Reader<I> {
         self.packed(packed::listpack)
     }
 
-    /// A string in any of its forms. One that is passed over is empty.
+    /// Reads a string in any encoding. A skipped one is returned as empty.
     pub fn string(&mut self) -> Option<Bytes> {
         let string = match self.length()? {
             Length::Count(length) if length <= VALUE_BYTES_MAX => self.from.take_long(length),
@@ -250,7 +255,7 @@ impl<I: Input> Reader<I> {
         (!score.is_nan()).then_some(score)
     }
 
-    /// A score as text, behind its length.
+    /// Reads a score that is stored as length-prefixed text.
     fn printed_score(&mut self) -> Option<f64> {
         match self.from.byte()? {
             253 => None,
@@ -260,7 +265,7 @@ impl<I: Input> Reader<I> {
         }
     }
 
-    /// A part of a list: one long element, or several.
+    /// Reads a quicklist node: one long element, or a listpack.
     fn node(&mut self) -> Option<Vec<Bytes>> {
         match self.number()? {
             1 => Some(vec![self.string()?]),
@@ -270,7 +275,7 @@ impl<I: Input> Reader<I> {
     }
 }
 
-/// Members with what follows each.
+/// Groups the elements into pairs; `None` if their number is odd.
 fn pairs(all: Vec<Bytes>) -> Option<Vec<(Bytes, Bytes)>> {
     let (pairs, rest) = all.as_chunks();
     let pairs = pairs

@@ -1,4 +1,5 @@
-//! Streams in Redis's form. The entries lie in nodes, which are listpacks behind the id from which their own ones count:
+//! Streams in the RDB format. The entries are stored in nodes: listpacks, each preceded by the base id that
+//! its entries' ids are relative to.
 //!
 //! ```text
 //! node:   entries deleted names name... 0 entry...
@@ -30,10 +31,10 @@ pub(super) const ENCODING: u8 = 19;
 pub(super) const OLD_ENCODING: u8 = 15;
 
 const IS_DELETED: i64 = 1;
-/// The entry has the names of its node, and holds only values.
+/// The entry has the same field names as its node, and stores only values.
 const HAS_SAME_NAMES: i64 = 2;
 
-/// A node ends with so many entries or bytes.
+/// A node ends at this many entries or bytes.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
@@ -163,7 +164,8 @@ fn put_group(
 }
 
 impl<I: Input> Reader<I> {
-    /// The entries of a stream's next node, each with its id and its names and values in turn. None of one that is passed over.
+    /// Reads the entries of a stream's next node, each as its id and its alternating field names and values.
+    /// A skipped node yields no entries.
     pub fn stream_node(&mut self) -> Option<Vec<(u128, Vec<Bytes>)>> {
         let base = Id(u128::from_be_bytes(self.string()?[..].try_into().ok()?));
         let node = self.packed(packed::listpack)?;
@@ -200,7 +202,7 @@ impl<I: Input> Reader<I> {
     }
 }
 
-/// Reads an encoding and a stream. That lies in memory until it is [spread](Stream::promote_if_large).
+/// Reads a type byte and a stream. The stream stays in memory until [`Stream::promote_if_large`].
 pub(super) fn read(keys: &mut Keys<'_, '_>, payload: Cursor) -> Result<Stream, Stop> {
     let mut from = Reader::new(payload);
     let is_old = from.from.byte() == Some(OLD_ENCODING);
@@ -224,12 +226,14 @@ pub(super) fn read(keys: &mut Keys<'_, '_>, payload: Cursor) -> Result<Stream, S
     Ok(stream)
 }
 
-/// Its functions return nothing where the bytes are damaged, or hold more than can be stored at once.
+/// Parses a stream into pieces. The methods return `None` if the input is corrupt, or more than can be stored
+/// at once.
 struct Pieces {
     from: Reader<Cursor>,
     is_old: bool,
     all: Vec<Piece>,
-    /// What they take: a name that the payload has once is stored with each entry.
+    /// The size of the pieces. It can far exceed the payload, which has a field name once per node and not
+    /// once per entry.
     bytes: usize,
 }
 
@@ -266,7 +270,7 @@ impl Pieces {
             added: length.cast_signed(),
         };
         if !self.is_old {
-            // The first entry says its id itself.
+            // Skip the first id, which the first entry has too.
             self.id()?;
             (history.deleted_id, history.added) = (self.id()?, self.from.number()?.cast_signed());
         }

@@ -1,4 +1,5 @@
-//! The encodings of a hash whose fields may have deadlines. Redis keeps them when the last deadline is gone.
+//! The RDB encodings of a hash whose fields may have deadlines. Redis keeps using them after the last
+//! deadline is gone.
 
 use bytes::Bytes;
 use quorate_proto::Field;
@@ -11,12 +12,12 @@ use crate::collections::FIELD_DEADLINE_MS_MAX;
 use crate::error::Failure;
 use crate::text::integer;
 
-/// Valkey's. Redis had another encoding 22 in a preview.
+/// Valkey's encoding. A Redis preview used the same number for another one.
 pub const OF_VALKEY: u8 = 22;
-/// The one that is written here.
+/// Redis's hash table encoding, which DUMP writes.
 pub const TABLE: u8 = 24;
 const LISTPACK: u8 = 25;
-/// All of them.
+/// All encodings of hashes with deadlines.
 pub const ENCODINGS: [u8; 3] = [OF_VALKEY, TABLE, LISTPACK];
 
 /// The version of Redis's format that brought [`TABLE`]: that of Redis 7.4.
@@ -24,8 +25,8 @@ pub const VERSION: u16 = 12;
 /// Valkey's own versions begin here.
 const VERSION_OF_VALKEY: u16 = 80;
 
-/// What stands before the number of fields in a [`TABLE`]: a time that no deadline precedes. With 1, fields can be written
-/// before all deadlines are known.
+/// What precedes the number of fields in a [`TABLE`]: a lower bound of all deadlines. Using 1 lets fields be
+/// written before all deadlines are known.
 pub const HEAD: [u8; 8] = 1u64.to_le_bytes();
 
 /// Appends a field of a [`TABLE`].
@@ -35,7 +36,7 @@ pub(super) fn put_field(out: &mut Vec<u8>, field: &Field) {
     put_string(out, &field.value);
 }
 
-/// Whether a payload of RESTORE has one of these encodings, and a version of the server that it is from.
+/// Whether a RESTORE payload has one of these encodings, and a version of the server that uses that encoding.
 pub(super) fn is_one(payload: &[u8]) -> bool {
     let Some((value, [low, high, ..])) = payload.split_last_chunk::<{ VERSION_BYTES + CHECKSUM_BYTES }>()
     else {
@@ -51,12 +52,12 @@ pub(super) fn is_one(payload: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub struct TimedHash {
     encoding: u8,
-    /// The deadlines of a table count from here, and from 1.
+    /// A table stores a deadline as its distance from this time, plus 1.
     earliest_ms: u64,
 }
 
 impl TimedHash {
-    /// Also says how many pieces the hash has.
+    /// Starts reading a hash. Also returns how many pieces it has.
     pub fn begin(reader: &mut Reader<impl Input>, encoding: u8) -> Option<(Self, u64)> {
         let earliest_ms = if encoding == OF_VALKEY {
             0
@@ -73,7 +74,7 @@ impl TimedHash {
         ))
     }
 
-    /// The next fields.
+    /// Reads the next piece: one field, or all fields of a listpack.
     pub fn piece(self, reader: &mut Reader<impl Input>) -> Option<Vec<Field>> {
         let field = |name, value, at_ms: Option<i64>| Field {
             name,
@@ -108,7 +109,7 @@ impl TimedHash {
     }
 }
 
-/// The same for a [`TimedHash`].
+/// Like `reader::read`, for a [`TimedHash`].
 pub(super) fn read_timed(from: Cursor) -> Result<Option<Value>, Failure> {
     read_with(from, |reader| {
         let encoding = reader.from.byte()?;

@@ -1,4 +1,5 @@
-//! Writes a value in Redis's form. Of the forms that each type has it is the plainest one, which every version reads.
+//! Writes a value in the RDB format. It uses the plainest encoding of each type, which every Redis version
+//! can read.
 
 use super::payload::{Drain, put_length, put_string};
 use super::reader::Value;
@@ -11,7 +12,7 @@ use crate::layout::slot_of;
 use crate::layout::value::{Kind, Stored};
 use crate::txn::Order;
 
-/// The type and the value.
+/// Encodes the type byte and the value.
 pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<Vec<u8>, Stop> {
     let encoding = stored
         .field_times()
@@ -81,7 +82,8 @@ pub(super) fn put_value(
     Ok(())
 }
 
-/// The encoding in which values of this type are written. A collection other than a stream is the number of its elements, and these.
+/// The RDB type byte for values of this type. A collection other than a stream is written as its length,
+/// followed by its elements.
 #[must_use]
 pub fn encoding_of(kind: Kind) -> u8 {
     match kind {

@@ -1,6 +1,7 @@
-//! FUNCTION, in the shard that has the databases from 1 on.
+//! FUNCTION and its subcommands. They run in the shard that has databases 1 to 15.
 //!
-//! It arrives under one of three names. Behind that stands [`TO_EACH_NODE`] or an empty word, then the subcommand.
+//! A FUNCTION command arrives under one of three internal names. The next argument is [`TO_EACH_NODE`] or
+//! empty, and then comes the subcommand.
 
 mod stored;
 
@@ -58,7 +59,8 @@ pub const REMOVE_LIBRARIES: &str = "remove libraries";
 /// LIST, DUMP and STATS.
 pub const SHOW_LIBRARIES: &str = "show libraries";
 
-/// The sender is a cluster client, which repeats the command on each node. So it is no error if it was done already.
+/// Says that the sender is a cluster client, which repeats the command on each node. So it is no error if the
+/// change was already made.
 pub const TO_EACH_NODE: &str = "each";
 
 const CODE_BYTES_MAX: usize = 4 << 20;
@@ -91,13 +93,13 @@ fn check_most(args: &Args<'_>, most: usize) -> Done {
     Ok(())
 }
 
-/// What happens if a library is there already.
+/// What happens if a library already exists.
 #[derive(Clone, Copy, PartialEq)]
 enum Policy {
     Refuse,
     Keep,
     Replace,
-    /// All are removed first.
+    /// All libraries are removed first.
     Flush,
 }
 
@@ -136,7 +138,7 @@ fn parse_addition(args: &Args<'_>) -> Result<(Policy, Vec<Bytes>), Stop> {
     Ok((policy, libraries::read(args.get(3)?)?))
 }
 
-/// Runs [`ADD_LIBRARIES`]. After a refusal the caller drops what was written.
+/// Runs [`ADD_LIBRARIES`]. On an error the caller must discard the changes.
 pub(crate) fn add(
     keys: &mut Keys<'_, '_>,
     command: &[Bytes],
@@ -176,7 +178,7 @@ pub(crate) fn add(
         }
         added.push((library, code));
     }
-    // Only now, since a function may move from one of the replaced libraries to another.
+    // Add them only now, since a function may move from one of the replaced libraries to another.
     stored::add(keys, added)?;
     Ok(Reply::of(|reply| match &names[..] {
         [name] if args.is(2, "load") => reply.bulk(name),

@@ -1,4 +1,4 @@
-//! How libraries are stored: in three hashes of the database of scripts.
+//! Storage of function libraries: three hashes in the hidden database of scripts.
 
 use bytes::Bytes;
 use quorate_proto::{Library, LibraryFunction, Reply, Token};
@@ -8,24 +8,24 @@ use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
 use crate::layout::value::malformed;
 
-/// From a library's name to what it has registered.
+/// Maps a library's name to what it has registered.
 const LIBRARIES: &[u8] = b"libraries";
-/// From a library's name to its digest, followed by its code.
+/// Maps a library's name to its digest, followed by its code.
 const CODES: &[u8] = b"library codes";
-/// From a function's name in lower case to that of its library.
+/// Maps a function's name, in lower case, to the name of its library.
 const FUNCTIONS: &[u8] = b"library functions";
 
 const DIGEST_BYTES: usize = 40;
 
-/// So that all libraries fit into one reply, and into one entry when they are restored.
+/// The limits ensure that all libraries fit into one reply, and into one log entry when they are restored.
 pub(super) const LIBRARIES_MAX: usize = 1024;
 const BYTES_MAX: usize = 16 << 20;
-/// What a function counts for besides its names and its description.
+/// The overhead charged per function, besides its names and description.
 const FUNCTION_BYTES: usize = 64;
 pub(super) const TOO_MANY: Failure =
     Failure::new("ERR a cluster has at most 1024 libraries, with 16 MiB together");
 
-/// A library, and what it counts for.
+/// A library, and the size that it is charged with.
 struct Entry {
     library: Library,
     bytes: usize,
@@ -92,7 +92,7 @@ fn entries(keys: &mut Keys<'_, '_>) -> Result<Vec<Entry>, Stop> {
         .collect()
 }
 
-/// Sorted by name.
+/// All libraries, sorted by name.
 pub(super) fn all(keys: &mut Keys<'_, '_>) -> Result<Vec<Library>, Stop> {
     let mut all = Vec::from_iter(entries(keys)?.into_iter().map(|entry| entry.library));
     all.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -104,7 +104,7 @@ pub(super) fn all(keys: &mut Keys<'_, '_>) -> Result<Vec<Library>, Stop> {
 pub struct Code {
     /// The SHA-1 of the text.
     pub digest: Bytes,
-    /// As it was loaded.
+    /// The source as it was loaded.
     pub text: Bytes,
 }
 
@@ -118,13 +118,13 @@ pub(super) fn code(keys: &mut Keys<'_, '_>, library: &[u8]) -> Result<Option<Cod
     }
 }
 
-/// That of the library which has a function.
+/// The code of the library that has this function.
 pub(crate) fn code_of_function(keys: &mut Keys<'_, '_>, function: &[u8]) -> Result<Option<Code>, Stop> {
     text_in(keys, &[FUNCTIONS], &function.to_ascii_lowercase())?
         .map_or(Ok(None), |library| code(keys, &library))
 }
 
-/// Adds what a library counts for to `total`, which must stay within the limit. Returns the former.
+/// Adds a library's size to `total`, and returns that size. Fails if the total exceeds the limit.
 pub(super) fn count(total: &mut usize, library: &Library, code: &[u8]) -> Result<usize, Failure> {
     let of_function = |function: &LibraryFunction| {
         FUNCTION_BYTES
@@ -137,7 +137,7 @@ pub(super) fn count(total: &mut usize, library: &Library, code: &[u8]) -> Result
     (*total <= BYTES_MAX).then_some(bytes).ok_or(TOO_MANY)
 }
 
-/// Adds libraries, each with its code. None of their names is taken.
+/// Adds libraries, each with its code. None of their names may exist yet.
 pub(super) fn add(keys: &mut Keys<'_, '_>, libraries: Vec<(Library, Bytes)>) -> Done {
     let others = entries(keys)?;
     if others.len() + libraries.len() > LIBRARIES_MAX {

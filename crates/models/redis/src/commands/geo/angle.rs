@@ -1,20 +1,21 @@
-//! Sine, cosine and arcsine, to the nearest 64-bit number.
+//! Deterministic sine, cosine and arcsine, rounded to the nearest `f64`.
 //!
-//! Distances are stored and compared, so every machine must compute the same bits; C libraries differ in the last one. Here are
-//! only additions, multiplications, divisions and roots, which are the same everywhere. A result is computed as the sum of two
-//! numbers and rounded once. Redis uses the functions of glibc, which nearly always round correctly too.
+//! Distances are stored and compared, so every machine must compute the same bits, but C libraries differ in
+//! the last one. This code uses only addition, multiplication, division and square roots, which IEEE 754
+//! makes the same everywhere. It computes in double-double arithmetic and rounds once. Redis uses glibc's
+//! functions, which nearly always round correctly too.
 
 use std::f64::consts::{FRAC_2_PI, FRAC_PI_2};
 
-/// What is missing in [`FRAC_PI_2`].
+/// The rounding error of [`FRAC_PI_2`].
 const FRAC_PI_2_REST: f64 = 6.123_233_995_736_766e-17;
 
-/// A number as the sum of two, the second one below the precision of the first.
+/// A double-double: a number as the sum of two floats, the second below the precision of the first.
 #[derive(Clone, Copy)]
 struct Sum(f64, f64);
 
 impl Sum {
-    /// For `a` that is not smaller than `b`.
+    /// The exact sum, if `a` is at least as large as `b` in magnitude.
     fn of_ordered(a: f64, b: f64) -> Self {
         let sum = a + b;
         Self(sum, b - (sum - a))
@@ -26,7 +27,7 @@ impl Sum {
         Self(sum, (a - (sum - from_b)) + (b - from_b))
     }
 
-    /// The exact product of two numbers, whose halves have products without rounding.
+    /// The exact product. Each factor is split into halves that multiply without rounding.
     fn of_product(a: f64, b: f64) -> Self {
         let halves = |number: f64| {
             let large = number * 134_217_729.0;
@@ -63,7 +64,7 @@ impl Sum {
 
 /// `1 - x²/((n+1)(n+2)) (1 - x²/((n+3)(n+4)) (1 - ...))`: the cosine for n = 0, and the sine over x for n = 1.
 fn series(x: Sum, n: f64) -> Sum {
-    /// The other terms are so small that one number is enough for them.
+    /// The other terms are so small that plain `f64` is enough for them.
     const EXACT_TERMS: u32 = 4;
     const TERMS: u32 = 12;
     let square = x.times(x);
@@ -79,7 +80,7 @@ fn series(x: Sum, n: f64) -> Sum {
     })
 }
 
-/// The sine of an angle and so many right angles. The angle is between -2π and 2π.
+/// The sine of `angle + right_angles * π/2`. The angle is between -2π and 2π.
 fn sine_from(angle: f64, right_angles: i32) -> Sum {
     let quarter = (angle * FRAC_2_PI).round();
     let near = Sum::of(angle, -quarter * FRAC_PI_2).plus(Sum(-quarter * FRAC_PI_2_REST, 0.0));
@@ -101,12 +102,12 @@ pub(super) fn cos(angle: f64) -> f64 {
     sine_from(angle, 1).0
 }
 
-/// The arcsine of a number from 0 on. It is a right angle for numbers above 1, which are 1 with an error.
+/// The arcsine of a non-negative number. Numbers above 1 are rounding errors, and give π/2.
 pub(super) fn asin(sine: f64) -> f64 {
     if sine >= 1.0 {
         return FRAC_PI_2;
     }
-    // One of Newton's steps doubles the digits of a good guess.
+    // One Newton step doubles the correct digits of a good guess.
     let guess = libm::asin(sine);
     let error = Sum(sine, 0.0).plus(sine_from(guess, 0).negative());
     guess + error.0 / ((1.0 - sine) * (1.0 + sine)).sqrt()
@@ -116,7 +117,7 @@ pub(super) fn asin(sine: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// Digits from tables that are computed with more of them.
+    /// The expected values come from tables with higher precision.
     #[test]
     fn results_are_the_nearest_numbers() {
         assert_eq!(sin(0.0), 0.0);

@@ -1,4 +1,4 @@
-//! An area around a place, and the cells that cover it.
+//! A search area, and the geohash cells that cover it.
 
 use super::angle::cos;
 use super::cell::{Cell, FINEST, Place};
@@ -7,14 +7,14 @@ use super::distance::{RADIUS_METRES, degrees, metres, radians};
 /// Half of the equator. A cell of size n is 2^(n-1) times narrower.
 const HALF_EQUATOR: f64 = 20_037_726.37;
 
-/// What is searched, in some unit.
+/// The shape of a search area, in the area's unit.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
     Circle { radius: f64 },
     Box { width: f64, height: f64 },
 }
 
-/// A shape around a place.
+/// A shape centered on a place.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Area {
     pub(super) center: Place,
@@ -24,7 +24,7 @@ pub(super) struct Area {
 }
 
 impl Area {
-    /// How far a place is from the center, if it lies inside.
+    /// The distance of a place from the center; `None` if it is outside the area.
     pub(super) fn distance_inside(&self, place: Place) -> Option<f64> {
         match self.shape {
             Shape::Circle { radius } => {
@@ -46,8 +46,8 @@ impl Area {
         }
     }
 
-    /// The cells in which places of the area can lie, in the order in which Redis searches them: without a sort, results come
-    /// in that order.
+    /// The cells that may contain places of the area, in the order in which Redis searches them. Unsorted
+    /// results come in that order.
     pub(super) fn cells(&self) -> Vec<Cell> {
         let mut size = self.size();
         if size == 1 {
@@ -61,7 +61,7 @@ impl Area {
         around(cell, |east, north| size == 1 || bounds.reach(cell, east, north))
     }
 
-    /// A size of cells of which about three are as wide as the area.
+    /// A cell size at which about three cells are as wide as the area.
     fn size(&self) -> u32 {
         let mut reach = self.unit
             * match self.shape {
@@ -105,14 +105,14 @@ impl Area {
     }
 }
 
-/// The degrees between which an area lies.
+/// The bounding box of an area, in degrees.
 struct Bounds {
     longitudes: (f64, f64),
     latitudes: (f64, f64),
 }
 
 impl Bounds {
-    /// Whether the cells around this one reach to all bounds.
+    /// Whether this cell and its neighbours cover the bounding box.
     fn are_within_reach(&self, cell: Cell) -> bool {
         cell.shifted(0, 1).latitudes().1 >= self.latitudes.1
             && cell.shifted(0, -1).latitudes().0 <= self.latitudes.0
@@ -134,7 +134,7 @@ impl Bounds {
 
 /// A cell and those of its neighbours that are wanted, each once.
 fn around(cell: Cell, is_wanted: impl Fn(i32, i32) -> bool) -> Vec<Cell> {
-    /// East and north.
+    /// Offsets to the east and to the north.
     const NEIGHBOURS: [(i32, i32); 8] = [
         (0, 1),
         (0, -1),
@@ -148,7 +148,7 @@ fn around(cell: Cell, is_wanted: impl Fn(i32, i32) -> bool) -> Vec<Cell> {
     let mut cells = vec![cell];
     for (east, north) in NEIGHBOURS {
         let neighbour = cell.shifted(east, north);
-        // Two of large cells can be the same one.
+        // With large cells, two neighbours can be the same cell.
         if is_wanted(east, north) && cells.last() != Some(&neighbour) {
             cells.push(neighbour);
         }

@@ -1,12 +1,13 @@
-//! The grid that covers the earth, in 26 sizes of cells.
+//! Geohashes: a grid that covers the earth, in 26 sizes of cells.
 //!
-//! In a grid of size n, 2^n columns divide the longitudes and as many rows the latitudes. The number of a cell has the bits of
-//! its column and its row by turns, so that the cells inside a larger one have numbers next to each other.
+//! In the grid of size n, 2^n columns divide the longitudes and 2^n rows the latitudes. A cell's number
+//! interleaves the bits of its column and its row, so that the cells inside a larger cell have consecutive
+//! numbers.
 
 /// The bits of a column or row in a score.
 pub(super) const FINEST: u32 = 26;
 
-/// From where to where the columns and the rows lie.
+/// A range of degrees.
 type Range = (f64, f64);
 
 const LONGITUDES: Range = (-180.0, 180.0);
@@ -70,7 +71,7 @@ impl Cell {
         }
     }
 
-    /// The cell so many columns to the east and rows to the north. Behind the last one comes the first one.
+    /// The cell `east` columns to the east and `north` rows to the north, wrapping around at the edges.
     pub(super) fn shifted(self, east: i32, north: i32) -> Self {
         let moved = |index: u32, by: i32| match by {
             0 => index,
@@ -83,12 +84,12 @@ impl Cell {
         }
     }
 
-    /// The score of what lies in a smallest cell.
+    /// The score of a smallest cell.
     pub(super) fn score(self) -> u64 {
         self.scores().0
     }
 
-    /// The scores of what lies in it: the first one, and the first one behind it.
+    /// The half-open range of the scores within this cell.
     pub(super) fn scores(self) -> (u64, u64) {
         let number = spread(self.column) << 1 | spread(self.row);
         let finer = 2 * (FINEST - self.size);
@@ -113,7 +114,7 @@ fn edges(index: u32, size: u32, (min, max): Range) -> Range {
     (edge(index), edge(index.wrapping_add(1)))
 }
 
-/// The bits of a score. Any sorted set may be read as one of places, so the score may be any number.
+/// The geohash bits of a score. Geo commands accept any sorted set, so the score may be any number.
 fn bits_of(score: f64) -> u64 {
     const TOP: f64 = (1u64 << 63) as f64;
     if score < TOP {
@@ -136,8 +137,8 @@ fn gather(bits: u64) -> u32 {
     (0..u32::BITS).fold(0, |all, at| all | ((bits >> (2 * at) & 1) as u32) << at)
 }
 
-/// The name of a place as geohash.org gives it: its cell in a grid that reaches to the poles, in letters of 5 bits. 52 bits
-/// are not enough for the eleventh letter, which is always 0.
+/// The standard geohash string of a place: its cell in a grid that reaches the poles, with 5 bits per
+/// character. 52 bits are not enough for the eleventh character, which is always 0.
 pub(super) fn name_of(place: Place) -> [u8; 11] {
     const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     let bits = Cell::in_grid(place, FINEST, (-180.0, 180.0), (-90.0, 90.0)).score();

@@ -3,10 +3,10 @@
 use super::angle::{asin, cos, sin};
 use super::cell::Place;
 
-/// Of a globe, which the earth is taken for.
+/// The radius of the earth, which is modelled as a sphere.
 pub(super) const RADIUS_METRES: f64 = 6_372_797.560_856;
 
-/// Degrees in radians.
+/// One degree in radians.
 const DEGREE: f64 = std::f64::consts::PI / 180.0;
 
 pub(super) fn radians(degrees: f64) -> f64 {
@@ -17,8 +17,8 @@ pub(super) fn degrees(radians: f64) -> f64 {
     radians / DEGREE
 }
 
-/// The way over the globe, by the haversine formula. The operations are in the order in which Redis has them, so that the last
-/// digits agree.
+/// The great-circle distance, by the haversine formula. The operations are in the same order as in Redis, so
+/// that the last digits agree.
 pub(super) fn metres(a: Place, b: Place) -> f64 {
     let (from, to) = (radians(a.latitude), radians(b.latitude));
     let north = sin((to - from) / 2.0);

@@ -1,4 +1,4 @@
-//! Places on earth, kept in sorted sets: a member's score names the cell of a grid in which it lies.
+//! Geospatial commands. Places are members of a sorted set, whose scores are geohashes.
 
 mod angle;
 mod area;
@@ -47,7 +47,7 @@ commands! {
     }
 }
 
-/// Longitude and latitude at two arguments.
+/// Parses longitude and latitude from two arguments.
 fn place(args: &Args<'_>, at: usize) -> Result<Place, Failure> {
     let place = Place {
         longitude: args.float(at)?,
@@ -60,7 +60,7 @@ fn place(args: &Args<'_>, at: usize) -> Result<Place, Failure> {
     Err(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}").into())
 }
 
-/// How many metres a unit has.
+/// Parses a unit, and returns its length in metres.
 fn unit(args: &Args<'_>, at: usize) -> Result<f64, Failure> {
     const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
     let found = UNITS.iter().find(|(name, _)| args.is(at, name));
@@ -105,7 +105,7 @@ fn distance_between(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyW
     Ok(())
 }
 
-/// GEOHASH: the names that other programs give to places.
+/// GEOHASH.
 fn names(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(1)?)?;
     keys.look_ahead(args.from(2), |member| set.score(keys, member))?;
@@ -140,7 +140,7 @@ fn put_distance(reply: &mut ReplyWriter, distance: f64) {
 fn put_place(reply: &mut ReplyWriter, place: Place) {
     reply.array(2);
     for degrees in [place.longitude, place.latitude] {
-        // Enough digits to tell any two numbers apart, without zeros at the end.
+        // Enough digits to distinguish any two floats, without trailing zeros.
         let text = format!("{degrees:.17}");
         let text = text.trim_end_matches('0').trim_end_matches('.');
         reply.number(if text == "-0" { "0" } else { text });

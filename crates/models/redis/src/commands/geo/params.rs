@@ -1,4 +1,4 @@
-//! What GEOSEARCH and its kin are asked for.
+//! Parses the arguments of GEOSEARCH, GEORADIUS and their variants.
 
 use bytes::Bytes;
 
@@ -12,16 +12,16 @@ use crate::keys::Keys;
 use crate::text::decimal;
 use crate::txn::Order;
 
-/// A command's form.
+/// Which syntax a command has.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {
-    /// GEORADIUS and GEORADIUSBYMEMBER: the center and a radius stand before the options.
+    /// GEORADIUS and GEORADIUSBYMEMBER: the center and the radius come before the options.
     Radius { may_store: bool },
-    /// GEOSEARCH and GEOSEARCHSTORE: options say what is searched.
+    /// GEOSEARCH and GEOSEARCHSTORE: the area is given by options.
     Search { stores: bool },
 }
 
-/// What is asked for.
+/// The parameters of a search.
 pub(super) struct Params {
     pub(super) syntax: Syntax,
     pub(super) center: Option<Place>,
@@ -34,7 +34,7 @@ pub(super) struct Params {
     /// Whether any places will do, not only the nearest ones.
     pub(super) any: bool,
     pub(super) order: Option<Order>,
-    /// At most so many; 0 is all.
+    /// The most results; 0 means all.
     pub(super) count: usize,
     pub(super) target: Option<Bytes>,
     pub(super) store_distances: bool,
@@ -88,7 +88,7 @@ impl Params {
         Ok(())
     }
 
-    /// Reads the option at a position. Returns how many arguments behind it belong to it.
+    /// Parses the option at a position. Returns how many of the following arguments belong to it.
     pub(super) fn take_option(
         &mut self,
         keys: &Keys<'_, '_>,
@@ -131,7 +131,8 @@ impl Params {
         Ok(0)
     }
 
-    /// The same for the options that say what is searched. There is one center and one shape.
+    /// Like [`Self::take_option`], for the options that give the area. Only one center and one shape are
+    /// allowed.
     fn take_area(
         &mut self,
         keys: &Keys<'_, '_>,
@@ -163,7 +164,7 @@ impl Params {
         }
     }
 
-    /// Whether the options fit each other.
+    /// Checks that the options are compatible.
     pub(super) fn check(&self, args: &Args<'_>) -> Result<(), Failure> {
         let is_search = matches!(self.syntax, Syntax::Search { .. });
         let name = String::from_utf8_lossy(args.get(0)?);

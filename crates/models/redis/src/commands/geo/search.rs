@@ -1,4 +1,4 @@
-//! GEOSEARCH and its kin.
+//! GEOSEARCH, GEORADIUS and their variants.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
@@ -105,7 +105,7 @@ fn around_place(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrite
 fn around_member(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let set = keys.read::<SortedSet>(args.get(1)?)?;
     let mut params = Params::new(Syntax::radius(args));
-    // Without the key nothing but the options can be wrong.
+    // If the key is missing, only the options are checked.
     if !set.is_empty() {
         params.center = Some(place_of(keys, &set, args.get(2)?)?);
         params.take_radius(args, 3)?;
@@ -126,7 +126,7 @@ fn store(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     run(keys, args, reply, &set, params, 3)
 }
 
-/// Reads the options from a position on, and does what they ask for.
+/// Parses the options from `at` on, and runs the search.
 fn run(
     keys: &mut Keys<'_, '_>,
     args: &Args<'_>,
@@ -161,7 +161,7 @@ impl Params {
         };
         let limit = if self.any { self.count } else { usize::MAX };
         let mut found = collect(keys, set, &area, limit)?;
-        // Some of the places mean the nearest ones.
+        // COUNT without ANY means the nearest places.
         let by_default = (self.count > 0 && !self.any).then_some(Order::Ascending);
         match self.order.or(by_default) {
             Some(Order::Ascending) => found.sort_by(|a, b| a.metres.total_cmp(&b.metres)),
@@ -222,7 +222,7 @@ impl Params {
     }
 }
 
-/// The members inside an area, but at most so many.
+/// The members inside an area, at most `limit`.
 fn collect(keys: &Keys<'_, '_>, set: &SortedSet, area: &Area, limit: usize) -> Result<Vec<Found>, Stop> {
     let mut found = Vec::new();
     for cell in area.cells() {

@@ -1,4 +1,4 @@
-//! The commands that set and tell the deadlines of a hash's fields.
+//! The commands that set and read the deadlines of hash fields.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
@@ -88,7 +88,7 @@ commands! {
     }
 }
 
-/// The replies for a field.
+/// The status codes that are replied for each field.
 const NO_FIELD: i64 = -2;
 const NO_DEADLINE: i64 = -1;
 const CONDITION_FAILED: i64 = 0;
@@ -96,7 +96,7 @@ const CHANGED: i64 = 1;
 const REMOVED: i64 = 2;
 
 impl Change {
-    /// Changes a field that exists. Returns the event, if there is one.
+    /// Applies the change to an existing field. Returns the keyspace event, if there is one.
     fn apply(
         self,
         keys: &mut Keys<'_, '_>,

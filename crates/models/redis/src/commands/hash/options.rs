@@ -1,4 +1,4 @@
-//! The arguments of the commands that name their fields behind `FIELDS`, with the refusals of Redis 8.
+//! Parses the arguments of the commands that have `FIELDS count field...`, with the error texts of Redis 8.
 
 use bytes::Bytes;
 use quorate_proto::ExpireCondition;
@@ -74,12 +74,12 @@ pub(super) fn condition_and_fields<'a>(args: &Args<'a>) -> Result<(ExpireConditi
     }
 }
 
-/// What becomes of a field's deadline.
+/// How a command changes a field's deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     Keep,
     Clear,
-    /// To this time, which may have passed.
+    /// Sets it to this time, which may have passed.
     Set(u64),
 }
 
@@ -97,7 +97,7 @@ pub(super) struct Options<'a> {
     pub(super) change: Change,
     /// FXX or FNX: whether all fields must exist, or none.
     pub(super) must_exist: Option<bool>,
-    /// For HSETEX with their values.
+    /// The fields; for HSETEX, alternating with their values.
     pub(super) fields: &'a [Bytes],
 }
 
@@ -164,7 +164,7 @@ fn named<T: Copy>(args: &Args<'_>, at: usize, words: &[(&str, T)]) -> Option<T> 
         .map(|(_, meaning)| *meaning)
 }
 
-/// The arguments behind their number, which counts things of `each` arguments.
+/// Parses a count at `at`, and returns the `count * each` arguments after it.
 fn counted<'a>(
     args: &Args<'a>,
     at: usize,

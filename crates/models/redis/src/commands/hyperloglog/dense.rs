@@ -1,4 +1,5 @@
-//! Six bits for each register, the lowest ones first: four registers in three bytes.
+//! The dense encoding of a HyperLogLog: six bits per register, lowest bits first, so four registers take
+//! three bytes.
 
 use super::hash::REGISTERS;
 
@@ -23,7 +24,7 @@ pub(super) fn pack(registers: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Gives a register a value if that is larger. Returns whether it is.
+/// Raises a register to `value`. Returns whether it has changed.
 pub(super) fn raise(bytes: &mut [u8], register: usize, value: u8) -> bool {
     let group = &mut bytes[register / 4 * 3..][..3];
     let shift = register % 4 * 6;

@@ -1,9 +1,9 @@
-//! Which register an element belongs to, and the value that it has there.
+//! Hashes an element to a HyperLogLog register and a value for it.
 
 /// Redis's seed.
 const SEED: u64 = 0xadc8_3b19;
 
-/// Bits of the hash that say the register.
+/// The number of hash bits that select the register.
 const INDEX_BITS: u32 = REGISTERS.trailing_zeros();
 
 /// How many registers there are.

@@ -1,10 +1,10 @@
-//! A value: a header, and registers in one of two forms.
+//! A HyperLogLog value: a header, and the registers in the dense or the sparse encoding.
 //!
 //! ```text
 //! "HYLL" form:u8 (three bytes) estimate:u64 LE registers
 //! ```
 //!
-//! The estimate's highest bit is set if the registers have changed since.
+//! The cached estimate's highest bit is set if the registers have changed since it was computed.
 
 use super::dense;
 use super::hash::REGISTERS;
@@ -19,10 +19,10 @@ const HEADER_BYTES: usize = 16;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 
-/// The longest value whose registers are kept in runs: Redis's `hll-sparse-max-bytes`, which a growing value must not exceed.
+/// The size up to which a growing value stays sparse: Redis's `hll-sparse-max-bytes`.
 const SPARSE_BYTES_MAX: usize = 3000;
 
-/// The registers of a value are damaged.
+/// The error for a value whose registers are corrupt.
 pub(super) const DAMAGED: Failure = Failure::new("INVALIDOBJ Corrupted HLL object detected");
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,7 +32,7 @@ pub(super) struct Sketch {
 }
 
 impl Default for Sketch {
-    /// One of no elements.
+    /// An empty sketch.
     fn default() -> Self {
         let mut header = [0; HEADER_BYTES];
         header[..ENCODING_AT].copy_from_slice(MAGIC);
@@ -45,7 +45,7 @@ impl Default for Sketch {
 }
 
 impl Sketch {
-    /// Reads a string. That it is one of these does not mean that its registers are sound.
+    /// Parses a string. This checks the header, not the content of the registers.
     pub(super) fn parse(value: &[u8]) -> Result<Self, Failure> {
         let parts = value.split_first_chunk::<HEADER_BYTES>();
         let parts = parts.filter(|(header, registers)| {
@@ -67,7 +67,7 @@ impl Sketch {
         })
     }
 
-    /// The string, which says that the estimate is outdated.
+    /// Encodes the sketch, with the cached estimate marked as stale.
     pub(super) fn into_changed(mut self) -> Vec<u8> {
         self.header[HEADER_BYTES - 1] |= 0x80;
         [&self.header[..], &self.registers].concat()
@@ -94,7 +94,7 @@ impl Sketch {
         Ok(())
     }
 
-    /// Gives a register a value if that is larger. Returns whether it is.
+    /// Raises a register to `value`. Returns whether it has changed.
     pub(super) fn raise(&mut self, register: usize, value: u8) -> Result<bool, Failure> {
         if !self.is_dense() {
             let bytes_max = SPARSE_BYTES_MAX - HEADER_BYTES;
@@ -108,7 +108,7 @@ impl Sketch {
         Ok(dense::raise(&mut self.registers, register, value))
     }
 
-    /// The estimate that is stored, or else a new one.
+    /// The cached estimate if it is valid, and otherwise a new one.
     pub(super) fn count(&self) -> Result<u64, Failure> {
         let stored = u64::from_le_bytes(std::array::from_fn(|at| self.header[ESTIMATE_AT + at]));
         if stored >> 63 == 0 {
@@ -119,8 +119,8 @@ impl Sketch {
     }
 }
 
-/// How many different elements have led to these registers. (O. Ertl: New cardinality estimation algorithms for HyperLogLog
-/// sketches, 2017, algorithm 6.)
+/// Estimates the number of distinct elements from the registers. (O. Ertl: New cardinality estimation
+/// algorithms for HyperLogLog sketches, 2017, algorithm 6.)
 pub(super) fn estimate(registers: &[u8]) -> u64 {
     /// The largest value that an element gives a register.
     const LAST: usize = 51;
@@ -138,7 +138,7 @@ pub(super) fn estimate(registers: &[u8]) -> u64 {
     (ALPHA * all * all / sum).round() as u64
 }
 
-/// What registers without a value add to the sum.
+/// The correction term for registers that are zero.
 fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
@@ -155,7 +155,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// What registers with the largest value take from the sum.
+/// The correction term for registers that have the largest value.
 fn tau(mut x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;

@@ -1,4 +1,4 @@
-//! Runs of registers that have the same value, for estimates of few elements.
+//! The sparse encoding of a HyperLogLog with few elements: run-length encoded registers.
 //!
 //! ```text
 //! 00llllll           l + 1 registers that are 0
@@ -26,7 +26,7 @@ struct Run {
 }
 
 impl Run {
-    /// The one that these bytes begin with. `None` at their end, and if the run is cut off there.
+    /// Decodes the first run in `bytes`. `None` if there is none, or it is truncated.
     fn read(bytes: &[u8]) -> Option<Self> {
         let first = *bytes.first()?;
         let run = |value, length| Self {
@@ -40,7 +40,7 @@ impl Run {
         })
     }
 
-    /// How many bytes it takes, if the first one is this.
+    /// The encoded size of the run that begins with this byte.
     fn bytes(first: u8) -> usize {
         if first >> 6 == 1 { 2 } else { 1 }
     }
@@ -59,7 +59,7 @@ impl Run {
     }
 }
 
-/// The runs of an estimate of no elements.
+/// The runs of an empty sketch.
 pub(super) fn empty() -> Vec<u8> {
     let mut runs = Vec::new();
     let all = Run {
@@ -86,11 +86,11 @@ pub(super) fn unpack(runs: &[u8]) -> Option<Vec<u8>> {
     (registers.len() == REGISTERS).then_some(registers)
 }
 
-/// What became of a register that was to be given a value.
+/// The result of [`raise`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Raised {
     Yes,
-    /// Its value is as large already.
+    /// The register is already at least as large.
     No,
     /// The runs cannot hold the value, or they would grow beyond the limit.
     DoesNotFit,
@@ -98,7 +98,7 @@ pub(super) enum Raised {
     Damaged,
 }
 
-/// Gives a register a value if that is larger. The runs may grow up to `bytes_max`.
+/// Raises a register to `value`. The runs may grow up to `bytes_max`.
 pub(super) fn raise(runs: &mut Vec<u8>, register: usize, value: u8, bytes_max: usize) -> Raised {
     if value > VALUE_MAX {
         return Raised::DoesNotFit;
@@ -132,7 +132,8 @@ pub(super) fn raise(runs: &mut Vec<u8>, register: usize, value: u8, bytes_max: u
     Raised::Yes
 }
 
-/// Joins neighbours with the same value. It looks as far as Redis does, so that the bytes are the same.
+/// Merges adjacent runs with the same value. It looks exactly as far as Redis does, so that the bytes are the
+/// same.
 fn join(runs: &mut Vec<u8>, mut at: usize) {
     for _ in 0..5 {
         let Some(run) = runs.get(at..).and_then(Run::read) else {

@@ -1,9 +1,9 @@
-//! The table of how much each prefix of one string has in common with each prefix of the other.
+//! The dynamic programming table of LCS: the length of the common subsequence for each pair of prefixes.
 //!
-//! From one column to the next these lengths grow by one or not at all. So a cell needs one bit, and one addition computes 64
-//! cells. (H. Hyyrö: Bit-parallel LCS-length computation revisited, 2004.)
+//! From one column to the next, the length grows by one or not at all. So a cell needs one bit, and one
+//! addition computes 64 cells. (H. Hyyrö: Bit-parallel LCS-length computation revisited, 2004.)
 
-/// Bytes that follow each other in both strings.
+/// A run of consecutive bytes that both strings have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Match {
     pub(super) in_a: usize,
@@ -11,11 +11,11 @@ pub(super) struct Match {
     pub(super) length: usize,
 }
 
-/// Computes row by row, and returns the length of the whole strings. A row has a bit for each byte of `b`, which is 0 where
-/// the length grows.
+/// Computes the table row by row, and returns the LCS length of the whole strings. A row has a bit for each
+/// byte of `b`, which is 0 where the length grows.
 fn fill(a: &[u8], b: &[u8], mut see: impl FnMut(&[u64])) -> u64 {
     let words = b.len().div_ceil(64);
-    // Where each byte of `a` stands in `b`.
+    // For each byte value in `a`, a bitmap of its positions in `b`.
     let mut places = vec![Vec::new(); 256];
     for byte in a {
         places[usize::from(*byte)].resize(words, 0u64);
@@ -43,7 +43,7 @@ pub(super) fn length(a: &[u8], b: &[u8]) -> u64 {
     fill(a, b, |_| {})
 }
 
-/// The matches that Redis finds, of several that are equally long, from the last one to the first.
+/// The matches, from last to first. Of several longest subsequences, this finds the same one as Redis.
 pub(super) fn matches(a: &[u8], b: &[u8]) -> Vec<Match> {
     let row_bytes = b.len().div_ceil(8);
     let mut rows = Vec::with_capacity(a.len() * row_bytes + size_of::<u64>());

@@ -1,4 +1,4 @@
-//! SORT.
+//! SORT and SORT_RO.
 
 mod pattern;
 
@@ -59,31 +59,31 @@ commands! {
     }
 }
 
-/// What is asked for.
+/// The parsed options of SORT.
 struct Params {
-    /// What elements are compared by; by themselves without it.
+    /// The BY pattern. Without one, the elements themselves are compared.
     by: Option<Pattern>,
-    /// Without it elements stay in the order that they have.
+    /// If false, the elements keep their order.
     sorts: bool,
     /// Whether texts are compared, not numbers.
     by_text: bool,
     order: Order,
     skip: i64,
-    /// A negative one is no limit.
+    /// A negative count means no limit.
     count: i64,
-    /// What is replied of each element; itself without any.
+    /// The GET patterns. Without any, the elements themselves are returned.
     get: Vec<Pattern>,
     target: Option<Bytes>,
 }
 
 fn sort(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
-    // Patterns name keys, and in database 0 those of other slots may be elsewhere.
+    // Patterns name keys. In database 0, keys of other slots may be on other shards.
     let slot = (keys.database == 0 && !keys.spans_shards).then(|| slot_of(key));
     let mut params = Params::parse(args, slot)?;
     let kind = keys.find_uncounted(key)?.map(|stored| stored.kind);
     if kind == Some(Kind::Set) && !params.sorts && params.target.is_some() {
-        // A set has no order, but what is stored should have one.
+        // A set has no order, but the stored result should be deterministic.
         (params.sorts, params.by_text, params.by) = (true, true, None);
     }
     let mut elements = params.elements(keys, key, kind)?;
@@ -116,7 +116,7 @@ fn reach(words: &[Bytes]) -> Reach {
     }
 }
 
-/// Stores results as a list. What is missing becomes empty.
+/// Stores the results as a list. Missing values become empty strings.
 fn store(
     keys: &mut Keys<'_, '_>,
     reply: &mut ReplyWriter,
@@ -150,7 +150,7 @@ impl Params {
         Ok(params)
     }
 
-    /// Reads the option at a position. Returns how many arguments behind it belong to it.
+    /// Parses the option at a position. Returns how many of the following arguments belong to it.
     fn take_option(&mut self, args: &Args<'_>, at: usize, slot: Option<u16>) -> Result<usize, Failure> {
         let has = |word: &str, values: usize| args.is(at, word) && at + values < args.len();
         if has("asc", 0) {
@@ -168,7 +168,7 @@ impl Params {
         } else if has("by", 1) {
             let pattern = Pattern::parse(args.get(at + 1)?, slot);
             let pattern = pattern.ok_or(Failure::new("ERR BY option of SORT denied in cluster mode."))?;
-            // One that names no keys asks for no order.
+            // A pattern that names no keys turns sorting off.
             self.sorts &= matches!(pattern, Pattern::Key { .. });
             self.by = Some(pattern);
             return Ok(1);
@@ -183,7 +183,7 @@ impl Params {
         Ok(0)
     }
 
-    /// All elements. Where they are not sorted, they are in their own order or the reverse one.
+    /// Reads all elements. If they will not be sorted, they come in their own order, reversed for DESC.
     fn elements(&self, keys: &mut Keys<'_, '_>, key: &[u8], kind: Option<Kind>) -> Result<Vec<Bytes>, Stop> {
         let order = if self.sorts { Order::Ascending } else { self.order };
         let elements: Result<Vec<Bytes>, _> = match kind {
@@ -248,7 +248,7 @@ impl Params {
         for element in elements {
             for pattern in &self.get {
                 let value = pattern.value(keys, &element)?;
-                // Patterns multiply the elements, and even a result that is nothing takes memory.
+                // Patterns multiply the elements, and even a nil result takes memory.
                 bytes += size_of_val(&value) + value.as_ref().map_or(0, Bytes::len);
                 check_reply(bytes)?;
                 results.push(value);
@@ -258,7 +258,7 @@ impl Params {
     }
 }
 
-/// A number as C reads it: blanks in front do not count, and nothing is 0.
+/// Parses a number as C does: leading blanks are ignored, and an empty text is 0.
 fn number(text: &[u8]) -> Result<f64, Failure> {
     match text.trim_ascii_start() {
         [] => Ok(0.0),

@@ -1,4 +1,4 @@
-//! What BY and GET name for each element.
+//! The patterns of SORT's BY and GET options.
 
 use bytes::Bytes;
 
@@ -14,9 +14,10 @@ use crate::layout::value::Kind;
 pub(super) enum Pattern {
     /// `#`: the element itself.
     Element,
-    /// Without a `*` it names nothing.
+    /// A pattern without `*`, which names no key.
     Nothing,
-    /// `before*after`, and perhaps `->field`: the value of the key that has the element in place of the star.
+    /// `prefix*suffix`, optionally followed by `->field`: the value of the key that has the element in place
+    /// of the star.
     Key {
         before: Bytes,
         after: Bytes,
@@ -25,7 +26,7 @@ pub(super) enum Pattern {
 }
 
 impl Pattern {
-    /// `None` if it may name keys outside of the slot, if there is one.
+    /// Parses a pattern. `None` if `slot` is given and the pattern may name keys outside it.
     pub(super) fn parse(text: &Bytes, slot: Option<u16>) -> Option<Self> {
         if text == "#" {
             return Some(Self::Element);
@@ -53,7 +54,7 @@ impl Pattern {
         })
     }
 
-    /// What it names for an element; nothing if there is no such string or field.
+    /// The value that the pattern names for an element; `None` if there is no such string or field.
     pub(super) fn value(&self, keys: &mut Keys<'_, '_>, element: &Bytes) -> Result<Option<Bytes>, Stop> {
         let (before, after, field) = match self {
             Self::Element => return Ok(Some(element.clone())),
@@ -75,7 +76,7 @@ impl Pattern {
     }
 }
 
-/// Whether the slot of a key that begins like this is settled, whatever follows: by a tag in braces.
+/// Whether a key prefix contains a complete hash tag, which fixes the slot whatever follows.
 fn has_tag(start: &[u8]) -> bool {
     let Some(open) = start.iter().position(|byte| *byte == b'{') else {
         return false;

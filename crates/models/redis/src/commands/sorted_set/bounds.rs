@@ -8,7 +8,7 @@ use crate::commands::args::span;
 use crate::keys::Keys;
 use crate::txn::Order;
 
-/// Ranks that follow each other.
+/// A range of ranks.
 type Span = std::ops::Range<u64>;
 
 /// How the bounds of a range are given.
@@ -19,13 +19,13 @@ pub(super) enum By {
     Member,
 }
 
-/// A range.
+/// A range of a sorted set.
 pub(super) enum Range {
     /// From one rank to another, inclusive; negative ones count from the end.
     Ranks(i64, i64),
-    /// Scores, and whether the bounds themselves are outside.
+    /// From one score to another, each with whether it is exclusive.
     Scores((f64, bool), (f64, bool)),
-    /// Members.
+    /// A lexicographical range of members.
     Members(Edge, Edge),
 }
 
@@ -34,7 +34,6 @@ pub(super) enum Edge {
     Lowest,
     Highest,
     Inclusive(Bytes),
-    /// The range ends before it.
     Exclusive(Bytes),
 }
 
@@ -57,7 +56,7 @@ impl Range {
         }
     }
 
-    /// Whether it has all of `count` members, whatever they are.
+    /// Whether the range covers any set of `count` members.
     pub(super) fn has_all(&self, count: u64) -> bool {
         match self {
             Self::Ranks(start, end) => span(*start, *end, count) == (0..count),
@@ -66,7 +65,7 @@ impl Range {
         }
     }
 
-    /// So many of its members behind the first `offset`, in this order. They are read as they are taken.
+    /// Up to `count` members of the range, after skipping `offset`, read lazily in this order.
     pub(super) fn members<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -86,7 +85,7 @@ impl Range {
         Ok(ranks.members(wanted, order))
     }
 
-    /// How many members it has.
+    /// The number of members in the range.
     pub(super) fn count(&self, keys: &Keys<'_, '_>, set: &SortedSet) -> Result<u64, Stop> {
         if self.has_all(set.len()) {
             return Ok(set.len());
@@ -98,7 +97,8 @@ impl Range {
         Ok(members.try_fold(0, |count, member| member.map(|_| count + 1))?)
     }
 
-    /// The ranks of its members, if a search can find them. Bounds that are ranks themselves count in `order`.
+    /// The ranks of the range's members, if the set's tree can find them. Bounds that are ranks themselves
+    /// count in `order`.
     pub(super) fn ranks<'k, 't, 'v>(
         &self,
         keys: &'k Keys<'t, 'v>,
@@ -129,7 +129,7 @@ impl Range {
             Self::Members(min, max) => {
                 let score = match ranks.members(0..1, order).next().transpose()? {
                     Some((_, score)) if ranks.up_to(score)? == set.len() => score,
-                    // With several scores, the members are not in their own order.
+                    // With different scores, the members are not in lexicographical order.
                     _ => return Ok(None),
                 };
                 let rank = |edge: &Edge, is_end: bool| match (edge, is_end) {
@@ -148,7 +148,7 @@ impl Range {
         Ok(Some((ranks, start..end.max(start))))
     }
 
-    /// Its members, found without ranks.
+    /// The members of the range, found without the tree.
     fn walk<'k>(
         &'k self,
         keys: &'k Keys<'_, '_>,
@@ -159,7 +159,7 @@ impl Range {
             Self::Ranks(start, end) => {
                 let range = span(*start, *end, set.len());
                 let (count, after) = (range.end - range.start, set.len() - range.end);
-                // From the other end they must be turned round in memory, which has to be worth it.
+                // Reading from the other end needs a reversal in memory, so do it only if it saves enough.
                 if range.start <= after + count {
                     return Ok(page(set.ordered(keys, order)?, range.start, count));
                 }
@@ -179,7 +179,7 @@ impl Range {
     }
 }
 
-/// The members between two edges. All scores are equal, or the result means nothing.
+/// The members between two lexicographical bounds. The result is meaningful only if all scores are equal.
 fn between<'k>(
     keys: &'k Keys<'_, '_>,
     set: &'k SortedSet,
@@ -212,7 +212,7 @@ fn between<'k>(
     Ok(Box::new(members))
 }
 
-/// So many members behind the first `offset`. Unlike `skip`, it loses no error of the engine.
+/// Up to `count` members after skipping `offset`. Unlike `skip`, this drops no engine error.
 fn page(members: Ordered<'_>, offset: u64, count: u64) -> Ordered<'_> {
     let rest = (0..)
         .zip(members)
@@ -243,7 +243,8 @@ impl Edge {
     }
 }
 
-/// A score, behind `(` if it is outside the range itself. As C reads numbers: blanks in front do not count, and nothing is 0.
+/// Parses a score, with `(` in front if it is exclusive. As in C, leading blanks are ignored and an empty
+/// text is 0.
 fn score_bound(text: &[u8]) -> Option<(f64, bool)> {
     let (text, is_outside) = match text {
         [b'(', rest @ ..] => (rest, true),

@@ -1,4 +1,4 @@
-//! Unions, intersections and differences of sorted sets, and of sets, whose members count as scored 1.
+//! Unions, intersections and differences of sorted sets. A plain set counts as one whose scores are all 1.
 
 use std::collections::BTreeMap;
 
@@ -165,7 +165,7 @@ impl Source {
     }
 }
 
-/// What is asked for.
+/// The parsed arguments.
 struct Params {
     sources: Vec<Source>,
     aggregate: Aggregate,
@@ -173,7 +173,7 @@ struct Params {
     limit: u64,
 }
 
-/// `at` is where the number of keys stands.
+/// `at` is the index of the number of keys.
 fn parse(
     keys: &mut Keys<'_, '_>,
     args: &Args<'_>,
@@ -235,14 +235,14 @@ fn parse(
     Ok(params)
 }
 
-/// The members that come of it, by score.
+/// The resulting members, sorted by score.
 fn combine(keys: &Keys<'_, '_>, params: &Params, how: How) -> Result<Vec<Scored>, Stop> {
     let mut found = match how {
         How::Union => unite(keys, params)?,
         How::Intersection => intersect(keys, params)?,
         How::Difference => subtract(keys, params)?,
     };
-    // Both zeros are one score.
+    // 0.0 and -0.0 are the same score.
     found.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.cmp(&b.0)));
     Ok(found)
 }
@@ -261,7 +261,8 @@ fn unite(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
     Ok(Vec::from_iter(found))
 }
 
-/// Reads only the smallest set. Scores are still added up in the order of the keys, on which the rounding depends.
+/// Scans only the smallest set. Scores are still added in the order of the keys, because rounding depends on
+/// it.
 fn intersect(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
     let (mut found, sources) = (Vec::new(), params.sources.iter().enumerate());
     let Some((smallest, driver)) = sources.clone().min_by_key(|(_, source)| source.len()) else {
@@ -286,7 +287,7 @@ fn intersect(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> 
     Ok(found)
 }
 
-/// Each further set is read or looked into, whichever is less work.
+/// Each further set is either scanned or probed per member, whichever is less work.
 fn subtract(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
     let Some((first, others)) = params.sources.split_first() else {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! Sorted sets.
+//! Sorted set commands, except for those on ranges and on several sets.
 
 mod bounds;
 pub(super) mod combine;
@@ -116,7 +116,7 @@ commands! {
     }
 }
 
-/// A number, as a score.
+/// Parses a score.
 fn number(text: &[u8]) -> Result<f64, Failure> {
     decimal::argument(text).ok_or(Failure::NOT_A_FLOAT)
 }
@@ -135,7 +135,7 @@ struct Condition {
 }
 
 impl Condition {
-    /// Also returns where the scores begin.
+    /// Parses the options. Also returns the index of the first score.
     fn parse(args: &Args<'_>) -> (Self, usize) {
         let mut condition = Self::default();
         let mut at = 2;
@@ -301,7 +301,7 @@ fn pop(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, order:
     Ok(())
 }
 
-/// Removes the first members in an order.
+/// Pops the first `count` members in this order.
 pub(super) fn pop_from(
     keys: &mut Keys<'_, '_>,
     key: &[u8],
@@ -325,7 +325,7 @@ pub(super) fn pop_from(
     Ok(first)
 }
 
-/// The sets, the order and the count of ZMPOP.
+/// Parses the keys, the order and the count of ZMPOP.
 pub(super) fn parse_multi_pop<'a>(args: &Args<'a>) -> Result<(&'a [Bytes], Order, u64), Failure> {
     let (sets, at) = args.counted_keys(1)?;
     let order = if args.is(at, "min") {

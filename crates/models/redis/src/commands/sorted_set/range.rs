@@ -1,4 +1,4 @@
-//! Ranges of a sorted set: by rank, by score, by member.
+//! Commands on ranges of a sorted set: by rank, by score, or lexicographical.
 
 use quorate_proto::ReplyWriter;
 
@@ -132,7 +132,7 @@ pub(super) fn put(reply: &mut ReplyWriter, members: Vec<Scored>, with_scores: bo
     }
 }
 
-/// What ZRANGE and its kin are asked for.
+/// The parsed arguments of ZRANGE and its variants.
 struct Params {
     range: Range,
     order: Order,
@@ -141,7 +141,8 @@ struct Params {
 }
 
 impl Params {
-    /// `at` is where the bounds stand. `by` and `order` are given by the command's name, or else by its options.
+    /// `bounds` is the index of the first bound. `by` and `order` are set if the command's name implies them;
+    /// otherwise options decide.
     fn parse(
         args: &Args<'_>,
         bounds: usize,
@@ -172,7 +173,7 @@ impl Params {
             asked_by.unwrap_or(By::Rank),
             asked_order.unwrap_or(Order::Ascending),
         );
-        // Redis takes a count of -1 for no LIMIT at all there.
+        // With ranks, Redis treats a count of -1 as if there were no LIMIT.
         let limit = limit.filter(|(_, count)| by != By::Rank || *count != -1);
         if limit.is_some() && by == By::Rank {
             return Err(Failure::new(

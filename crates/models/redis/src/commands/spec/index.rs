@@ -1,13 +1,14 @@
-//! Finds a name among those of commands.
+//! A fast, case-insensitive lookup table for command names.
 
 /// The longest name.
 const NAME_BYTES_MAX: usize = 32;
 const PLACES: usize = 1024;
 
-/// A hash table of names, in any case. Every request is looked up here, so a short name is never compared as text.
+/// An open-addressing hash table of names, ignoring case. Every request is looked up here, so short names are
+/// compared as integers.
 #[derive(Debug)]
 pub struct Index<T> {
-    /// Each name with its [`number`]. At least half of them are free.
+    /// Each name with its [`number`]. At least half of the places are empty.
     places: Vec<Option<(u64, &'static str, T)>>,
 }
 
@@ -24,7 +25,7 @@ impl<T: Copy> Index<T> {
         for (count, (name, value)) in named.enumerate() {
             assert!(
                 count < PLACES / 2 && name.len() <= NAME_BYTES_MAX,
-                "no room for {name}"
+                "the index cannot hold {name}"
             );
             assert!(index.get(name.as_bytes()).is_none(), "{name} is declared twice");
             let number = number(name.as_bytes());
@@ -37,7 +38,7 @@ impl<T: Copy> Index<T> {
         index
     }
 
-    /// What has this name.
+    /// Looks up a name.
     #[inline]
     #[must_use]
     pub fn get(&self, name: &[u8]) -> Option<T> {
@@ -56,7 +57,8 @@ impl<T: Copy> Index<T> {
     }
 }
 
-/// The last eight bytes in lower case. A 1 stands before fewer, so no other name has their number.
+/// Packs the last eight bytes, in lower case, into an integer. A shorter name is prefixed by a 1, which makes
+/// its number unique.
 #[inline]
 fn number(name: &[u8]) -> u64 {
     name.iter().fold(1, |number, byte| {

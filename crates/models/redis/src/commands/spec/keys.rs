@@ -1,35 +1,36 @@
-//! Where a command's keys are.
+//! Key specifications: which arguments of a command are keys.
 
 /// Where some of a command's keys are.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySpec {
-    /// Redis's flags, which say what is done to them. Separated by spaces.
+    /// Redis's flags for what the command does to these keys, separated by spaces.
     pub flags: &'static str,
-    /// Where the search begins.
+    /// The index of the argument at which the search begins.
     pub at: i32,
-    /// How they are found from there.
+    /// How the keys are found from there.
     pub find: Find,
-    /// What COMMAND INFO remarks.
+    /// The notes that COMMAND INFO shows.
     pub notes: &'static str,
 }
 
 /// How the keys of a [`KeySpec`] are found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Find {
-    /// They follow each other.
+    /// The keys are at regular intervals.
     Range {
         /// The last position. A negative one counts from the end.
         last: i32,
-        /// From one key to the next.
+        /// The distance from one key to the next.
         step: i32,
     },
     /// The argument is the number of keys, which follow it.
     Counted,
-    /// The first half of the arguments behind STREAMS.
+    /// The first half of the arguments after STREAMS.
     Streams,
-    /// One key behind each such word from there on.
+    /// The argument after each occurrence of this keyword.
     Behind(&'static str),
-    /// The same, but COMMAND INFO does not tell how the key is found. No word: no key.
+    /// Like [`Find::Behind`], but COMMAND INFO reports the position as unknown. An empty keyword finds no
+    /// key.
     Unknown(&'static str),
 }
 
@@ -39,7 +40,7 @@ pub const fn key(at: i32, flags: &'static str) -> KeySpec {
     key_range(at, at, 1, flags)
 }
 
-/// All arguments from there on.
+/// All arguments from `at` on.
 #[must_use]
 pub const fn keys_from(at: i32, flags: &'static str) -> KeySpec {
     key_range(at, -1, 1, flags)
@@ -69,7 +70,7 @@ pub const fn after(word: &'static str, at: i32, flags: &'static str) -> KeySpec 
     KeySpec::new(at, Find::Behind(word), flags)
 }
 
-/// See [`Find::Unknown`]. The search begins behind the first key, whose name may be the word.
+/// See [`Find::Unknown`]. The search begins after the first key, whose name may equal the keyword.
 #[must_use]
 pub const fn unknown(word: &'static str, flags: &'static str) -> KeySpec {
     KeySpec::new(2, Find::Unknown(word), flags)
@@ -85,7 +86,7 @@ impl KeySpec {
         }
     }
 
-    /// With a remark.
+    /// Adds notes for COMMAND INFO.
     #[must_use]
     pub const fn notes(self, notes: &'static str) -> Self {
         Self { notes, ..self }

@@ -1,6 +1,8 @@
-//! The one declaration of a command. Every list of commands is derived from these.
+//! Command declarations. Each command is declared once, and every list of commands is derived from the
+//! declarations.
 //!
-//! Arity, flags, categories and key positions are Redis's, because cluster clients find the node for a command by them.
+//! Arity, flags, categories and key positions are Redis's, because cluster clients find the node for a
+//! command by them.
 
 mod index;
 mod keys;
@@ -69,7 +71,7 @@ macro_rules! declare_commands {
 }
 pub use declare_commands as commands;
 
-/// What the fields of a declaration can name without importing it.
+/// Names that the fields of a declaration can use without importing them.
 pub mod terms {
     pub use quorate_proto::Feature::*;
 
@@ -84,7 +86,7 @@ pub mod terms {
 /// A declaration with its function.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<F> {
-    /// What is declared.
+    /// The declaration.
     pub spec: Spec,
     /// `None` if its [parser](Route::Short) is all that it needs, or if its container or its subcommands have the function.
     pub function: Option<F>,
@@ -101,27 +103,27 @@ impl<F> Deref for Command<F> {
 /// Something that depends on a request's arguments.
 pub type OfArgs<T> = fn(&dyn Words) -> T;
 
-/// All that is known of a command.
+/// The declaration of a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
-    // What clients are told.
+    // What COMMAND tells clients.
     /// In lower case. A subcommand is named `container|subcommand`.
     pub name: &'static str,
-    /// What it does, in one line.
+    /// What the command does, in one line.
     pub summary: &'static str,
     /// Its arguments, in the notation of `docs/internals/commands.md`.
     pub syntax: &'static str,
-    /// How its time grows.
+    /// Its time complexity.
     pub complexity: &'static str,
     /// Redis's group, such as `string`.
     pub group: &'static str,
-    /// The version of Redis that brought it.
+    /// The version of Redis that introduced it.
     pub since: &'static str,
     /// The number of arguments, including the name. If it is negative, it is a minimum.
     pub arity: i32,
-    /// Redis's flags. Separated by spaces, as are the next two.
+    /// Redis's flags. This field, `acl` and `tips` are separated by spaces.
     pub flags: &'static str,
-    /// Its categories, except for those that [follow from its flags](Self::is_in).
+    /// Its ACL categories, except for those that [follow from its flags](Self::is_in).
     pub acl: &'static str,
     /// Redis's hints for cluster clients.
     pub tips: &'static str,
@@ -131,23 +133,25 @@ pub struct Spec {
     pub key_flags: Option<OfArgs<&'static str>>,
 
     // How a shard runs it.
-    /// A store that does not know a command refuses it where others run it, so the cluster must have switched to this
-    /// first. A new command on keys needs a feature of a version that is not released yet.
+    /// The feature that the cluster must have enabled first, because a store that does not know the command
+    /// would refuse it while others run it. A new command on keys needs a feature of a version that is not
+    /// released yet.
     pub feature: Feature,
-    /// Options that came with a later feature, and whether a request has one. Old logs may hold such a request, refused,
-    /// so only the [corrected form](super::correct) may take them.
+    /// The feature that introduced further options, and a test for whether a request has one. Old logs may
+    /// hold such a request that was refused, so only the [corrected version](super::correct) may accept them.
     pub later_options: Option<(Feature, OfArgs<bool>)>,
-    /// Whether it has a [corrected form](super::correct).
+    /// Whether the command has a [corrected version](super::correct).
     pub has_correction: bool,
     /// Whether it goes through the log. For a command on keys that follows from the flag `write`.
     pub writes: bool,
-    /// When it can only make what is stored smaller, so that a full disk takes it.
+    /// When the command can only shrink the stored data, so that it is allowed on a full disk.
     pub frees: When,
     /// Which keys a request may use, if it can be more than those that it names.
     pub reach: Option<fn(&[Bytes]) -> Reach>,
     /// Whether it empties or swaps whole databases, and so changes keys that it does not name.
     pub replaces_databases: bool,
-    /// Whether it works on what the databases from 1 on share, so that it never goes to a database's own shard.
+    /// Whether it works on what databases 1 to 15 share, so that it never goes to a database's dedicated
+    /// shard.
     pub is_common_to_databases: bool,
     /// Whether it never looks at the string that a key holds, so that the coordinator need not fetch it.
     pub ignores_strings: bool,
@@ -155,7 +159,7 @@ pub struct Spec {
     pub has_parts: bool,
     /// Whether the leader appends arguments to those of the client.
     pub is_extended: bool,
-    /// Whether only nodes send it. That holds if a constant names it.
+    /// Whether it is an internal command, which only nodes send. True if its name is given by a constant.
     pub is_inner: bool,
 
     // How a connection sends it.
@@ -167,15 +171,15 @@ pub struct Spec {
     pub form: Form,
     /// The positions of arguments that are numbers of databases.
     pub databases: Option<OfArgs<Range<usize>>>,
-    /// When it is a write whose reply can be long, because it has stored data.
+    /// When the command is a write whose reply can be long, because it returns stored data.
     pub returns_data: When,
     /// Whether it must run alone on its connection, because it concerns all keys.
     pub alone: bool,
-    /// Whether the node's log says who has sent it.
+    /// Whether the node logs who has sent it.
     pub is_audited: bool,
     /// Whether it may have to wait for another shard before it is sent.
     pub may_be_put_off: bool,
-    /// Whether it runs at once between MULTI and EXEC.
+    /// Whether it runs immediately between MULTI and EXEC, instead of being queued.
     pub skips_queue: bool,
     /// Whether later commands of a pipeline would mean something else if it were refused.
     pub sets_context: bool,
@@ -188,26 +192,27 @@ pub struct Spec {
 pub enum PipelineRole {
     /// The command does not write.
     Unstated,
-    /// It need not wait: it only removes something, or writes strings, hashes or deadlines.
+    /// The write need not wait: it only removes something, or writes strings, hashes or deadlines.
     Plain,
-    /// It may hand work to another client, who must then find what was written before: it can publish, put an element into
-    /// a list, set, sorted set or stream, give entries to a consumer, or make a whole key appear under a new name.
+    /// The write may hand work to another client, who must then see the pipeline's earlier writes. It can
+    /// publish, add an element to a list, set, sorted set or stream, give entries to a consumer, or make a
+    /// whole key appear under a new name.
     Announces,
 }
 
-/// When something is true of a command.
+/// A condition on a request.
 #[derive(Clone, Copy, Debug)]
 pub enum When {
-    /// Of no request.
+    /// Never true.
     Never,
-    /// Of every request.
+    /// Always true.
     Always,
-    /// With some arguments, at some time of the wall clock in milliseconds.
+    /// Decided by the arguments and the wall clock in milliseconds.
     If(fn(&dyn Words, u64) -> bool),
 }
 
 impl When {
-    /// Whether it is true of this request.
+    /// Whether the condition holds for this request.
     #[inline]
     #[must_use]
     pub fn holds(self, args: &dyn Words, now_ms: u64) -> bool {
@@ -238,12 +243,12 @@ pub enum Route {
     CountEach,
     /// As a flush of every shard.
     FlushShards,
-    /// Whole, to the shard that has the databases from 1 on.
+    /// Whole, to the shard that has databases 1 to 15.
     ToDatabases,
 }
 
 impl Spec {
-    /// What holds unless a declaration says otherwise.
+    /// The values of the fields that a declaration does not set.
     pub const DEFAULT: Self = Self {
         name: "",
         summary: "",
@@ -283,7 +288,7 @@ impl Spec {
         while_subscribed: false,
     };
 
-    /// The declaration itself. The macro calls this at compile time.
+    /// Validates a declaration and returns it. The macro calls this at compile time.
     ///
     /// # Panics
     ///
@@ -333,8 +338,8 @@ impl Spec {
         }
     }
 
-    /// The refusal of a request that needs a later version of the cluster. Only what is newer than Redis 7.0 gets one:
-    /// the other commands count as unknown until then.
+    /// The error for a request that needs a later cluster version. Only commands and options newer than Redis
+    /// 7.0 get one; the other commands count as unknown until then.
     #[must_use]
     pub fn too_new(&self, args: &dyn Words, cluster_version: u16) -> Option<Failure> {
         let is_missing = |feature: Feature| feature.since() > cluster_version.max(Feature::Queues.since());
@@ -347,7 +352,8 @@ impl Spec {
         Some(format!("ERR {what}{name} needs version {version} of the cluster; upgrade all nodes").into())
     }
 
-    /// Of the keys at fixed positions, the first, the last and the step between them. All are zero without any.
+    /// The first position, last position and step of the keys at fixed positions. All are zero if there are
+    /// none.
     #[must_use]
     pub fn key_range(&self) -> (i32, i32, i32) {
         let ranges = self.keys.iter().map_while(|keys| match keys.find {
@@ -359,7 +365,8 @@ impl Spec {
             .unwrap_or_default()
     }
 
-    /// The positions of the keys of a request whose arity fits. `None` if there are fewer keys than it says.
+    /// The positions of the keys in a request with a valid arity. `None` if there are fewer keys than the
+    /// request claims.
     #[must_use]
     pub fn key_places(&self, args: &dyn Words) -> Option<Vec<usize>> {
         let mut places = Vec::new();
@@ -367,7 +374,8 @@ impl Spec {
         Some(places)
     }
 
-    /// Calls `found` with the position and the declared flags of each key. `None` as above.
+    /// Calls `found` with the position and the declared flags of each key. Returns `None` like
+    /// [`Self::key_places`].
     pub fn each_key(&self, args: &dyn Words, mut found: impl FnMut(usize, &'static str)) -> Option<()> {
         let count = args.count();
         for keys in self.keys {
@@ -389,7 +397,7 @@ impl Spec {
                 }
                 Find::Streams => {
                     let mut at = 1;
-                    // The value of an option may be the word, too.
+                    // An option's value may be the word STREAMS too.
                     while !args.is(at, "streams") {
                         let options = [("group", 3), ("count", 2), ("block", 2), ("noack", 1)];
                         at += options.iter().find(|(word, _)| args.is(at, word))?.1;

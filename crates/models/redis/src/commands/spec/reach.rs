@@ -19,7 +19,7 @@ pub enum Reach {
 }
 
 impl Reach {
-    /// The reach of a request that may have the number of another database as its argument `at`.
+    /// The reach of a request whose argument `at` may be the number of another database.
     pub(crate) fn into_database(words: &[Bytes], at: usize) -> Self {
         let number = words.get(at).and_then(|word| integer::parse(word));
         number

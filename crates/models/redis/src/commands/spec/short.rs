@@ -6,8 +6,8 @@ use quorate_proto::{Op, Query};
 use crate::commands::Words;
 use crate::error::Failure;
 
-/// Makes the short form of a request whose arity fits. The time only serves to check that a deadline fits 64 bits, because
-/// the leader computes it (T1).
+/// Parses a request with a valid arity into its short form. The time is used only to check that a deadline
+/// fits into 64 bits; the leader computes the deadline itself (T1).
 pub type Parser = fn(&dyn Words, u64) -> Parsed;
 
 /// What a [`Parser`] returns.
@@ -20,15 +20,15 @@ pub enum Request {
     Write(Op),
     /// A read.
     Read(Query),
-    /// These arguments have no short form. Only the command's function can tell whether this refusal is the reply:
-    /// WRONGTYPE, for example, may come first.
+    /// These arguments have no short form, so the command is sent whole. Only its function can tell whether
+    /// this error is the reply: WRONGTYPE, for example, may come first.
     Whole(Failure),
 }
 
 /// How the answer to a short form becomes the reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
-    /// As it is.
+    /// The answer is the reply.
     Plain,
     /// 1 if the write was done, 0 if its condition failed.
     Flag,
@@ -40,6 +40,6 @@ pub enum Form {
     DeadlineS,
     /// The time until the deadline, in milliseconds.
     RemainingMs,
-    /// The same in seconds.
+    /// The time until the deadline, in seconds.
     RemainingS,
 }

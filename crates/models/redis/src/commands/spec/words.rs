@@ -1,4 +1,4 @@
-//! A request's arguments, wherever they lie.
+//! Access to a request's arguments, wherever they are stored.
 
 use bytes::Bytes;
 
@@ -7,16 +7,16 @@ use crate::text::integer;
 
 /// The arguments of a request, in a connection's input or in an entry of the log. The first one is the command's name.
 pub trait Words {
-    /// How many there are.
+    /// The number of arguments.
     fn count(&self) -> usize;
 
-    /// One that is there.
+    /// The argument at this index, which must exist.
     fn word(&self, at: usize) -> &[u8];
 
-    /// The same, sharing its memory.
+    /// Like [`Self::word`], as `Bytes` that share the request's buffer.
     fn shared(&self, at: usize) -> Bytes;
 
-    /// The same, as an error quotes it.
+    /// Like [`Self::word`], as an error message quotes it.
     fn quoted(&self, at: usize) -> Vec<u8>;
 }
 
@@ -26,7 +26,7 @@ impl dyn Words + '_ {
         String::from_utf8_lossy(self.word(0)).to_ascii_lowercase()
     }
 
-    /// Whether an argument is there, and is this word in any case.
+    /// Whether the argument exists and equals `word`, ignoring case.
     pub(crate) fn is(&self, at: usize, word: &str) -> bool {
         at < self.count() && self.word(at).eq_ignore_ascii_case(word.as_bytes())
     }

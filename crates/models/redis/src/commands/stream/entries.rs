@@ -1,4 +1,4 @@
-//! The commands of streams that know nothing of groups.
+//! Stream commands that do not involve consumer groups.
 
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, encode_element};
@@ -68,7 +68,7 @@ commands! {
     }
 }
 
-/// No less than what a reply needs around a string.
+/// An estimate of the reply's overhead per string.
 const AROUND_BYTES: usize = 5;
 
 /// `XADD key [NOMKSTREAM] [trim] id field value [field value ...]`
@@ -109,7 +109,8 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     Ok(())
 }
 
-/// An entry that no reply could hold would stop its readers for ever, so it is refused.
+/// Encodes an entry's fields. An entry too large for any reply would block its readers forever, so it is
+/// refused.
 pub(in crate::commands) fn fields_of(strings: &[Bytes]) -> Result<Vec<u8>, Failure> {
     let bytes: usize = strings.iter().map(|string| string.len() + AROUND_BYTES).sum();
     if bytes as u64 > VALUE_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Ids as clients write them.
+//! Parses stream ids in arguments.
 
 use std::ops::RangeInclusive;
 
@@ -11,7 +11,7 @@ use crate::text::integer;
 const INVALID: Failure = Failure::new("ERR Invalid stream ID specified as stream command argument");
 const TEXT_BYTES_MAX: usize = 127;
 
-/// A half of an id. Redis leaves it to C, which takes blanks, a sign and zeros in front.
+/// Parses one half of an id. Redis leaves that to C, which accepts leading blanks, a sign and leading zeros.
 fn half(text: &[u8]) -> Result<u64, Failure> {
     if let Some(number) = integer::parse(text) {
         return u64::try_from(number).map_err(|_| INVALID);
@@ -24,7 +24,7 @@ fn half(text: &[u8]) -> Result<u64, Failure> {
     number.map_err(|_| INVALID)
 }
 
-/// The milliseconds, and what stands behind the dash.
+/// Splits an id into the milliseconds and the text after the dash.
 fn halves(text: &[u8]) -> Result<(u64, Option<&[u8]>), Failure> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(INVALID);
@@ -43,14 +43,15 @@ pub(super) fn exact(text: &[u8]) -> Result<Id, Failure> {
     with_default(text, 0)
 }
 
-/// Those of a command to which their order means nothing. In ascending order, removals widen one gap at a time.
+/// Parses and sorts the ids of a command for which their order is irrelevant. In ascending order, removals
+/// widen one gap at a time.
 pub(super) fn sorted(texts: &[Bytes]) -> Result<Vec<Id>, Failure> {
     let mut ids: Vec<Id> = texts.iter().map(|text| exact(text)).collect::<Result<_, _>>()?;
     ids.sort_unstable();
     Ok(ids)
 }
 
-/// Also `-` and `+`. `number` is for milliseconds that stand alone.
+/// Like [`exact`], but also accepts `-` and `+`. `number` is the default sequence number.
 pub(super) fn bound(text: &[u8], number: u64) -> Result<Id, Failure> {
     match text {
         b"-" => Ok(Id::ZERO),
@@ -59,7 +60,7 @@ pub(super) fn bound(text: &[u8], number: u64) -> Result<Id, Failure> {
     }
 }
 
-/// The least id of a range. `(` leaves out the one that follows it.
+/// Parses the start of a range. A leading `(` makes it exclusive.
 pub(super) fn start(text: &[u8]) -> Result<Id, Failure> {
     let Some(text) = text.strip_prefix(b"(") else {
         return bound(text, 0);
@@ -77,7 +78,7 @@ pub(super) fn range(from: &[u8], to: &[u8]) -> Result<RangeInclusive<Id>, Failur
     Ok(start..=end.ok_or(Failure::new("ERR invalid end ID for the interval"))?)
 }
 
-/// The id that XADD is asked to give.
+/// The id argument of XADD.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
     /// `*`

@@ -53,9 +53,9 @@ const HELP: &[&str] = &[
     "    Lists the consumers of a group.",
 ];
 
-/// What FULL shows without a COUNT.
+/// The default COUNT of FULL.
 const SHOWN: i64 = 10;
-/// There is no radix tree here. Its size is told as if each key stood for so many entries.
+/// Streams have no radix tree here. XINFO reports its size as if each of its keys held this many entries.
 const ENTRIES_PER_KEY: u64 = 100;
 
 fn run(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -88,7 +88,7 @@ fn field<'r>(reply: &'r mut ReplyWriter, name: &str) -> &'r mut ReplyWriter {
     reply
 }
 
-/// Seven fields.
+/// Writes the seven fields that both forms of XINFO STREAM begin with.
 fn put_counts(stream: &Stream, reply: &mut ReplyWriter) {
     let length = stream.entries.len();
     let tree_keys = length.div_ceil(ENTRIES_PER_KEY);
@@ -102,12 +102,12 @@ fn put_counts(stream: &Stream, reply: &mut ReplyWriter) {
     put_id(field(reply, "recorded-first-entry-id"), first);
 }
 
-/// Three fields.
+/// Writes a group's last delivered id, entries read and lag.
 fn put_progress(keys: &Keys<'_, '_>, stream: &Stream, group: &Group, reply: &mut ReplyWriter) {
     let added = stream.history.added;
     let known = stream.added_through(group.last_id);
     let read = if keys.is_corrected {
-        // The group's own count may be from the first form of XREADGROUP.
+        // The group's own count may have been written by the uncorrected XREADGROUP.
         known.or(group.read.filter(|_| stream.is_whole_after(group.last_id)))
     } else {
         group

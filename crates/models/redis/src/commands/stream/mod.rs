@@ -1,4 +1,4 @@
-//! Streams.
+//! Stream commands. This file has the helpers that they share.
 
 pub(super) mod entries;
 pub(super) mod group;
@@ -43,7 +43,7 @@ fn put_entry(reply: &mut ReplyWriter, id: Id, fields: Bytes) -> Done {
     Ok(check_reply(reply.len())?)
 }
 
-/// Replies with an array of these things, and stops when it is too long.
+/// Replies with an array of these items, and fails as soon as the reply is too long.
 fn put_all<T>(
     reply: &mut ReplyWriter,
     all: impl Iterator<Item = Result<T, EngineError>>,
@@ -63,7 +63,7 @@ fn put_entries(reply: &mut ReplyWriter, all: impl Iterator<Item = Result<(Id, By
     put_all(reply, all, |reply, (id, fields)| put_entry(reply, id, fields))
 }
 
-/// A count of which 0 and less mean no limit.
+/// Converts a COUNT, for which 0 and negative numbers mean no limit.
 fn at_most(count: i64) -> usize {
     let count = usize::try_from(count).ok();
     count.filter(|count| *count > 0).unwrap_or(usize::MAX)
@@ -92,7 +92,7 @@ fn open_group(
     Ok((opened, group))
 }
 
-/// The group that the fourth argument names, of the stream that the third one names.
+/// The group that the fourth argument names. The third argument is the stream's key.
 fn named_group(keys: &Keys<'_, '_>, stream: &Stream, args: &Args<'_>) -> Result<Group, Stop> {
     let (key, name) = (args.get(2)?, args.get(3)?);
     stream.group(keys, name)?.ok_or_else(|| {
@@ -125,7 +125,7 @@ fn consumer_or_new(
     Ok(found.unwrap_or_else(|| Consumer::new(group, name.clone(), keys.now_ms())))
 }
 
-/// Writes back a stream with a group that has changed, and a consumer if one has.
+/// Writes back a stream with a changed group, and optionally a changed consumer.
 fn close_group(
     keys: &mut Keys<'_, '_>,
     key: &[u8],
@@ -143,7 +143,7 @@ fn close_group(
     Ok(keys.close_stream(key, opened)?)
 }
 
-/// The name of the subcommand, which is one of these declarations.
+/// Finds the subcommand among these declarations, checks its arity, and returns its name.
 fn subcommand(args: &Args<'_>, declared: &[Command<Function>]) -> Result<&'static str, Failure> {
     let mut named = declared
         .iter()
@@ -155,7 +155,7 @@ fn subcommand(args: &Args<'_>, declared: &[Command<Function>]) -> Result<&'stati
     }
 }
 
-/// The options of a subcommand make no sense.
+/// The error for invalid options of a subcommand.
 fn bad_options(args: &Args<'_>) -> Result<Failure, Failure> {
     let (name, container) = (quoted(args.get(1)?), args.name().to_uppercase());
     Ok(

@@ -1,4 +1,5 @@
-//! The forms of commands that only an append-only file has, mostly of Redis 8. Clients cannot send them.
+//! Replays the stream commands and options that occur only in append-only files, mostly of Redis 8. Clients
+//! cannot send them.
 
 use bytes::Bytes;
 
@@ -11,8 +12,8 @@ use crate::commands::dump::replay::call::{call, counted, position};
 use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
 
-/// XADD and XTRIM. A rough trim is logged as an exact one, and still has the LIMIT that no longer counts.
-/// Returns whether Redis may keep entries that this has removed.
+/// XADD and XTRIM. Redis logs an approximate trim as an exact one, but leaves its LIMIT, which must be
+/// ignored. Returns whether Redis may have kept entries that this has removed.
 pub(in crate::commands) fn add_or_trim(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Result<bool, Stop> {
     let key = args.get(1)?;
     let (mut head, mut trim, mut limit) = (args.0[..2].to_vec(), &[][..], &[][..]);
@@ -30,7 +31,8 @@ pub(in crate::commands) fn add_or_trim(keys: &mut Keys<'_, '_>, args: Args<'_>) 
             _ => break,
         }
     }
-    // An entry that was added is logged with its id. A producer's repetition is logged too, as it was sent.
+    // An entry that was added is logged with its id. A producer's duplicate is logged too, but with the `*`
+    // that was sent.
     if producer.is_some() && Args(rest).is(0, "*") {
         keys.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
         return Ok(false);
@@ -86,7 +88,7 @@ pub(in crate::commands) fn hand_back(keys: &mut Keys<'_, '_>, args: Args<'_>) ->
     close_group(keys, key, opened, group, Some(nameless))
 }
 
-/// Removes the consumers of [`hand_back`] that have nothing left.
+/// Removes the nameless consumers of [`hand_back`] that have no pending entries.
 pub(in crate::commands) fn drop_nameless(keys: &mut Keys<'_, '_>, key: &Bytes) -> Done {
     let stream = keys.read::<Stream>(key)?;
     let mut idle = Vec::new();

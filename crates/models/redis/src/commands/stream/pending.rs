@@ -46,7 +46,7 @@ commands! {
     }
 }
 
-/// XAUTOCLAIM claims so many entries without a COUNT, and looks at so many for each that it may claim.
+/// XAUTOCLAIM's default COUNT, and how many entries it examines for each that it may claim.
 const CLAIMED: u64 = 100;
 const LOOKS_PER_CLAIM: u64 = 10;
 /// The greatest COUNT that Redis takes.
@@ -67,7 +67,7 @@ fn acknowledge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
     Ok(())
 }
 
-/// The clock of another leader may be behind the one that stamped the delivery.
+/// Saturates, because this leader's clock may be behind the one that timestamped the delivery.
 fn idle_ms(delivery: &Delivery, now_ms: u64) -> u64 {
     now_ms.saturating_sub(delivery.at_ms)
 }
@@ -180,7 +180,7 @@ impl Claim {
         Ok(claim)
     }
 
-    /// The time and the count of a delivery that follows so many.
+    /// The time and delivery count to store for an entry that was delivered `before` times.
     fn delivery(&self, before: u64) -> (u64, u64) {
         let counted = before.wrapping_add((!self.ids_only).into());
         (self.at_ms, self.count.unwrap_or(counted))
@@ -323,7 +323,8 @@ fn idle_options(args: &Args<'_>) -> Result<(u64, bool), Failure> {
     Ok((count, ids_only))
 }
 
-/// Only a consumer that has claimed something is seen, or comes to exist. Another one may have lost entries that are gone.
+/// The consumer, if it must be saved. Only claiming something updates its seen time or creates it. An
+/// existing one may still have lost pending entries that were deleted.
 fn to_save(mut consumer: Consumer, claimed: usize, now_ms: u64) -> Option<Consumer> {
     if claimed > 0 {
         consumer.seen_ms = now_ms;

@@ -1,5 +1,5 @@
-//! XREAD and XREADGROUP. They never wait here: the server runs them again when one of their keys has changed. So one that finds
-//! nothing writes nothing.
+//! XREAD and XREADGROUP. They never block here: the server runs them again when one of their keys has
+//! changed. So a read that finds nothing must write nothing.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
@@ -43,15 +43,15 @@ commands! {
 }
 
 pub(super) const LAST_IDS_NAME: &str = "last ids of";
-/// The name under which a node asks what `$` means for some keys; clients cannot.
+/// The internal command by which a node resolves `$` for some keys. Clients cannot send it.
 pub const LAST_IDS: &[u8] = LAST_IDS_NAME.as_bytes();
 
 const IN_GROUP: &str = " in XREADGROUP with GROUP option";
 
-/// What the server must know of an XREAD or an XREADGROUP to wait for it.
+/// What the server must know about an XREAD or XREADGROUP to block on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamRead {
-    /// What BLOCK says; 0 is for ever.
+    /// The BLOCK timeout; 0 means forever.
     pub block_ms: Option<u64>,
     /// The position of the first key among the arguments.
     pub first_key: usize,
@@ -59,7 +59,8 @@ pub struct StreamRead {
     pub keys: usize,
 }
 
-/// `None` if this is no XREAD or XREADGROUP, or its options are refused. Its ids are not looked at.
+/// Parses the options of an XREAD or XREADGROUP; `None` for any other command, or if they are invalid. The
+/// ids are not checked.
 #[must_use]
 pub fn stream_read(args: &[Bytes]) -> Option<StreamRead> {
     let args = Args(args);
@@ -139,7 +140,7 @@ impl<'a> Params<'a> {
         })
     }
 
-    /// The id behind which a stream is read. In a group the greatest one stands for `>`.
+    /// The id after which a stream is read. In a group, [`Id::MAX`] stands for `>`.
     fn position(&self, keys: &mut Keys<'_, '_>, key: &[u8], text: &[u8]) -> Result<Id, Stop> {
         let stream = match self.reader {
             Some((group, _)) => open_group(keys, key, group, IN_GROUP)?.0.value,
@@ -163,7 +164,7 @@ impl<'a> Params<'a> {
         }?)
     }
 
-    /// Replies with the key and its entries, unless there are no new ones. Returns whether it has.
+    /// Replies with the key and its entries, unless there are no new ones. Returns whether it has replied.
     fn serve(
         &self,
         keys: &mut Keys<'_, '_>,
@@ -238,7 +239,8 @@ impl<'a> Params<'a> {
         Ok(())
     }
 
-    /// What is pending with the consumer. An entry that is gone has no fields, and does not count as delivered.
+    /// Delivers the consumer's pending entries again. A deleted entry is replied without fields, and does not
+    /// count as delivered.
     fn deliver_again(
         &self,
         keys: &mut Keys<'_, '_>,

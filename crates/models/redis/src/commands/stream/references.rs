@@ -1,4 +1,5 @@
-//! Removals of entries that mind the groups: XDELEX, XACKDEL, and the options that XADD and XTRIM share with them.
+//! Deleting entries with regard to consumer groups: XDELEX, XACKDEL, and the options KEEPREF, DELREF and
+//! ACKED, which XADD and XTRIM have too.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
@@ -27,30 +28,30 @@ commands! {
     }
 }
 
-/// The replies for an id.
+/// The status codes that are replied for each id.
 const NOT_FOUND: i64 = -1;
 const DELETED: i64 = 1;
 const STILL_NEEDED: i64 = 2;
 
-/// What the removal of an entry has to do with the groups.
+/// How deleting an entry treats the references that groups have to it.
 #[derive(Clone, Copy, PartialEq, Default)]
 pub(super) enum References {
-    /// It stays pending.
+    /// KEEPREF: the entry stays pending.
     #[default]
     Keep,
-    /// It is pending no more.
+    /// DELREF: the entry is removed from all pending lists.
     Delete,
-    /// It is only removed if all groups have read and acknowledged it.
+    /// ACKED: the entry is deleted only if all groups have read and acknowledged it.
     Acknowledged,
 }
 
-/// What has become of an entry that was to be removed.
+/// The result of trying to delete an entry.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Removal {
     Done,
-    /// A group has still to read or to acknowledge it.
+    /// A group has yet to read or acknowledge the entry.
     Refused,
-    /// It was gone already, but still pending.
+    /// The entry was already deleted, but still pending.
     OnlyReferences,
     Nothing,
 }

@@ -10,7 +10,8 @@ use crate::error::Failure;
 use crate::keys::Keys;
 use crate::txn::Order;
 
-/// With `~`, entries go in blocks of so many, or of about so many bytes if that is less. Redis's nodes have these sizes.
+/// With `~`, entries are removed in blocks of this many entries, or of about this many bytes if that is less.
+/// These are the sizes of Redis's stream nodes.
 const BLOCK_ENTRIES: u64 = 100;
 const BLOCK_BYTES: u64 = 4096;
 /// The most that `~` removes without a LIMIT.
@@ -32,7 +33,7 @@ pub(super) struct Trim {
     references: Option<References>,
 }
 
-/// Whether XADD or XTRIM names [`References`] among its options. Behind the id such a word is data.
+/// Whether XADD or XTRIM has one of the [`References`] options. After the id, such a word is data.
 pub(super) fn has_references(args: &dyn Words) -> bool {
     let mut at = 2;
     while ["nomkstream", "maxlen", "minid", "limit"]
@@ -50,7 +51,7 @@ pub(super) fn has_references(args: &dyn Words) -> bool {
 }
 
 impl Trim {
-    /// Reads the option at a position. Returns how many arguments it has; 0 if it is none of these.
+    /// Parses the option at a position. Returns how many arguments it has; 0 if it is not a trim option.
     pub(super) fn take_option(
         &mut self,
         keys: &Keys<'_, '_>,
@@ -92,7 +93,7 @@ impl Trim {
         Ok(threshold + 1 - at)
     }
 
-    /// Whether the options fit together.
+    /// Checks that the options are compatible.
     pub(super) fn check(&self, needs_threshold: bool) -> Result<(), Failure> {
         Err(Failure::new(match (self.keep, self.limit) {
             (None, Some(1..)) => {
@@ -138,10 +139,12 @@ impl Trim {
     }
 }
 
-/// An exact `MAXLEN kept ACKED` of an append-only file. Returns whether Redis may remove less.
+/// Replays an exact `MAXLEN kept ACKED` from an append-only file. Returns whether Redis may have removed
+/// less.
 ///
-/// Redis stops at the end of the first node that has more entries than are to go, even if it had to pass over some. Where
-/// nodes end depends on settings that no file records, but it always looks at one entry more than the excess.
+/// Redis stops at the end of the first node that has more entries than it has to remove, even if it had to
+/// skip some. Where nodes end depends on settings that no file records, but Redis always examines at least
+/// one entry more than the excess.
 pub(super) fn replay_acknowledged(
     keys: &mut Keys<'_, '_>,
     stream: &mut Stream,
@@ -164,7 +167,7 @@ struct Trimmed {
     reach: u64,
 }
 
-/// Removes up to `limit` of the oldest entries, and passes over those that a group needs.
+/// Removes up to `limit` of the oldest entries, skipping those that a group still needs.
 fn one_by_one(
     keys: &mut Keys<'_, '_>,
     stream: &mut Stream,
@@ -194,7 +197,7 @@ fn one_by_one(
         }
         from = id.next();
     }
-    // What is trimmed does not count as deleted.
+    // Trimmed entries do not count as deleted.
     stream.history = history;
     Ok(Trimmed { count, reach })
 }

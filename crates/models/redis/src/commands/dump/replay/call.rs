@@ -7,7 +7,7 @@ use crate::commands::{self, Args};
 use crate::error::{Failure, Stop};
 use crate::keys::Keys;
 
-/// Runs the command that these runs of words make.
+/// Concatenates `words` into one command and runs it. An error reply is returned as an error.
 pub(in crate::commands) fn call(keys: &mut Keys<'_, '_>, words: &[&[Bytes]]) -> Result<Reply, Stop> {
     let mut reply = ReplyWriter::default();
     let mut args = words.concat();
@@ -20,12 +20,12 @@ pub(in crate::commands) fn call(keys: &mut Keys<'_, '_>, words: &[&[Bytes]]) -> 
     Ok(reply)
 }
 
-/// Where the first of these words stands, from a position on.
+/// The index of the first argument, from `from` on, that is one of these words.
 pub(in crate::commands) fn position(args: Args<'_>, from: usize, words: &[&str]) -> Option<usize> {
     (from..args.len()).find(|at| words.iter().any(|word| args.is(*at, word)))
 }
 
-/// The arguments behind their number, which counts things of `each` arguments.
+/// Parses a count at `at`, and returns the `count * each` arguments after it.
 pub(in crate::commands) fn counted(args: Args<'_>, at: usize, each: usize) -> Result<&[Bytes], Failure> {
     let count = (args.positive(at)? as usize).saturating_mul(each);
     args.from(at + 1).get(..count).ok_or(Failure::SYNTAX)

@@ -1,6 +1,8 @@
-//! Deadlines of fields. No field may expire during a replay, not even for a command that needs the time of day.
+//! Field deadlines in an AOF replay, during which no field may expire, not even for a command that runs with
+//! the real time.
 //!
-//! So a deadline is kept as one more field of its hash, and goes along when the key is renamed, copied, moved or removed.
+//! So a deadline is stored as an extra field of its hash. That also makes it follow the key when that is
+//! renamed, copied, moved or deleted.
 
 use bytes::Bytes;
 
@@ -12,9 +14,9 @@ use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
 use crate::text::integer;
 
-/// Valkey's for a hash with a deadline, or -1, behind each value.
+/// Valkey's RDB type for a hash with a deadline, or -1, after each value.
 pub(super) const ENCODING: u8 = 22;
-/// Random bytes, which stand before a field's name in the name of its deadline.
+/// A random prefix that turns a field's name into the name of the field with its deadline.
 const MARK: &[u8] = b"\xc7\x1e\x9b\x04\xf2\x6d\xa8\x53\xe0\x37\x8c\xd9\x15\xba\x41\x7f";
 
 /// The field and the value with which a replayed HSET gives another field a deadline.
@@ -37,7 +39,7 @@ pub(super) fn run(keys: &mut Keys<'_, '_>, name: &str, args: Args<'_>, has_deadl
     let (listed, options) = if matches!(name, "hset" | "hmset" | "hdel") {
         (args.from(2), Vec::new())
     } else {
-        // Options stand on either side of the fields.
+        // Options may come before or after the fields.
         let at = position(args, 2, &["fields"]).ok_or(Failure::SYNTAX)?;
         let listed = counted(args, at + 1, each)?;
         (

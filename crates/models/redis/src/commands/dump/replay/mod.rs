@@ -1,5 +1,8 @@
-//! Runs an append-only file as Redis does when it starts: no key expires meanwhile, any keys and databases go together,
-//! and what Redis 8 and Valkey log is understood. An import does this on an engine of its own; no replica runs it.
+//! Replays an append-only file (AOF) as Redis does at startup: no key expires meanwhile, a command may
+//! combine any keys and databases, and the commands that Redis 8 and Valkey log are understood.
+//!
+//! An import does this on a temporary engine, and then saves the result in the RDB format. No replica runs
+//! this code.
 
 pub(in crate::commands) mod call;
 mod hashes;
@@ -33,7 +36,7 @@ const SPACE: Space = Space(1);
 /// The generations of databases count from here, far from those of collections.
 const FIRST_GENERATION: u64 = 1 << 62;
 
-/// The keys that the commands so far have left.
+/// A replay in progress, with the keys that the commands so far have produced.
 #[derive(Debug)]
 pub struct Replay<E> {
     engine: E,
@@ -41,29 +44,30 @@ pub struct Replay<E> {
     /// The generation of each database that is in use.
     databases: BTreeMap<u64, u64>,
     last_generation: u64,
-    /// A command runs in database 1, and another database that it names is 2. These are their generations.
+    /// Each command runs in database 1, and another database that it names becomes 2. These are their current
+    /// generations.
     assigned: [u64; 2],
-    /// Until a field has had a deadline, none is looked for.
+    /// Whether any field has had a deadline. Until then, none is looked up.
     has_field_deadlines: bool,
     seed: u64,
     is_in_doubt: bool,
 }
 
-/// What stands before a value in an RDB file.
+/// What precedes a value in an RDB file.
 #[derive(Debug)]
 pub struct Head<'k> {
-    /// Its number.
+    /// The number of the key's database.
     pub database: u64,
-    /// Since the Unix epoch.
+    /// The key's deadline, since the Unix epoch.
     pub deadline_ms: Option<u64>,
-    /// That of the value, as Valkey counts.
+    /// The RDB type of the value, in Valkey's numbering.
     pub encoding: u8,
     /// The key.
     pub key: &'k [u8],
 }
 
 impl<E: Engine> Replay<E> {
-    /// Begins on an empty engine. The same commands at the same `now_ms` give the same bytes.
+    /// Starts a replay on an empty engine. The same commands with the same `now_ms` produce the same bytes.
     pub fn new(engine: E, now_ms: u64) -> Self {
         Self {
             engine,
@@ -77,7 +81,7 @@ impl<E: Engine> Replay<E> {
         }
     }
 
-    /// Whether the last write was a trim that may leave more entries in Redis.
+    /// Whether the last write was a stream trim after which Redis may have kept more entries.
     pub fn is_in_doubt(&self) -> bool {
         self.is_in_doubt
     }
@@ -86,7 +90,7 @@ impl<E: Engine> Replay<E> {
     ///
     /// # Errors
     ///
-    /// [`Stop::Refused`] if it has changed nothing, or the engine's error.
+    /// [`Stop::Refused`] if the command is refused and has changed nothing, or [`Stop::Engine`].
     pub fn run(&mut self, database: u64, words: &[Bytes]) -> Result<(), Stop> {
         self.is_in_doubt = false;
         let args = Args(words);
@@ -124,7 +128,7 @@ impl<E: Engine> Replay<E> {
             words[at] = if other == database { "1" } else { "2" }.into();
         }
         name_restore(&mut words);
-        // Deadlines that are set without a wall clock go by the shard's time, which stands still at 0.
+        // Deadlines that are set without a wall clock go by the shard's time, which stays at 0.
         let time = EntryTime {
             shard_ms: 0,
             wall_ms: counts_from_now(&name, args).then_some(self.now_ms),
@@ -154,7 +158,7 @@ impl<E: Engine> Replay<E> {
         })
     }
 
-    /// Removes the keys of these ranges of slots, as a node of a cluster does that has handed them on.
+    /// Removes the keys in these ranges of slots, as a cluster node does after migrating them away.
     fn flush_slots(&mut self, ranges: &[(i64, i64)]) -> Done {
         let view = self.engine.snapshot();
         for (database, generation) in self.databases.clone() {
@@ -172,11 +176,12 @@ impl<E: Engine> Replay<E> {
         Ok(())
     }
 
-    /// Writes every value in Redis's form, each behind what `head` returns for it. A collection may have any size.
+    /// Writes every value in the RDB format, each after the bytes that `head` returns for it. Collections may
+    /// have any size.
     ///
     /// # Errors
     ///
-    /// The engine's, or that of `out` as one of the engine.
+    /// Fails if the engine or `out` fails. Both are reported as [`Stop::Engine`].
     pub fn save(&self, out: &mut impl Write, head: impl Fn(Head<'_>) -> Vec<u8>) -> Result<(), Stop> {
         let mut drain = |bytes: &mut Vec<u8>| -> Done {
             out.write_all(bytes).map_err(|error: io::Error| EngineError {
@@ -232,7 +237,7 @@ fn keys_under(
     })
 }
 
-/// Whether a command needs the time of day: for a deadline so much later, or for the ids and deliveries of a stream.
+/// Whether a command needs the real time: for a relative deadline, or for the ids and deliveries of a stream.
 fn counts_from_now(name: &str, args: Args<'_>) -> bool {
     let is_relative = |from| position(args, from, &["ex", "px"]).is_some_and(|at| args.int(at + 1).is_ok());
     match name {

@@ -1,4 +1,4 @@
-//! What newer servers log for sorted sets.
+//! Replays the sorted set commands of newer Redis and Valkey versions, whose options this crate lacks.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +71,8 @@ pub(super) fn search(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
         }
     }
     put(keys, target, Value::SortedSet(inside))?;
-    // The other options are those of a circle around the polygon's middle that covers the Earth.
+    // Apply the other options through a search in a circle that is centered on the polygon and covers the
+    // Earth.
     let middle = middle(&corners).map(|degrees| Bytes::from(degrees.to_string()));
     let head = [
         args.0[0].clone(),
@@ -83,7 +84,7 @@ pub(super) fn search(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
     call(keys, &[&head, &middle, &circle, &args.0[3..at], args.from(end)]).map(drop)
 }
 
-/// Whether a line to the east crosses an odd number of edges.
+/// Point-in-polygon test by ray casting: whether a line to the east crosses an odd number of edges.
 fn contains(corners: &[[f64; 2]], x: f64, y: f64) -> bool {
     let edges = corners.iter().zip(corners.iter().cycle().skip(1));
     edges.fold(false, |is_odd, (&[x0, y0], &[x1, y1])| {
@@ -91,7 +92,7 @@ fn contains(corners: &[[f64; 2]], x: f64, y: f64) -> bool {
     })
 }
 
-/// The place above the mean of the corners in space.
+/// The point on the surface above the three-dimensional mean of the corners.
 fn middle(corners: &[[f64; 2]]) -> [f64; 2] {
     let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
     for [longitude, latitude] in corners.iter().map(|corner| corner.map(f64::to_radians)) {

@@ -1,4 +1,5 @@
-//! What newer servers log for strings.
+//! Replays the string commands of newer Redis and Valkey versions, which this crate lacks or has fewer
+//! options for.
 
 use super::call::{call, counted, position};
 use crate::commands::Args;
@@ -9,7 +10,8 @@ use crate::keys::Keys;
 use crate::keys::strings::value;
 use crate::layout::KEY_BYTES_MAX;
 
-/// SET and DELEX, whose options begin at `from` and may compare the value or its digest. The rest runs as `name`.
+/// SET and DELEX, whose options begin at `from` and may compare the value or its digest. If the comparison
+/// holds, the command runs without it, as `name`.
 pub(super) fn if_condition_holds(
     keys: &mut Keys<'_, '_>,
     name: &'static str,
@@ -47,7 +49,8 @@ pub(super) fn set_many(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
 
 /// BITOP, which also has DIFF, DIFF1, ANDOR and ONE.
 pub(super) fn combine_bits(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
-    // Of the bits of the first source, those that any of the others has, and those that several of them have.
+    // The arguments are the bits of the first source, the bits set in any other source, and the bits set in
+    // several others.
     let combine: fn(u8, u8, u8) -> u8 = match &args.get(1)?.to_ascii_lowercase()[..] {
         b"diff" => |first, any, _| first & !any,
         b"diff1" => |first, any, _| !first & any,
